@@ -12,6 +12,7 @@ import { postgres } from '../databases/postgres/database.ts'
 import { sqlite } from '../databases/sqlite/database.ts'
 import { type App, accept, command, defineApp } from '../index.ts'
 import { postgresQueue } from '../queue/postgres/engine.ts'
+import { raisingAsServer } from '../queue/processes/meddler.ts'
 import { pause } from '../std/backoff.ts'
 import { serverMissing, startPostgres } from '../testing/servers/index.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
@@ -155,7 +156,7 @@ const troublesOf = async ({ app }: { readonly app: App }) => (await app.link.ope
 describe.skipIf(missing !== null)('a node with a database beside home', () => {
   it('does not write to it while idle, and stays ready without it for the commands that do not use it', async () => {
     const direct = await newDatabase('postgres')
-    const { proxy, url } = await behindProxy(direct)
+    const { proxy, url } = await behindProxy(await raisingAsServer(direct))
     const far = postgres('far', { url, schema: 'create table if not exists item (id text primary key)' })
     const participant = await far.connect()
     await participant.migrate()
@@ -197,7 +198,7 @@ describe('a single node is not ready', () => {
     const url = await newDatabase('postgres')
     const queued = notes({ queuePartitions: 1, queueTimeoutMs: 1_000 })
     onTestFinished(() => queued.app.stop())
-    await queued.app.start({ queue: postgresQueue({ url }) })
+    await queued.app.start({ queue: postgresQueue({ url: await raisingAsServer(url) }) })
     const client = await connected(url)
     await client.query(noRoom)
     for (const table of ['message', 'status'])

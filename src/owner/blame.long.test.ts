@@ -1,15 +1,18 @@
 /** Whose fault a failure is, where a command and its server can cause the same error. */
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import mysql2 from 'mysql2/promise'
 import pg from 'pg'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { afterTest, heard, started, temporaryFolder } from '../../test/support/apps.ts'
+import { afterTest, codeOf, heard, started, temporaryFolder } from '../../test/support/apps.ts'
 import { mysql } from '../entries/mysql.ts'
 import { postgres } from '../entries/postgres.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { type AppOptions, accept, command, defineApp } from '../index.ts'
 import { template } from '../queue/inbox.ts'
 import { meddled } from '../queue/processes/meddler.ts'
+import { pause } from '../std/backoff.ts'
 import { mysqld, onlyOn, type Server, serverMissing, startMariadb, startPostgres } from '../testing/servers/index.ts'
 
 type Handle = ReturnType<typeof postgres> | ReturnType<typeof mysql>
@@ -37,11 +40,18 @@ async function shop(stock: Handle, withFile: boolean, limits: AppOptions = {}) {
     },
   })
   const local = command('local', { ...common, databases: { file: sqlite('file') }, run: () => accept() })
-  const commands = withFile ? [write, local] : [write]
+  const hasty = command('hasty', {
+    ...common,
+    databases: { stock },
+    timeoutMs: 1_500,
+    run: async ({ id, databases }) => accept(await databases.stock.insertMany('item', [{ id }])),
+  })
+  const commands = withFile ? [write, hasty, local] : [write, hasty]
   const app = await started(defineApp({ name: 'shop', commands, dataDir: temporaryFolder(), retryBaseMs: 2, retryMaxMs: 50, ...limits }))
   return {
     app,
     write,
+    hasty,
     async expectToFailAlone(text: string): Promise<void> {
       const outcomes = await Promise.all([{ key: 'a' }, { key: 'bad', text }, { key: 'b' }].map((input) => app.submit(write, input)))
       expect(outcomes.map(({ status }) => status)).toEqual(['committed', 'failed', 'committed'])
@@ -68,6 +78,7 @@ const roles = ['is home', 'is beside home']
 describe.skipIf(noPostgres !== null).each(roles)(`PostgreSQL %s${because(noPostgres)}`, { timeout: 60_000 }, (role) => {
   const schema = `${item};
     create table at_commit (statement text);
+    create function fail(state text) returns void language plpgsql as $$ begin raise exception 'over quota' using errcode = state; end $$;
     create function run() returns trigger language plpgsql as $$ begin execute new.statement; return null; end $$;
     create constraint trigger run after insert on at_commit initially deferred for each row execute function run()`
   const takeLocks = 'select count(pg_advisory_xact_lock(n)) from (select generate_series(1, 1000000) as n) as numbers'
@@ -95,6 +106,36 @@ describe.skipIf(noPostgres !== null).each(roles)(`PostgreSQL %s${because(noPostg
     ['exceeds temp_file_limit', 'select count(*) from generate_series(1, 3000000)'],
   ])('a command that %s fails alone', async (_, text) => {
     await (await open()).expectToFailAlone(text)
+  })
+
+  it('a command fails alone and at once, whichever failure of a server its function or deferred trigger raises', async () => {
+    const { app, expectToFailAlone } = await open()
+    for (const state of ['53100', '53300', '57014', '57P01', '08006', '26000', 'EMPTY']) {
+      await expectToFailAlone(`select fail('${state}')`)
+      await expectToFailAlone(`insert into at_commit values ('select fail(''${state}'')')`)
+    }
+    await expectToFailAlone("select 'a zero character: \0'")
+    expect((await app.deadLetters.list()).map(({ code }) => code)).toEqual(Array(15).fill('sql-failed'))
+  })
+
+  it('commands wait while their password is wrong', async () => {
+    const admin = new pg.Client(url)
+    await admin.connect()
+    afterTest(() => admin.end())
+    await admin.query("drop role if exists app; create role app superuser login password 'old'")
+    const hba = join(server.directory, 'pg_hba.conf')
+    writeFileSync(hba, `host all app 127.0.0.1/32 scram-sha-256\n${readFileSync(hba, 'utf8')}`)
+    await admin.query('select pg_reload_conf()')
+    const { app, write } = await open(url.replace('postgres@', 'app:old@'))
+    await admin.query("alter role app password 'new'")
+    const code = (): Promise<string> =>
+      admin
+        .query("select pg_terminate_backend(pid) from pg_stat_activity where usename = 'app'")
+        .then(() => codeOf(app.submit(write, { key: 'a' })))
+    await expect.poll(code, { timeout: 20_000 }).toMatch(/^engine-(refused|unavailable)$/)
+    await admin.query("alter role app password 'old'")
+    expect(await app.submit(write, { key: 'a' })).toMatchObject({ status: 'committed' })
+    expect(await app.deadLetters.list()).toEqual([])
   })
 
   it('a command is applied once when a pooler answers its commit with FATAL', async () => {
@@ -140,6 +181,26 @@ describe.skipIf(noMariadb !== null)(`MariaDB is beside home${because(noMariadb)}
 
   it('commands wait while the server is read-only', async () => {
     await (await open()).expectToWait(send('set global read_only = 1'), send('set global read_only = 0'))
+  })
+
+  it('commands wait while their password is wrong', async () => {
+    const change = (password: string) => async () => {
+      await admin.query(`alter user app@'127.0.0.1' identified by '${password}'`)
+      const [sessions] = await admin.query<mysql2.RowDataPacket[]>("select id from information_schema.processlist where user = 'app'")
+      // A session may have ended meanwhile.
+      if (password !== '') await Promise.allSettled(sessions.map(({ id }) => admin.query(`kill ${id}`)))
+    }
+    await (await open()).expectToWait(change('new'), change(''))
+  })
+
+  it('a command fails alone and at once, whichever failure of a server its trigger signals', async () => {
+    await admin.query(`use test; create table failing (number int primary key);
+      create trigger failing before insert on failing for each row
+      begin declare chosen int default new.number; signal sqlstate '45000' set mysql_errno = chosen, message_text = 'read-only'; end`)
+    const { app, expectToFailAlone } = await open()
+    const numbers = [1021, 1040, 1205, 1213, 1290, 1402, 1792, 2006, 9001]
+    for (const number of numbers) await expectToFailAlone(`insert into failing values (${number})`)
+    expect((await app.deadLetters.list()).map(({ code }) => code)).toEqual(numbers.map(() => 'sql-failed'))
   })
 
   it('commands wait while a switchover holds the global read lock', async () => {

@@ -8,6 +8,7 @@ import { newDatabase } from '../../test/support/shared-servers.ts'
 import { postgres } from '../entries/postgres.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { type AppOptions, accept, command, defineApp } from '../index.ts'
+import { raisingAsServer } from '../queue/processes/meddler.ts'
 import { pause } from '../std/backoff.ts'
 import { serverMissing } from '../testing/servers/index.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
@@ -42,7 +43,7 @@ async function shop(withFile: boolean, limits: AppOptions = {}) {
   url.username = `of_${url.pathname.slice(1)}`
   await admin.query(`create role ${url.username} superuser login`)
   const alterAccount = (change: string) => admin.query(`alter role ${url.username} ${change}`)
-  const proxy = await TcpProxy.to(Number(url.port))
+  const proxy = await TcpProxy.to(Number(new URL(await raisingAsServer(url.href)).port))
   afterTest(() => proxy.close())
   url.port = String(proxy.port)
   const stock = postgres('stock', { url: url.href, schema, connectTimeoutMs: 1_500 })

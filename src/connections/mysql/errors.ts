@@ -9,7 +9,7 @@ import { tlsFailure } from '../tls.ts'
 import { notNullNames, violated } from '../violated.ts'
 import type { ErrorCode } from '../../std/error-table.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import { errorMessage, fieldOf, isError } from '../../std/thrown.ts'
+import { errorMessage, fieldOf, isError, textFieldOf } from '../../std/thrown.ts'
 
 /** What the client throws. */
 export interface MysqlClientError extends Error {
@@ -37,6 +37,7 @@ export const errno = Object.freeze({
   xaRolledBack: 1402,
   xaTimedOut: 1613,
   xaDeadlock: 1614,
+  signalled: 1644,
   readOnlyTransaction: 1792,
   passwordExpired: 1820,
 })
@@ -82,7 +83,14 @@ const refusals: ReadonlyMap<number, string> = new Map([
 /** The number that the server has given an error, which is the client's or ours; null when there is none. */
 export function errnoOf(error: unknown): number | null {
   const number = HeadraceError.is(error) ? error.details?.['errno'] : fieldOf(error, 'errno')
-  return typeof number === 'number' && number > 0 ? number : null
+  if (typeof number !== 'number' || number <= 0) return null
+  return imitatesOutage(error, number) ? errno.signalled : number
+}
+
+/** SIGNAL may give any number. No failure of a server has a SQLSTATE of the classes for data, constraints and the user's own errors. */
+function imitatesOutage(error: unknown, number: number): boolean {
+  if (!/^(?:22|23|45)/.test(textFieldOf(error, 'sqlState'))) return false
+  return passing.has(number) || codes.has(number) || readOnly.has(number) || Math.trunc(number / 1_000) === 2
 }
 
 /** Numbers with which the server ends a COMMIT in the middle: shutdown, error during COMMIT, interrupted, killed. */
@@ -109,8 +117,9 @@ export function isReadOnly(error: unknown): boolean {
 /** Whether the connection is gone, so that nothing is known of what was under way on it. */
 export function isLost(error: unknown): boolean {
   if (!isError(error)) return false
-  const { fatal, errno: number, code } = error as MysqlClientError
-  if (number !== undefined && number > 0 && number < 2000 && number !== 1053 && number !== 1927 && number !== 1077) return false
+  const { fatal, code } = error as MysqlClientError
+  const number = errnoOf(error)
+  if (number !== null && number < 2000 && number !== 1053 && number !== 1927 && number !== 1077) return false
   return fatal === true || passing.has(number ?? 0) || /^(PROTOCOL_|E[A-Z]+$)/.test(code ?? '')
 }
 
@@ -196,8 +205,7 @@ function violatedNames(number: number, { sqlState = '', sqlMessage = '' }: Mysql
     // A check of MySQL.
     case 3819:
       return [quoted]
-    // SIGNAL.
-    case 1644:
+    case errno.signalled:
       if (sqlState.startsWith('23')) return [sqlMessage]
       break
     // An ambiguous column, which has the SQLSTATE of a constraint.

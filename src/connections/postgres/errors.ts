@@ -44,13 +44,28 @@ export const noneFreeText = 'timeout exceeded when trying to connect'
 
 export const sqlState = (error: unknown): string => textFieldOf(error, 'code')
 
+/**
+ * Whether a statement has caused an error whose SQLSTATE says that the server or the connection has failed. A function
+ * may RAISE any SQLSTATE, and a zero character in a statement's text violates the protocol. The session survives both.
+ */
+function imitatesOutage(error: unknown): boolean {
+  return (
+    /^(?:exec_stmt_raise|pq_(?:get|copy)msg\w+)$/.test(textFieldOf(error, 'routine')) &&
+    /^(?:08|25P|26|5[37]|E)/.test(sqlState(error)) &&
+    !isFatal(error)
+  )
+}
+
+const isFatal = (error: unknown): boolean => /^(FATAL|PANIC)/.test(textFieldOf(error, 'severity'))
+
 /** Whether the connection is gone, or about to be: what was under way may have happened or not. */
 export function connectionLost(error: unknown): boolean {
+  if (imitatesOutage(error)) return false
   const code = sqlState(error)
   // Without a SQLSTATE it is the client's own: a socket error, or a connection that was ended.
   if (!/^[0-9A-Z]{5}$/.test(code) || /^E[A-Z]{4}$/.test(code)) return true
   // A server may translate the severity. Then the usual codes tell, and else the socket, which closes next.
-  return /^(FATAL|PANIC)/.test(textFieldOf(error, 'severity')) || /^(08|57P|25P0[34])/.test(code)
+  return isFatal(error) || /^(08|57P|25P0[34])/.test(code)
 }
 
 /** Whether the code of an error that ends a session tells more than that: why none is begun, or that the disk is full. */
@@ -150,6 +165,7 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
       cause: error,
     })
 
+  if (imitatesOutage(error)) return make('sql-failed', `${said}${at}.`)
   if (connectionLost(error) && !tellsWhy(code, doing)) {
     // No second try mends it, though no server has said it: the client gives up while it connects.
     if (said.startsWith('SASL: SCRAM-SERVER-FIRST-MESSAGE: client password must be'))

@@ -454,6 +454,8 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       await branch.savepoint()
       expect(await codeOf(branch.database.insertMany('item', [{ id: 'huge', n: 1, note: 'x'.repeat(1024 ** 2) }]))).toBe('sql-failed')
       await branch.rollbackToSavepoint()
+      expect(await codeOf(branch.database.sql`select length(${'日'.repeat(400_000)})`)).toBe('sql-failed')
+      await branch.rollbackToSavepoint()
       const rows = Array.from({ length: 12 }, (_, index) => ({ id: `large${index}`, n: 1, note: '日'.repeat(100_000) }))
       expect(await branch.database.insertMany('item', rows)).toBe(12)
       await branch.abort()

@@ -1,7 +1,7 @@
 /** A TCP proxy for tests that reads along: it delays, changes or cuts at a certain word of a protocol. */
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
-import { onTestFinished } from 'vitest'
+import { onFinished } from '../../../test/support/concurrent.ts'
 
 /** What is passed on for a piece; null cuts its connection. Later pieces of that way wait for it. `up` is towards the server. */
 export type Meddle = (piece: Buffer, way: 'up' | 'down') => Buffer | null | Promise<Buffer>
@@ -27,10 +27,16 @@ export async function meddled(url: string, meddle: Meddle, { keepsOpen = false }
     pass(server, client, 'down')
   })
   await once(proxy.listen(0, '127.0.0.1'), 'listening')
-  onTestFinished(() => {
+  onFinished(() => {
     proxy.close()
     for (const socket of sockets) socket.destroy()
   })
   target.port = String((proxy.address() as AddressInfo).port)
   return target.href
 }
+
+/** The url of a PostgreSQL server on which every error that a function raises looks like one of the server itself. */
+export const raisingAsServer = (url: string): Promise<string> =>
+  meddled(url, (piece, way) =>
+    way === 'down' ? Buffer.from(piece.toString('latin1').replaceAll('Rexec_stmt_raise', 'Rother_c_routine'), 'latin1') : piece,
+  )
