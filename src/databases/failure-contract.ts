@@ -21,7 +21,7 @@ export const failedBegins = new WeakSet<HeadraceError>()
 
 /** Whether the server has refused a connection, for its account or its database. A statement can end with the same codes, and then they are its own. */
 export function isShutOut({ code, details }: HeadraceError): boolean {
-  return details?.['connecting'] === true && (code === 'engine-refused' || code === 'sql-failed')
+  return details?.['connecting'] === true && (code === 'engine-refused' || code === 'engine-failed' || code === 'sql-failed')
 }
 
 /** Whether the server has answered that it has no room for one more. */

@@ -22,6 +22,7 @@
  */
 import type { Database } from '../databases/contract.ts'
 import type { Decision, PartitionEpoch, Participant, ParticipantHandle } from '../databases/participant-contract.ts'
+import { pause } from '../std/backoff.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { isPassing } from '../std/insist.ts'
 import { Lifetime } from '../std/lifetime.ts'
@@ -243,9 +244,16 @@ class WideBatch implements Batch {
   }
 
   async stalled(ms: number): Promise<boolean> {
-    const isStalled = await this.#failures.stalled(ms)
+    const isStalled = (await this.#failures.stalled(ms)) || (await this.#isSlowToBegin(ms))
     if (isStalled) this.#ends.troubled()
     return isStalled
+  }
+
+  /** A server may answer on its open connections while it delays logins. A branch that the handler has only just asked for gets `ms`. */
+  async #isSlowToBegin(ms: number): Promise<boolean> {
+    if (this.#global.isBeginning?.() !== true) return false
+    await pause(ms)
+    return this.#global.isBeginning()
   }
 
   database(name: string): Database {

@@ -138,6 +138,16 @@ describe.skipIf(noPostgres !== null).each(roles)(`PostgreSQL %s${because(noPostg
     expect(await app.deadLetters.list()).toEqual([])
   })
 
+  it('a command is not blamed for the time that it takes to get a transaction, as after a slow login', async () => {
+    let slowUntil = 0
+    const through = await meddled(url, (piece) =>
+      piece.includes('begin isolation level') ? pause(Math.max(0, slowUntil - performance.now())).then(() => piece) : piece,
+    )
+    const { app, hasty } = await open(through)
+    slowUntil = performance.now() + 2_500
+    expect(await app.submit(hasty, { key: 'a' })).toMatchObject({ status: 'committed' })
+  })
+
   it('a command is applied once when a pooler answers its commit with FATAL', async () => {
     const fields = Buffer.from('SFATAL\0CXX000\0Mconnection to database closed\0\0')
     const fatal = Buffer.concat([Buffer.from([0x45, 0, 0, 0, fields.length + 4]), fields])

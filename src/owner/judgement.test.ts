@@ -220,6 +220,7 @@ describe('an error of the storage', () => {
     ['engine-refused', 'neither'],
     ['sql-failed', 'neither'],
     ['row-locked', 'neither'],
+    ['engine-failed', 'outage', { connecting: true }],
   ])('with the code %s is classified as %s', (code, kind, details) => {
     const error = errorOf(code, details)
     expect([isOutage(error), isFatal(error)]).toEqual([kind === 'outage', kind === 'fatal'])
@@ -258,6 +259,7 @@ describe('an error of the storage', () => {
     ['a commit with an unknown result', true, errorOf('engine-unavailable', {}, errorOf('transaction-unknown'))],
     ['a lost connection as its cause', true, errorOf('engine-unavailable', {}, errorOf('engine-unavailable'))],
     ['a timeout as its cause', false, errorOf('engine-unavailable', {}, errorOf('engine-timeout'))],
+    ['a failed login', false, errorOf('engine-unavailable', { connecting: true })],
     ['a full disk', false, errorOf('disk-full')],
     ['a temporary file that fills the disk', true, new HeadraceError('disk-full', 'could not write to file "base/pgsql_tmp/pgsql_tmp1.0"')],
   ])('that reports %s may be caused by a command: %s', (_, expected, error) => {

@@ -97,7 +97,7 @@ export function mayBeItsOwn(error: HeadraceError): boolean {
   if (error.code !== 'engine-unavailable') return isOfTemporaryFile(error)
   if (isOfReadOnlyTransaction(error)) return true
   const { cause } = error
-  if (isCrowded(error) || readOnlyDatabase(error) !== null) return false
+  if (error.details?.['connecting'] === true || isCrowded(error) || readOnlyDatabase(error) !== null) return false
   if (!HeadraceError.is(cause)) return true
   return cause.code === 'transaction-unknown' || mayBeItsOwn(cause)
 }

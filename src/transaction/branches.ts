@@ -53,6 +53,10 @@ export class Branches {
     return this.#vote
   }
 
+  get isBeginning(): boolean {
+    return this.#beginning.size > this.#begun.size
+  }
+
   get(name: string): Branch | undefined {
     return this.#begun.get(name)
   }

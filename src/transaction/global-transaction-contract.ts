@@ -42,6 +42,8 @@ export interface GlobalTransaction extends AsyncDisposable {
   client(name: string): Promise<unknown>
   /** Changes `lockTimeoutMs` for the statements that follow, as `Branch.waitForRows` does. Not inside a savepoint. */
   waitForRows?(ms: number): Promise<void>
+  /** Whether a database was called whose branch has not begun yet, for example because its login is slow. */
+  isBeginning?(): boolean
   savepoint(): Promise<void>
   rollbackToSavepoint(): Promise<void>
   /** Throws the error of a statement that failed since the savepoint; the savepoint then stays open. */

@@ -124,6 +124,10 @@ export class OpenTransaction implements GlobalTransaction {
     await this.#branches.waitForRows(ms)
   }
 
+  isBeginning(): boolean {
+    return this.#branches.isBeginning
+  }
+
   async savepoint(isOwn?: () => boolean): Promise<void> {
     this.#mustBeOpen()
     await this.#branches.savepoint(isOwn)
