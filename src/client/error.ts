@@ -10,11 +10,14 @@ export interface ClientErrorOptions {
 
 /**
  * A call that failed. Of a command, three codes say that it may take effect all
- * the same; after every other code nothing was written:
+ * the same:
  *
  * - `outcome-unknown`: it may have been applied or not.
  * - `outcome-pending`: it is safe, and will be applied.
  * - `wait-aborted`: the signal ended the wait, not the command.
+ *
+ * After every other code, this call wrote nothing. An earlier call with the same id
+ * may have been applied, for example if the code is retryable.
  *
  * To learn the outcome, call it again with the same input and `id`.
  *

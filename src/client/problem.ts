@@ -28,7 +28,7 @@ export function isServed({ status, text }: Reply): boolean {
   return outcome === 'rejected' || outcome === 'failed'
 }
 
-/** Codes with a status from 500 that promise that nothing was written. */
+/** Codes with a status from 500 that promise that this request wrote nothing. */
 const unwritten: ReadonlySet<unknown> = new Set(['queue-full', 'queue-slow', 'key-blocked', 'identify-failed', 'not-ready'])
 
 /** Whether a request that brought this reply, and no outcome, may have had its effect all the same. */

@@ -103,6 +103,7 @@ describe('an edge before an owner that refuses', () => {
     expect(refused(new HeadraceError('key-blocked'))).toBeUndefined()
     expect(refused(new HeadraceError('input-invalid'))).toBeUndefined()
     const rate = new HeadraceError('rate-limited', '', { details: { of: 'tenant' } })
+    for (let asked = 0; asked < 50; asked++) expect(refused(rate)).toBeUndefined()
     expect(refused(rate)).toBe('rate-limited')
     for (let asked = 0; asked < 150; asked++) expect(refused(rate, 'buy', 'b')).toBeUndefined()
     expect(refused(rate, 'look')).toBeUndefined()

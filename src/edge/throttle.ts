@@ -12,6 +12,8 @@
  * There is one credit for the commands of one name, and one for those of each of
  * its tenants: the first holds back many tenants with one command each, the
  * second holds back a greedy one, and leaves the others alone.
+ *
+ * An edge looks up no ids. All of its refusals are retryable, and say nothing about earlier attempts.
  */
 import type { Registry } from 'prom-client'
 import { Counters } from '../observe/series.ts'
@@ -25,6 +27,8 @@ const creditOfTaken = 1.2
 const creditPerMs = 0.02
 /** What all tenants of a command have together when one of them is refused first: the others are not held back for a greedy one before it is itself. */
 const creditOfAll = 100
+/** The first credit of a tenant after a refusal that may last for hours. Only the owner can recognize a resent command, so only a flood is held back. */
+const creditBeforeFlood = 100
 /** Who has saved up as much is held back no more. */
 const creditMax = 1_000
 /** Credits that are kept at once; past it the first is forgotten. */
@@ -91,7 +95,7 @@ export class Throttle {
     const problem = problemOf(error)
     const refusal = { problem, text: JSON.stringify(problem) }
     const [all, ofTenant] = namesOf(command, tenant)
-    this.#refuse(ofTenant, refusal, 1)
+    this.#refuse(ofTenant, refusal, error.code === 'rate-limited' || error.code === 'queue-full' ? creditBeforeFlood : 1)
     if (error.code !== 'rate-limited') this.#refuse(all, refusal, creditOfAll)
   }
 

@@ -127,6 +127,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       const { waiting, waitingBytes } = await again.counts()
       assert.deepEqual([waiting, waitingBytes], [1_001, 21_000])
       for (const id of ['id-500', 'id-501', 'id-1001']) assert.equal((await again.waiting(id))?.id, id)
+      assert.deepEqual([...(await again.waitingAmong(['id-500', 'id-0', 'id-501'])).keys()].sort(), ['id-500', 'id-501'])
     })
 
     onStore('keep their texts as they are', async (open) => {

@@ -307,6 +307,8 @@ export interface Home {
   outcomes(ids: readonly string[]): Promise<Map<string, StoredOutcome>>
   /** The command that home keeps under this id. */
   waiting(id: string): Promise<KnownId | null>
+  /** As `waiting`, for many ids in one read. */
+  waitingAmong(ids: readonly string[]): Promise<Map<string, KnownId>>
   /** Costs the same however much waits. */
   counts(): Promise<HomeCounts>
   /** As the last commit that had `positions` gave them; null when none had. */

@@ -122,7 +122,7 @@ export class Connection implements WayBack {
       const verdict = past?.verdict(client, each.number) ?? (watch?.follows === true && each.mayBeOld ? 'doubted' : null)
       if (verdict === null && each.isOfCaller) together.push(each)
       else if (verdict === 'guilty')
-        each.refused(new HeadraceError('handler-failed', "The app's process died while it validated this input. Nothing was applied."))
+        each.refused(new HeadraceError('handler-failed', "The app's process died while it validated this input."))
       else {
         // Alone, so that it is known by its name if it ends this process, too; and after those before it.
         this.#startAll(together.splice(0), watch, false)

@@ -76,10 +76,12 @@ describe.skipIf(missing !== null)(`an old node${because(missing)}`, () => {
     const address = { command: 'new', tenant: 'default', id: '2' }
     for (const app of [old, newer]) {
       const asked = [app.link.outcome(address), app.link.awaitOutcome(address, AbortSignal.timeout(15_000))]
-      expect(await Promise.all([send(app, 'new', '1'), ...asked.map(codeOf)])).toEqual(['not-ready', 'not-ready', 'not-ready'])
+      expect(await Promise.all([send(app, 'new', '3'), ...asked.map(codeOf)])).toEqual(['not-ready', 'not-ready', 'not-ready'])
+      // A resend gets its stored outcome from an owner that does not have the command.
+      expect(await send(app, 'new', '1')).toBe('b')
     }
     await newer.link.operations.drain('b', false)
-    await expect.poll(() => send(old, 'new', '1'), { timeout: 15_000 }).toBe('b')
+    await expect.poll(() => send(old, 'new', '3'), { timeout: 15_000 }).toBe('b')
   })
 
   it('passes a bulk request and a query on to a newer owner, and denies what no node has', async () => {
@@ -118,7 +120,7 @@ describe.skipIf(missing !== null)(`an old node${because(missing)}`, () => {
     const beats = async (): Promise<number> => Number((await client.query('select beat from headrace.headrace_node')).rows[0].beat)
     const before = await beats()
     const codes: string[] = []
-    const sent = Array.from({ length: 1_200 }, async (_, n) => codes.push(await send(old, `none-${n}`, '1')))
+    const sent = Array.from({ length: 1_200 }, async (_, n) => codes.push(await send(old, `none-${n % 600}`, '1')))
     await new Promise(setImmediate)
     expect(codes).toHaveLength(200)
     await Promise.all(sent)

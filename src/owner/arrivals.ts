@@ -1,30 +1,41 @@
 /**
  * Commands that came, and are not among what waits yet: a schema takes time to
- * check them, or they are refused, and an earlier owner may have applied them.
+ * check them, or they are about to be refused, and may have been accepted before.
  *
  *   arrived ──checked──> let in (waiting.ts, or the queue in front)
- *      └────refused────> told so; if it was sent before, told what became of it
+ *      └────refused────> id looked up ──> told what became of the same command, or else refused
  *
  * Those of one name are let in in the order in which they came. Other names do not
  * wait: the key is not known before the check, so one slow schema would hold up all.
+ *
+ * A refusal that is not retryable is reported only after a lookup of the id. A retryable
+ * refusal says nothing about earlier attempts, so it may go without one.
  */
 import type { Caller, CommandAddress, CommandMessage, Taken } from '../link/contract.ts'
 import { detach } from '../std/detach.ts'
+import type { ErrorCode } from '../std/error-table.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Checked } from './accept.ts'
 import { isFatal } from './judgement.ts'
-import { reportRefusal } from './report.ts'
 import { type Told, Waiter } from './waiter.ts'
 
+/** So many refused commands may wait for a lookup even if inFlightMax is lower. */
+const lookupsMin = 1_000
+
+/** These pass within moments, and come when the owner has no time to spare: their ids are not looked up. */
+const ofOverload: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['overloaded', 'queue-slow'])
+
 export interface ArrivalsParts {
-  /** The name of the app. */
-  readonly app: string
+  /** Also bounds the refused commands that wait for the lookup of their id, or for the command that was accepted under it. */
+  readonly inFlightMax: number
   /** Throws what refuses the command. */
   readonly letIn: (checked: Checked, message: CommandMessage, caller: Caller) => Taken
-  /** Resolves with what became of a command that an earlier owner has taken; with null when none has. */
-  readonly past: (message: CommandMessage, keepAsked: AbortSignal) => Promise<Told | null>
-  /** A command has gone, and its caller was told why. Others may wait for its id. */
-  readonly refused: (address: CommandAddress, error: HeadraceError) => void
+  /** As `past` of known-ids.ts. */
+  readonly past: (arrival: Arrival, refusal: HeadraceError) => Promise<Told | null>
+  /** A command is not let in. Others may wait for its id. */
+  readonly gone: (address: CommandAddress, error: HeadraceError) => void
+  /** The caller of a command that was not let in is told this. */
+  readonly answered: (message: CommandMessage, told: Told) => void
 }
 
 export class Arrival extends Waiter implements Taken {
@@ -35,6 +46,10 @@ export class Arrival extends Waiter implements Taken {
   constructor(message: CommandMessage, caller: Caller) {
     super(caller)
     this.message = message
+  }
+
+  get keepAsked(): boolean {
+    return this.#keep
   }
 
   keep(): void {
@@ -51,7 +66,10 @@ export class Arrival extends Waiter implements Taken {
 
 export class Arrivals {
   readonly #parts: ArrivalsParts
+  /** The commands that are being checked. */
   readonly #here = new Set<Arrival>()
+  /** The commands whose refusal waits for a lookup. */
+  readonly #refusing = new Set<Arrival>()
   /** Resolves when the last command of this name has gone that takes time to check. */
   readonly #checking = new Map<string, Promise<void>>()
 
@@ -61,7 +79,7 @@ export class Arrivals {
 
   /** How many callers wait here. */
   get size(): number {
-    return this.#here.size
+    return this.#here.size + this.#refusing.size
   }
 
   /** Whether a command is here under this id. */
@@ -87,7 +105,8 @@ export class Arrivals {
 
   /** Lets a command in when it is checked, and those of its name have gone that came before. */
   add(checking: Checked | Promise<Checked>, message: CommandMessage, caller: Caller): Taken {
-    const arrival = this.#arrive(message, caller)
+    const arrival = new Arrival(message, caller)
+    this.#here.add(arrival)
     const gone = this.#letIn(arrival, checking, this.#checking.get(message.command))
     this.#checking.set(message.command, gone)
     detach(
@@ -98,23 +117,19 @@ export class Arrivals {
     return arrival
   }
 
-  /** Refuses a command; if it was sent before, not until it is known that no earlier owner has taken it. */
+  /** Refuses a command, unless the same command was accepted before. */
   refuse(message: CommandMessage, caller: Caller, cause: unknown): Taken {
-    const arrival = message.again ? this.#arrive(message, caller) : new Arrival(message, caller)
-    detach(this.#refuse(arrival, cause))
+    const arrival = new Arrival(message, caller)
+    // The first copy of the command may be among those that are being checked.
+    detach(this.#refuse(arrival, cause, this.#checking.get(message.command)))
     return arrival
   }
 
   /** Refuses everybody who is here. What is checked later is not let in. */
   close(error: HeadraceError): void {
-    for (const arrival of this.#here) arrival.tell(error)
+    for (const arrival of [...this.#here, ...this.#refusing]) arrival.tell(error)
     this.#here.clear()
-  }
-
-  #arrive(message: CommandMessage, caller: Caller): Arrival {
-    const arrival = new Arrival(message, caller)
-    this.#here.add(arrival)
-    return arrival
+    this.#refusing.clear()
   }
 
   /** Never rejects. */
@@ -130,30 +145,49 @@ export class Arrivals {
       this.#here.delete(arrival)
     } catch (error) {
       await before
+      this.#here.delete(arrival)
       detach(this.#refuse(arrival, error))
     }
   }
 
   /** Never rejects. */
-  async #refuse(arrival: Arrival, cause: unknown): Promise<void> {
+  async #refuse(arrival: Arrival, cause: unknown, before?: Promise<void>): Promise<void> {
     const { message } = arrival
     const error = HeadraceError.is(cause) ? cause : new HeadraceError('internal', undefined, { cause })
-    reportRefusal(this.#parts.app, message, error)
-    arrival.tell(message.again ? await this.#past(arrival, error) : error)
-    this.#here.delete(arrival)
-    this.#parts.refused(message, error)
+    this.#parts.gone(message, error)
+    if (arrival.caller === null) return
+    const told = this.#withoutLookup(message, error) ?? (await this.#lookUp(arrival, error, before))
+    if (arrival.caller === null) return
+    this.#parts.answered(message, told)
+    arrival.tell(told)
   }
 
-  /** An earlier owner may have taken it, whatever this one thinks of it. */
-  async #past(arrival: Arrival, error: HeadraceError): Promise<Told> {
-    const keepAsked = new AbortController()
-    arrival.goesOn({ keep: () => keepAsked.abort() })
+  /** Null when the id is to be looked up. Lines of bulk requests and what is sent again have limits of their own. */
+  #withoutLookup({ again, patient }: CommandMessage, error: HeadraceError): HeadraceError | null {
+    if (again) return null
+    if (ofOverload.has(error.code)) return error
+    if (patient || this.#refusing.size < Math.max(lookupsMin, this.#parts.inFlightMax)) return null
+    return error.retryable ? error : tooManyLookups
+  }
+
+  /** Never rejects. */
+  async #lookUp(arrival: Arrival, error: HeadraceError, before: Promise<void> | undefined): Promise<Told> {
+    this.#refusing.add(arrival)
     try {
-      return (await this.#parts.past(arrival.message, keepAsked.signal)) ?? error
+      if (before !== undefined && !error.retryable) await before
+      return (await this.#parts.past(arrival, error)) ?? error
     } catch (cause) {
       // Home is lost or left: the next owner knows.
       if (HeadraceError.is(cause) && (cause.code === 'stopping' || isFatal(cause))) return cause
-      return new HeadraceError('outcome-unknown', undefined, { cause })
+      return error.retryable && !arrival.message.again ? error : new HeadraceError('outcome-unknown', undefined, { cause })
+    } finally {
+      this.#refusing.delete(arrival)
     }
   }
 }
+
+const tooManyLookups = new HeadraceError(
+  'overloaded',
+  'Too many refused commands are waiting for a lookup of their ids (inFlightMax). Send the command again after the pause.',
+  { retryAfterMs: 1_000 },
+)

@@ -67,6 +67,13 @@ export class Callers {
     return this.#unshown.has(id) || this.committing.some(({ entry }) => entry.id === id)
   }
 
+  /** The ids for which `hides` is true, found in one walk through the batch. */
+  hiddenAmong(ids: ReadonlySet<string>): Set<string> {
+    const hidden = new Set([...ids].filter((id) => this.#unshown.has(id)))
+    for (const { entry } of this.committing) if (ids.has(entry.id)) hidden.add(entry.id)
+    return hidden
+  }
+
   /** Nobody hears this outcome until it is shown. */
   hide(outcome: StoredOutcome): void {
     this.#unshown.set(outcome.id, outcome)

@@ -77,7 +77,7 @@ it('whoever waits for a command that its schema refuses hears that there is none
   expect(await waiting).toBe('outcome-missing')
 })
 
-describe('a command that is sent again, and that this owner would refuse,', () => {
+describe('a command that is sent again past the rate of its key', () => {
   const rates = { key: { commands: 2, seconds: 3_600 } }
 
   it('gets the outcome of its own input alone', async () => {
@@ -96,7 +96,7 @@ describe('a command that is sent again, and that this owner would refuse,', () =
     await n.app.enqueue(n.run, { key: 'a', value: 2 }, { id: 'x' })
     const again = (value: number) => take(n.app, 'note.run', { key: 'a', value }, { id: 'x', again: true })
     const same = again(2)
-    await expect.poll(async () => (await n.app.status()).inFlight).toBe(2)
+    await expect.poll(async () => (await n.app.status()).inFlight).toBe(1)
     await same.kept()
     expect(await codeOf(again(3).outcome)).toBe('id-reused')
   })
@@ -120,6 +120,7 @@ it('whoever asks for a dead letter while it is redriven hears that it waits', as
     // As on a server: others see what is committed before the owner has heard of it.
     home: {
       waiting: async (id) => (heard ? { id, known: 'waiting', digest: '' } : null),
+      waitingAmong: async () => new Map(),
       outcomes: async () => new Map(moved ? [] : [['thing.put/default/x', {} as never]]),
       async redrive() {
         moved = true
@@ -133,6 +134,7 @@ it('whoever asks for a dead letter while it is redriven hears that it waits', as
     mayBeQueued: () => false,
     lateMs: 0,
     lookForNext: undefined,
+    stopped: soon(),
   })
   const redriving = ids.redrive([1])
   const asked = ids.state({ command: 'thing.put', tenant: 'default', id: 'x' })
@@ -146,23 +148,24 @@ describe('an owner that knows no id, while home is away', () => {
   const address = { command: 'thing.put', tenant: 'default', id: 'x' }
 
   function owner(lateMs: number) {
-    const callers = { hides: () => false, closed: null as Error | null }
+    const callers = { hides: () => false, hiddenAmong: () => new Set(), closed: null as Error | null }
     const lookForNext = vi.fn((): Promise<void> => Promise.reject(new HeadraceError('engine-unavailable')))
     const ids = new KnownIds({
       commands: new Map([['thing.put', {} as never]]),
-      home: { waiting: async () => null, outcomes: async () => new Map(), redrive: async () => [] },
-      waiting: { has: () => false, callers } as never,
+      home: { waiting: async () => null, waitingAmong: async () => new Map(), outcomes: async () => new Map(), redrive: async () => [] },
+      waiting: { has: () => false, isAwaited: () => false, everywhere: [], callers } as never,
       arrivals: { has: () => false },
       mayBeQueued: () => false,
       lateMs,
       lookForNext,
+      stopped: soon(),
     })
     return { ids, callers, lookForNext, untilAskedAgain: () => expect.poll(() => lookForNext.mock.calls.length).toBeGreaterThan(1) }
   }
 
   it.each([
     ['a question', (ids: KnownIds) => ids.state(address)],
-    ['a command that is sent again', (ids: KnownIds) => ids.past({ ...address, input: '{}' } as never, soon())],
+    ['a final refusal', (ids: KnownIds) => ids.past({ message: address } as never, new HeadraceError('input-invalid'))],
   ])('lets %s wait, and refuses it when it hears of the next owner', async (_, ask) => {
     const { ids, callers, untilAskedAgain } = owner(0)
     const asked = codeOf(ask(ids))

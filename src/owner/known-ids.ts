@@ -13,24 +13,25 @@
  */
 import type { AnyCommand } from '../app/command.ts'
 import { type Home, type Redriven, readPatience } from '../home/contract.ts'
-import type { Caller, CommandAddress, CommandMessage, OutcomeState, Settled } from '../link/contract.ts'
+import type { Caller, CommandAddress, OutcomeState, Settled } from '../link/contract.ts'
 import { pause } from '../std/backoff.ts'
 import { deferred } from '../std/deferred.ts'
 import { detach } from '../std/detach.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { insist, isPassing } from '../std/insist.ts'
-import { digestOfJson, isSameInput } from '../std/json-digest.ts'
-import { parseJson } from '../std/json-input.ts'
+import { Rounds } from '../std/rounds.ts'
+import { late, within } from '../std/within.ts'
 import { abortable } from './abortable.ts'
 import { checkAddress, knownCommand } from './accept.ts'
-import type { Arrivals } from './arrivals.ts'
+import type { Arrival, Arrivals } from './arrivals.ts'
+import { type Found, hasDigest, IdLookups, possibleId } from './id-lookups.ts'
 import { idReused, scopedId } from './outcome.ts'
 import type { Told } from './waiter.ts'
 import type { Waiting } from './waiting.ts'
 
 export interface KnownIdsParts {
   readonly commands: ReadonlyMap<string, AnyCommand>
-  readonly home: Pick<Home, 'waiting' | 'outcomes' | 'redrive'>
+  readonly home: Pick<Home, 'waiting' | 'waitingAmong' | 'outcomes' | 'redrive'>
   readonly waiting: Waiting
   readonly arrivals: Pick<Arrivals, 'has'>
   /** Whether the queue in front may have a command under this id. */
@@ -39,25 +40,32 @@ export interface KnownIdsParts {
   readonly lateMs: number
   /** As `OwnerParts` has it. */
   readonly lookForNext: (() => Promise<void>) | undefined
+  /** Aborts when the owner stops. */
+  readonly stopped: AbortSignal
 }
 
-/** With the digest of the input that an outcome is of. */
-type Known = Exclude<OutcomeState, Settled> | (Extract<OutcomeState, Settled> & { readonly digest: string })
 type Look = () => Promise<OutcomeState>
 
 /** How often it is looked whether the queue can still have a command, in milliseconds. */
 const queueLookMs = 250
+/** The longest delay of a retryable refusal by the lookup of its id, in milliseconds. */
+const optionalLookupMsMax = 500
+/** The longest wait of a final refusal until the queue in front has delivered what it had before this owner, in milliseconds. */
+const queueWaitMsMax = 5_000
 
 export class KnownIds {
   readonly #parts: KnownIdsParts
   /** On the monotonic clock. */
   readonly #lateUntil: number
+  readonly #lookups: IdLookups
+  readonly #ownerChecks = new Rounds(() => this.#mustBeOwner())
   readonly #redrives = { begun: 0, ended: 0 }
   /** The last redrive. Never rejects. */
   #redriving: Promise<unknown> = Promise.resolve()
 
   constructor(parts: KnownIdsParts) {
     this.#parts = parts
+    this.#lookups = new IdLookups(parts)
     this.#lateUntil = performance.now() + parts.lateMs
   }
 
@@ -68,8 +76,7 @@ export class KnownIds {
     // Before the looks: it may come while they wait.
     const isOnItsWay = this.#parts.arrivals.has(address) || this.#lateMs > 0
     const taken = await this.#taken(idOf(address))
-    if (taken.state === 'done') return { state: 'done', status: taken.status, body: taken.body }
-    if (taken.state === 'pending') return taken
+    if (taken.state !== 'unknown') return taken
     await this.#mustBeOwner()
     return { state: isOnItsWay ? 'pending' : 'unknown' }
   }
@@ -81,26 +88,54 @@ export class KnownIds {
     return outcome
   }
 
-  /** Waits for what became of a command that an earlier owner has taken; null when none has. Once `keepAsked` aborts, it is enough that home keeps it. */
-  async past(message: CommandMessage, keepAsked: AbortSignal): Promise<Told | null> {
-    const id = idOf(message)
-    const { input } = message
-    const digest = digestIn(input)
-    if (digest === null) return null
-    const look = (): Promise<Known> => this.#taken(id)
-    for (;;) {
-      const isEnough = keepAsked.aborted
-      const known = await look()
-      if (known.state === 'unknown') return this.#mustBeOwner().then(() => null)
-      if (known.state === 'done') return isSameInput(known.digest, { digest, input }) ? known : idReused({ id })
-      const kept = await this.#parts.home.waiting(id)
-      if (kept !== null && kept.digest !== digest) return idReused({ id })
-      if (kept !== null && isEnough) return 'kept'
-      // What is heard may be of another input: the next look tells.
-      await this.#hear(id, look, isEnough ? undefined : keepAsked).catch((error: unknown) => {
-        if (!HeadraceError.is(error) || error.code !== 'wait-aborted') throw error
-      })
+  /**
+   * The response to a command that is about to be refused, if the same command was accepted before: its outcome, or
+   * 'kept' if the caller asks for no more than that. Null when the refusal stands. Rejects when that cannot be known.
+   *
+   * The caller schema hides nothing here, because every caller of a tenant can request the outcome by its id.
+   */
+  async past(arrival: Pick<Arrival, 'message' | 'caller' | 'keepAsked'>, refusal: HeadraceError): Promise<Told | null> {
+    const { message } = arrival
+    const id = possibleId(message)
+    if (id === null) return null
+    const mustKnow = message.again || !refusal.retryable
+    // Nodes ask home themselves before they deny a name (`nodes/other-names.ts`).
+    const mustBeOwner = message.again || (mustKnow && refusal.code !== 'command-unknown')
+    // A caller who may not send this input learns nothing about the input that the id was used with.
+    const ofOtherInput = (): Told | null => (refusal.retryable ? idReused({ id }) : null)
+    const queueWaitEndsAt = performance.now() + queueWaitMsMax
+    if (!mustKnow && this.#lookups.isBehind) return null
+    let found = await (mustKnow ? this.#find(id) : within(this.#find(id), optionalLookupMsMax))
+    for (; found !== late; found = await this.#find(id)) {
+      if (found.state === 'done') return hasDigest(message, found.outcome.digest) ? found.outcome : ofOtherInput()
+      if (found.state === 'kept' && !hasDigest(message, found.digest)) return ofOtherInput()
+      if (found.state === 'kept' && arrival.keepAsked) return 'kept'
+      if (found.state === 'unknown') return mustBeOwner ? this.#ownerChecks.next().then(() => null) : null
+      if (found.state === 'perhaps-queued' && !message.again) {
+        // Only a final 4xx tells the caller that the command will never be applied.
+        if (refusal.retryable || refusal.status >= 500) return null
+        if (performance.now() >= queueWaitEndsAt) return new HeadraceError('outcome-unknown', undefined, { cause: refusal })
+      }
+      await this.#lookups.nextPoll()
+      if (this.#parts.stopped.aborted) throw new HeadraceError('stopping')
+      if (arrival.caller === null) break
     }
+    return null
+  }
+
+  /** As `#taken`, in rounds that are shared. */
+  async #find(id: string): Promise<Found | { readonly state: 'perhaps-queued' }> {
+    const { waiting, mayBeQueued } = this.#parts
+    const { ended } = this.#redrives
+    const isPerhapsQueued = mayBeQueued(id)
+    const isAwaited = waiting.isAwaited(id)
+    const found = await this.#lookups.find(id)
+    if (found.state !== 'unknown') return found
+    if (isAwaited) return { state: 'running' }
+    if (isPerhapsQueued) return { state: 'perhaps-queued' }
+    if (this.#redrives.begun === ended) return found
+    await this.#redriving
+    return this.#find(id)
   }
 
   /** A command under this id was refused: whoever waits by the id alone looks again. */
@@ -140,14 +175,14 @@ export class KnownIds {
     return null
   }
 
-  async #taken(id: string): Promise<Known> {
+  async #taken(id: string): Promise<OutcomeState> {
     const { home, waiting, mayBeQueued } = this.#parts
     const { ended } = this.#redrives
     const waits = mayBeQueued(id) || waiting.has(id) || (await home.waiting(id)) !== null
     const outcome = (await home.outcomes([id])).get(id)
     // Asked last: it may have been decided since the first look.
     if (waiting.callers.hides(id)) return { state: 'pending' }
-    if (outcome !== undefined) return { state: 'done', status: outcome.status, body: outcome.body, digest: outcome.digest }
+    if (outcome !== undefined) return { state: 'done', status: outcome.status, body: outcome.body }
     if (waits) return { state: 'pending' }
     if (this.#redrives.begun === ended) return { state: 'unknown' }
     // A redrive moves a command from its outcome back to what waits, against the order of the looks.
@@ -166,7 +201,7 @@ export class KnownIds {
   }
 
   /** Waits to be told; null when it is time to look again. */
-  async #hear(id: string, look: Look, signal: AbortSignal | undefined): Promise<Settled | null> {
+  async #hear(id: string, look: Look, signal: AbortSignal): Promise<Settled | null> {
     const { callers } = this.#parts.waiting
     const { promise, resolve, reject } = deferred<Settled | null>()
     // It may be refused before anybody listens.
@@ -191,15 +226,6 @@ export class KnownIds {
       over.abort()
       callers.unawait(id, caller)
     }
-  }
-}
-
-/** Null for an input that no owner can have taken. */
-function digestIn(input: string): string | null {
-  try {
-    return digestOfJson(parseJson(input, { name: 'The input' }))
-  } catch {
-    return null
   }
 }
 

@@ -57,6 +57,7 @@ import { RoomWatch } from './room/watch.ts'
 import { Stalls } from './stalls.ts'
 import { TenantCounts } from './tenant-counts.ts'
 import { Redrives } from './redrives.ts'
+import { reportRefusal } from './report.ts'
 import { TroubleLog } from './trouble-log.ts'
 import { Troubles } from './troubles.ts'
 import { oldestUnparkedMs, ownerVitals, troubleIn } from './vitals.ts'
@@ -140,12 +141,14 @@ export class Owner implements Link {
       fail: (error) => this.#fail(error),
     })
     this.#arrivals = new Arrivals({
-      app: definition.name,
+      inFlightMax: definition.options.inFlightMax,
       letIn: (checked, message, caller) => this.#letIn(checked, message, caller),
-      past: (message, keepAsked) => this.#ids.past(message, keepAsked),
-      refused: (address, error) => {
-        this.tenants.refused(address.tenant, error.code)
-        this.#ids.refused(address, error)
+      past: (arrival, refusal) => this.#ids.past(arrival, refusal),
+      gone: (address, error) => this.#ids.refused(address, error),
+      answered: (message, told) => {
+        if (!(told instanceof HeadraceError)) return this.#reportTaken(message)
+        reportRefusal(definition.name, message, told)
+        this.tenants.refused(message.tenant, told.code)
       },
     })
     const queue = parts.queues.commands
@@ -158,6 +161,7 @@ export class Owner implements Link {
       mayBeQueued: (id) => this.#lines?.has(id) === true || queue?.mayHold(id) === true,
       lateMs: parts.lateMs,
       lookForNext: parts.lookForNext,
+      stopped: this.#life.signal,
     })
     this.#recovered = { waiting: waiting.load.inHome, redone: home.redone }
     const { stalls, tenants } = this
@@ -233,24 +237,30 @@ export class Owner implements Link {
 
   #letIn(checked: Checked, message: CommandMessage, caller: Caller): Taken {
     const names = { tenant: message.tenant, key: checked.key }
-    this.#rates.check(message.command, names)
+    if (message.again && !this.#wasLetIn(caller)) this.#rates.checkBacklog(message.command, names)
+    else this.#rates.check(message.command, names)
     const taken = (this.#lines ?? this.#waiting).add(checked, message, caller)
     // A client that has lost its connection sends again what was counted.
-    if (!this.#wasLetIn(caller) || !message.again) this.#rates.count(message.command, names)
-    this.tenants.taken(message.tenant)
-    tell('headrace:admission', () => ({ app: this.#parts.definition.name, command: message.command, answer: 'taken' }))
+    if (!message.again || !this.#wasLetIn(caller)) this.#rates.count(message.command, names)
+    this.#noteLetIn(caller)
+    this.#reportTaken(message)
     return taken
   }
 
-  /** Remembers what a client has sent, and tells whether this owner had let it in before. */
+  #reportTaken({ command, tenant }: CommandMessage): void {
+    this.tenants.taken(tenant)
+    tell('headrace:admission', () => ({ app: this.#parts.definition.name, command, answer: 'taken' }))
+  }
+
+  /** Whether this owner has let in this command of a client, or a later one. */
   #wasLetIn({ sent }: Caller): boolean {
-    if (sent === undefined) return false
-    const [client, number] = sent
-    const last = this.#letInLast.get(client)
-    if (last !== undefined && number <= last) return true
-    this.#letInLast.set(client, number)
+    return sent !== undefined && sent[1] <= (this.#letInLast.get(sent[0]) ?? Number.NEGATIVE_INFINITY)
+  }
+
+  #noteLetIn(caller: Caller): void {
+    if (caller.sent === undefined || this.#wasLetIn(caller)) return
+    this.#letInLast.set(caller.sent[0], caller.sent[1])
     dropOldest(this.#letInLast, clientsMax)
-    return false
   }
 
   async outcome(address: CommandAddress): Promise<OutcomeState> {

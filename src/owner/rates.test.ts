@@ -1,6 +1,6 @@
 import { describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
-import { codeOf, errorOf, started, temporaryFolder } from '../../test/support/apps.ts'
+import { codeOf, errorOf, started, take, temporaryFolder } from '../../test/support/apps.ts'
 import { accept, command, defineApp, type Rates } from '../index.ts'
 import { RateCounts } from './rates.ts'
 
@@ -95,6 +95,16 @@ describe('an app with rates', () => {
     expect(await send(2, true)).toMatchObject({ status: 'committed' })
     expect(await codeOf(app.submit(sms, { to: 'ann' }))).toBe('nothing')
     expect(await codeOf(app.submit(sms, { to: 'ann' }))).toBe('rate-limited')
+  })
+
+  it('takes as much of the backlog of an earlier owner as the rate allows in two minutes, and is left with no debt', async () => {
+    const sms = sendSms({ key: { commands: 2, seconds: 120 } })
+    const app = await started(defineApp({ name: 'sms', commands: [sms], dataDir: temporaryFolder() }))
+    const backlog = Array.from({ length: 5 }, () => codeOf(take(app, 'sms.send', { to: 'ann' }, { again: true }).outcome))
+    expect(await Promise.all(backlog)).toEqual([...Array(4).fill('nothing'), 'rate-limited'])
+    const refused = await errorOf(app.submit(sms, { to: 'ann' }))
+    expect(refused.code).toBe('rate-limited')
+    expect(refused.retryAfterMs).toBeLessThanOrEqual(60_000)
   })
 
   it.each([

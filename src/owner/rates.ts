@@ -6,6 +6,9 @@
  * For each name one number is kept, the time at which its rate would be used up
  * by nothing: the generic cell rate algorithm (ITU-T I.371). A rate of 100 in 10 s
  * lets 100 come at once, and then one each 0.1 s.
+ *
+ * The backlog of an earlier owner arrives all at once, although it was accepted over
+ * some time. So it has counts of its own, which allow what a rate allows in that time.
  */
 import type { Rate, Rates } from '../app/rates.ts'
 import { HeadraceError } from '../std/errors.ts'
@@ -14,6 +17,9 @@ import { HeadraceError } from '../std/errors.ts'
 const namesMax = 1_000_000
 /** Commands between two looks for names to forget. Each look walks over all that was deleted from the front of the Map. */
 const sweepEveryCommands = 1_024
+
+/** The longest time over which the backlog of an earlier owner is taken to have been accepted, in milliseconds. */
+const backlogMsMax = 120_000
 
 /** The sender and the key of a command. */
 type Names = { readonly [K in keyof Rates]-?: string }
@@ -44,6 +50,13 @@ export class RateCounts {
   count(command: string, names: Names): void {
     for (const count of this.#ofCommands.get(command) ?? []) count.add(names)
   }
+
+  /** In place of `check`, for a command that an earlier owner may have accepted. */
+  checkBacklog(command: string, names: Names): void {
+    const counts = (this.#ofCommands.get(command) ?? []).map(({ ofBacklog }) => ofBacklog)
+    for (const count of counts) count.check(names)
+    for (const count of counts) count.add(names)
+  }
 }
 
 function countsOf(prefix: string, rates: Rates, now: () => number): Count[] {
@@ -60,12 +73,21 @@ class Count {
   readonly #now: () => number
   /** When everything that came is made up for, by name; the one that came last is the last. */
   readonly #evenAt = new Map<string, number>()
+  /** The count allows a further burst of what the rate allows in so many milliseconds. */
+  readonly #extraMs: number
   #sinceSweep = 0
+  #ofBacklog: Count | null = null
 
-  constructor(of: keyof Rates, policy: string, { commands, seconds }: Rate, now: () => number) {
+  constructor(of: keyof Rates, policy: string, { commands, seconds }: Rate, now: () => number, extraMs = 0) {
     this.#of = of
+    this.#extraMs = extraMs
     this.#limit = { policy, commands, seconds }
     this.#now = now
+  }
+
+  get ofBacklog(): Count {
+    this.#ofBacklog ??= new Count(this.#of, this.#limit.policy, this.#limit, this.#now, backlogMsMax)
+    return this.#ofBacklog
   }
 
   check(names: Names): void {
@@ -73,7 +95,7 @@ class Count {
     if (evenAt === undefined) return
     const { commands, seconds } = this.#limit
     const windowMs = seconds * 1_000
-    const waitMs = evenAt + windowMs / commands - windowMs - this.#now()
+    const waitMs = evenAt + windowMs / commands - windowMs - this.#extraMs - this.#now()
     // Times are sums of fractions.
     if (waitMs <= 1e-6) return
     throw new HeadraceError(
@@ -87,7 +109,9 @@ class Count {
     const name = names[this.#of]
     const { commands, seconds } = this.#limit
     const now = this.#now()
-    const evenAt = Math.max(now, this.#evenAt.get(name) ?? now) + (seconds * 1_000) / commands
+    const windowMs = seconds * 1_000
+    // A backlog may use up the rate for new commands, but leaves no debt.
+    const evenAt = Math.min(now + windowMs + this.#extraMs, Math.max(now, this.#evenAt.get(name) ?? now) + windowMs / commands)
     this.#evenAt.delete(name)
     this.#evenAt.set(name, evenAt)
     this.#sinceSweep = (this.#sinceSweep + 1) % sweepEveryCommands

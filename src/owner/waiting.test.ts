@@ -108,7 +108,13 @@ it('an outcome that a database does not show yet is told to nobody, wherever it 
 
 it('a command that was sent before hears that home is lost, and not that nothing is known: the next owner has its outcome', async () => {
   const fenced = new HeadraceError('fenced')
-  const arrivals = new Arrivals({ app: 'a', letIn: () => ({ keep: () => {} }), past: () => Promise.reject(fenced), refused: () => {} })
+  const arrivals = new Arrivals({
+    inFlightMax: 1,
+    letIn: () => ({ keep: () => {} }),
+    past: () => Promise.reject(fenced),
+    gone: () => {},
+    answered: () => {},
+  })
   const message = { ...entryFor(0), caller: '', patient: false, prompt: false, again: true, suspect: false }
   const heard = await new Promise((refused) => arrivals.refuse(message, { settled: refused, kept: () => {}, refused }, new Error('no')))
   expect(heard).toBe(fenced)

@@ -92,10 +92,15 @@ export class Waiting {
   /** Whether a command waits here under this id, or is being applied. (Home is asked for those that it keeps.) */
   has(id: string): boolean {
     // First what is found by the id: what is in memory is walked through only for the rest.
-    if (this.callers.has(id) || this.#gate.has(id)) return true
+    if (this.isAwaited(id)) return true
     for (const commands of this.everywhere)
       for (const { entry, stage, inHome } of commands) if (entry.id === id && !inHome && stage !== 'over') return true
     return false
+  }
+
+  /** The part of `has` that needs no walk through memory: a caller waits under this id, at the gate or by the id. */
+  isAwaited(id: string): boolean {
+    return this.callers.has(id) || this.#gate.has(id)
   }
 
   /** Every command that was let in; some twice, and some that have their end. */

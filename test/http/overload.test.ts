@@ -19,13 +19,14 @@ describe('a tenant over its rate', () => {
     expect(json).toMatchObject({ code: 'rate-limited', rateLimit: { policy: 'tenant', commands: 2, seconds: 3_600 } })
   })
 
-  test('gets the same answer from the edge alone, which asks the owner only now and then', async () => {
+  test('gets the same answer from the edge alone during a flood, and the edge asks the owner only now and then', async () => {
     // The edge may ask again after a time, and here none passes.
     vi.useFakeTimers({ toFake: ['performance'] })
     afterTest(() => vi.useRealTimers())
     const { url } = await startShop({ app: { rates } })
     const send = (id: number) => post(`${url}/commands/echo.any`, {}, { 'idempotency-key': String(id) })
     for (let id = 0; id < 4; id++) await send(id)
+    await Promise.all(Array.from({ length: 99 }, () => send(3)))
     const asked = heard('headrace:admission')
     const answers = await Promise.all(Array.from({ length: 200 }, (_, id) => send(id + 4)))
     expect(new Set(answers.map(({ status, headers }) => `${status} ${headers.get('ratelimit-policy')}`))).toEqual(
@@ -34,6 +35,19 @@ describe('a tenant over its rate', () => {
     expect(asked.length).toBeLessThan(10)
     const { text } = await call(`${url}/metrics`)
     expect(text).toContain(`headrace_http_refusals_total{command="echo.any",answer="rate-limited"} ${200 - asked.length}`)
+  })
+
+  test('gets the stored outcome of a command that it resends, alone or in a bulk request', async () => {
+    const { url } = await startShop({ app: { rates } })
+    const send = (id: number) => post(`${url}/commands/echo.any`, id, { 'idempotency-key': String(id) })
+    const { text } = await send(0)
+    await send(1)
+    const refused = await Promise.all(Array.from({ length: 10 }, (_, id) => send(id + 2)))
+    expect(refused.map(({ status }) => status)).toEqual(Array(10).fill(429))
+    const resent = await Promise.all(Array.from({ length: 10 }, () => send(0)))
+    expect(resent.map((answer) => answer.text)).toEqual(Array(10).fill(text))
+    const bulk = await post(`${url}/commands/echo.any`, '{"id":"0","input":0}\n', { 'content-type': 'application/x-ndjson' })
+    expect(JSON.parse(bulk.text)).toMatchObject(JSON.parse(text) as object)
   })
 
   test('hears it of each line of a bulk request that is one too many', async () => {

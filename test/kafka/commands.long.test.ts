@@ -147,6 +147,21 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     expectOnceInOrder(await scene.applied(), 4)
   })
 
+  it('that were applied are not set aside when they come again and their check fails by now', async () => {
+    const scene = await Scene.open(kafka, { partitions: 1 })
+    let isBroken = false
+    const check = async ({ n }: { n: number }): Promise<void> => {
+      if (isBroken && n === 0) throw new Error('broken')
+    }
+    const app = await scene.start({ check, retryBaseMs: 5 })
+    await scene.send(steps(0, 1))
+    await scene.reaches(1)
+    isBroken = true
+    await scene.send(steps(0, 2))
+    await scene.reaches(2)
+    expect(await setAside(app)).toEqual([])
+  })
+
   it('that were set aside are read again under their id when they are redriven', async () => {
     const scene = await Scene.open(kafka, { partitions: 1 })
     let isBroken = true

@@ -219,11 +219,14 @@ export class PostgresHome implements Home {
   }
 
   async waiting(id: string): Promise<KnownId | null> {
+    return (await this.waitingAmong([id])).get(id) ?? null
+  }
+
+  async waitingAmong(ids: readonly string[]): Promise<Map<string, KnownId>> {
     this.#hold.mustWork()
-    if (this.#hold.counts.waiting === 0) return null
-    const [rows] = await this.#read(sql.knownAmong([id]))
-    const known = sql.knownIn(rows).get(id)
-    return known === undefined ? null : { id, known: 'waiting', digest: known.digest }
+    if (this.#hold.counts.waiting === 0) return new Map()
+    const [rows] = await this.#read(sql.knownAmong(ids))
+    return new Map([...sql.knownIn(rows)].map(([id, { position: _, ...known }]) => [id, known]))
   }
 
   async counts(): Promise<HomeCounts> {

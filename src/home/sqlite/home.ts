@@ -104,6 +104,11 @@ export class SqliteHome implements DecidingHome {
     return this.#commits.read(() => this.#records.commands.known(id))
   }
 
+  async waitingAmong(ids: readonly string[]): Promise<Map<string, KnownId>> {
+    const known = this.#commits.read(() => ids.flatMap((id) => this.#records.commands.known(id) ?? []))
+    return new Map(known.map((each) => [each.id, each]))
+  }
+
   async counts(): Promise<HomeCounts> {
     return this.#commits.read(() => this.#records.counts())
   }

@@ -19,6 +19,7 @@ import { Lifetime } from '../../std/lifetime.ts'
 import { endOfTurn } from '../../std/rounds.ts'
 import { within } from '../../std/within.ts'
 import type { Command } from '../command.ts'
+import { IdLookups } from '../id-lookups.ts'
 import type { QueueWatch } from '../queue/watch.ts'
 import type { Waiting } from '../waiting.ts'
 import { LogIntake } from './intake.ts'
@@ -36,7 +37,7 @@ const restMs = 1_000
 export interface CommandLogParts {
   readonly definition: Definition
   readonly waiting: Waiting
-  readonly home: Pick<Home, 'positions'>
+  readonly home: Pick<Home, 'positions' | 'waitingAmong' | 'outcomes'>
   readonly watch: QueueWatch | undefined
 }
 
@@ -76,13 +77,15 @@ export class CommandLog {
     return log
   }
 
-  private constructor(engine: LogEngine, { definition, waiting, watch }: CommandLogParts, kept: string | null) {
+  private constructor(engine: LogEngine, { definition, waiting, home, watch }: CommandLogParts, kept: string | null) {
     this.#engine = engine
     this.#app = definition.name
     this.#waiting = waiting
     this.#lanes = new Lanes(kept)
     const keepsOutcomes = (): boolean => !this.#forgets
-    this.#intake = new LogIntake({ definition, waiting, lanes: this.#lanes, watch, keepsOutcomes, stopped: this.#life.signal })
+    const stopped = this.#life.signal
+    const lookups = new IdLookups({ home, waiting, stopped })
+    this.#intake = new LogIntake({ definition, waiting, lanes: this.#lanes, lookups, watch, keepsOutcomes, stopped })
   }
 
   /** Why commands wait in the log, and for how long that has been seen; null when they do not. */

@@ -3,6 +3,7 @@
  *
  *   a command         goes among what waits, when there is room
  *   its check fails   waits for that to pass, for a while, and its lane behind it
+ *   a refused repeat  is done, if home has the same command or its outcome
  *   no command        is done, with a letter to set aside
  *
  * The log has two batches in memory at most: one is applied while the next is gathered.
@@ -17,6 +18,7 @@ import { type HeadraceError, headraceErrorOf } from '../../std/errors.ts'
 import { Wakeup } from '../../std/wakeup.ts'
 import { unless } from '../../std/within.ts'
 import type { Checked } from '../accept.ts'
+import type { IdLookups } from '../id-lookups.ts'
 import { retriesDefault } from '../judgement.ts'
 import { type Checker, checker, hopeless } from '../queue/checker.ts'
 import { FailedChecks } from '../queue/failed-checks.ts'
@@ -37,6 +39,7 @@ export interface IntakeParts {
   readonly definition: Definition
   readonly waiting: Waiting
   readonly lanes: Lanes
+  readonly lookups: IdLookups
   readonly watch: QueueWatch | undefined
   /** Whether home forgets no outcome before more of the log is read. */
   readonly keepsOutcomes: () => boolean
@@ -217,7 +220,7 @@ export class LogIntake {
     await this.#deliver(arrival, command, checked)
   }
 
-  #refuse(arrival: Arrival, command: CommandMessage | null, error: unknown): Promise<never> | null {
+  #refuse(arrival: Arrival, command: CommandMessage | null, error: unknown): Promise<void> | null {
     const why = headraceErrorOf(error, 'message-invalid')
     const { id, place } = arrival.message
     if (command !== null && !hopeless.includes(why.code)) {
@@ -227,7 +230,13 @@ export class LogIntake {
       if (this.#checks.failed(command.command, id, performance.now()) <= retries) return Promise.reject(why)
     }
     this.#checks.forget(id)
-    return this.#done(arrival, why)
+    return command === null ? this.#done(arrival, why) : this.#setAsideUnlessRepeat(arrival, command, why)
+  }
+
+  /** Rejects while home cannot be read: the message is then tried again. */
+  async #setAsideUnlessRepeat(arrival: Arrival, command: CommandMessage, why: HeadraceError): Promise<void> {
+    const isRepeat = await this.#parts.lookups.isInHome(command)
+    if (!this.#parts.stopped.aborted) this.#done(arrival, isRepeat ? undefined : why)
   }
 
   readonly #ended = (arrival: Arrival, refusal?: HeadraceError): void => {

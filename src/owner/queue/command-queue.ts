@@ -25,6 +25,7 @@ import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { within } from '../../std/within.ts'
 import type { Checked } from '../accept.ts'
+import { IdLookups } from '../id-lookups.ts'
 import { troubleIn } from '../vitals.ts'
 import type { Waiting } from '../waiting.ts'
 import { Intake } from './intake.ts'
@@ -107,7 +108,8 @@ export class CommandQueue {
       checkQueueLimits({ inFlightMax, inFlightBytesMax: Math.max(memoryBytesMax, inputBytesMax), publishTimeoutMs: queueTimeoutMs }),
       'refuse',
     )
-    this.#intake = new Intake({ definition, waiting, topic, underWay: this.#underWay, watch, life: this.#life })
+    const lookups = new IdLookups({ home, waiting, stopped: this.#life.signal })
+    this.#intake = new Intake({ definition, waiting, topic, underWay: this.#underWay, lookups, watch, life: this.#life })
     this.#still = lookForNext === undefined ? null : new StillOwner(home, lookForNext, this.#life, () => this.#partitions)
     const admission = {
       ttlMs: queueLeaseTtlMs,

@@ -4,6 +4,7 @@
  *   a command             goes among what waits
  *   from no partition     is moved to the partition of its key first
  *   its check fails       waits for that to pass, for a while
+ *   a refused repeat      is done, if home has the same command or its outcome
  *   no command at all     goes to the dead letters of the queue
  */
 import type { Definition } from '../../app/definition.ts'
@@ -17,6 +18,7 @@ import { tell } from '../../std/diagnostics.ts'
 import { HeadraceError, headraceErrorOf } from '../../std/errors.ts'
 import type { Lifetime } from '../../std/lifetime.ts'
 import type { Accepted, Checked } from '../accept.ts'
+import type { IdLookups } from '../id-lookups.ts'
 import { retriesDefault } from '../judgement.ts'
 import type { Waiting } from '../waiting.ts'
 import { type Checker, checker, hopeless } from './checker.ts'
@@ -36,6 +38,7 @@ export interface IntakeParts {
   readonly waiting: Waiting
   readonly topic: QueueTopic
   readonly underWay: UnderWay
+  readonly lookups: IdLookups
   readonly watch: QueueWatch | undefined
   /** Over when nothing more is taken. */
   readonly life: Pick<Lifetime, 'isOver'>
@@ -46,6 +49,7 @@ export class Intake {
   readonly #waiting: Waiting
   readonly #topic: QueueTopic
   readonly #underWay: UnderWay
+  readonly #lookups: IdLookups
   readonly #watch: QueueWatch | undefined
   readonly #life: IntakeParts['life']
   readonly #check: Checker
@@ -54,11 +58,12 @@ export class Intake {
   readonly #forwarder: TopicProducer
   #forwarding = 0
 
-  constructor({ definition, waiting, topic, underWay, watch, life }: IntakeParts) {
+  constructor({ definition, waiting, topic, underWay, lookups, watch, life }: IntakeParts) {
     this.#definition = definition
     this.#waiting = waiting
     this.#topic = topic
     this.#underWay = underWay
+    this.#lookups = lookups
     this.#watch = watch
     this.#life = life
     this.#check = checker(definition, watch, (id) => underWay.has(id))
@@ -152,7 +157,7 @@ export class Intake {
    * A message whose check fails. Rejects while it waits for that to pass. Then a
    * command that Headrace has accepted goes on to home, which has a place for it
    * whatever is wrong: it fails there, or waits for a node that knows it. What
-   * others have sent becomes a dead letter of the queue.
+   * others have sent becomes a dead letter of the queue, unless it is a repeat.
    */
   async #refuse(message: QueueMessage, command: CommandMessage | null, error: unknown, delivery: Delivery): Promise<void> {
     const known = headraceErrorOf(error, 'message-invalid')
@@ -166,8 +171,9 @@ export class Intake {
     }
     this.#checks.forget(message.id)
     const accepted = acceptedIn(message, command)
-    if (accepted === null) return this.#bury(message, known, delivery)
+    const isRepeat = accepted === null && (await this.#lookups.isInHome(command))
     if (this.#life.isOver) return delivery.leave()
+    if (accepted === null) return isRepeat ? delivery.end() : this.#bury(message, known, delivery)
     this.#underWay.begin(accepted.id)
     this.#apply(message, command, { ...accepted, command: definition }, delivery)
   }

@@ -1,0 +1,159 @@
+/** A resent command gets the response of its first copy, whatever would refuse it now. */
+import { join } from 'node:path'
+import { describe, expect, it, vi } from 'vitest'
+import { z } from 'zod'
+import { afterTest, codeOf, Gates, heard, type NotesOptions, notes, started, take, temporaryFolder } from '../../test/support/apps.ts'
+import { sqliteQueue } from '../entries/sqlite.ts'
+import { SqliteHome } from '../home/sqlite/home.ts'
+import { type AppOptions, accept, command, defineApp, HeadraceError } from '../index.ts'
+
+type Check = 'input' | 'slow input' | 'throwing input' | 'caller' | 'key'
+
+/** An app whose checks pass until the test makes one of them fail. */
+function fickle(check: Check, options: AppOptions = {}) {
+  const gates = new Gates()
+  const state = { fails: false, applied: 0 }
+  const passes = (name: Check): boolean => !state.fails || check !== name
+  const isValid = (): boolean | Promise<boolean> => {
+    if (!passes('throwing input')) throw new Error('broken')
+    return check === 'slow input' ? Promise.resolve(!state.fails) : passes('input')
+  }
+  const put = command('thing.put', {
+    input: z.object({ value: z.number(), gate: z.string().optional() }).refine(isValid),
+    caller: z.unknown().refine(() => passes('caller')),
+    key: () => (passes('key') ? 'k' : ''),
+    async run({ input }) {
+      if (input.gate !== undefined) await gates.pass(input.gate)
+      return accept({ applied: ++state.applied })
+    },
+  })
+  const app = defineApp({ name: 'a', commands: [put], dataDir: temporaryFolder(), ...options })
+  const send = (id: string, value = 1, tenant = 'default') => app.submit(put, { value }, { id, tenant, caller: 'ann' })
+  return { app, put, send, state, gates }
+}
+
+function spyOnReads() {
+  const reads = vi.spyOn(SqliteHome.prototype, 'waitingAmong')
+  afterTest(() => reads.mockRestore())
+  return reads
+}
+
+describe('a command that a check would refuse by now', () => {
+  it.each([
+    ['input', 'input-invalid'],
+    ['slow input', 'input-invalid'],
+    ['throwing input', 'handler-failed'],
+    ['caller', 'caller-refused'],
+    ['key', 'key-invalid'],
+  ] as const)('gets its outcome, and no other input, id or tenant gets that outcome: %s', async (check, code) => {
+    const { app, send, state } = fickle(check)
+    await started(app)
+    const outcome = await send('x')
+    state.fails = true
+    const admissions = heard('headrace:admission')
+    expect(await send('x')).toEqual(outcome)
+    expect(await Promise.all([send('x', 2), send('y'), send('x', 1, 'other')].map(codeOf))).toEqual([code, code, code])
+    expect(admissions.map(({ answer }) => answer)).toEqual(['taken', code, code, code])
+  })
+
+  it('waits for its first copy while that is being applied', async () => {
+    const { app, put, state, gates } = fickle('input')
+    await started(app)
+    const send = () => app.submit(put, { value: 1, gate: 'g' }, { id: 'x' })
+    const first = send()
+    await gates.reached('g')
+    state.fails = true
+    const second = send()
+    await new Promise(setImmediate)
+    gates.open('g')
+    expect(await second).toEqual(await first)
+  })
+
+  it('is refused as outcome-unknown when home cannot be read', async () => {
+    const { app, send, state } = fickle('input')
+    await started(app)
+    state.fails = true
+    spyOnReads().mockRejectedValue(new HeadraceError('engine-unavailable'))
+    expect(await codeOf(send('x'))).toBe('outcome-unknown')
+  })
+
+  it('is no dead letter of the queue that another program has sent it to', async () => {
+    const file = join(temporaryFolder(), 'queue.sqlite')
+    const { app, send, state } = fickle('input', { queuePartitions: 1 })
+    afterTest(() => app.stop())
+    await app.start({ queue: sqliteQueue({ file }) })
+    const outcome = await send('x')
+    state.fails = true
+    const client = sqliteQueue({ file })
+    afterTest(() => client.close())
+    const topic = await client.declare({ name: 'a.commands', partitions: 1, groups: ['apply'], messagesMax: 2_000_000 })
+    const message = (value: number) => ({
+      ...{ partition: 0, key: 'k', id: `value-${value}`, headers: { type: 'thing.put', id: 'x' } },
+      ...{ body: JSON.stringify({ value }), publishedAt: Date.now(), availableAt: null },
+    })
+    await topic.append([message(1), message(2)])
+    const letters = async () => (await topic.deadLetters({ group: 'apply', limit: 10 })).map(({ message: { id } }) => id)
+    await expect.poll(letters).toContain('value-2')
+    expect(await letters()).toEqual(['value-2'])
+    expect(await send('x')).toEqual(outcome)
+    expect(await codeOf(send('y'))).toBe('input-invalid')
+  })
+})
+
+describe('a command that a limit would refuse by now', () => {
+  const failing: NotesOptions = { retries: 0, does: ({ value }) => (value < 0 ? 'throw' : 'accept') }
+
+  it.each<[string, NotesOptions]>([
+    ['rate-limited', { rates: { key: { commands: 3, seconds: 3_600 } } }],
+    ['key-blocked', { keyParkedMax: 1 }],
+    ['queue-full', { waitingCommandsMax: 1 }],
+  ])('gets its outcome, or hears that it is kept, or waits for its outcome: %s', async (code, limits) => {
+    const n = notes({ ...failing, onDeadLetter: 'block', ...limits })
+    await started(n.app)
+    const send = (id: string, value: number) => take(n.app, 'note.run', { key: 'a', value }, { id })
+    const { body } = await send('done', 1).outcome
+    const { position } = await n.app.submit(n.run, { key: 'a', value: -1 })
+    await send('parked', 2).kept()
+    await expect.poll(async () => (await n.app.status()).counts.parked).toBe(1)
+    expect(await codeOf(send('new', 3).outcome)).toBe(code)
+    expect(await send('done', 1).outcome).toMatchObject({ body })
+    await send('parked', 2).kept()
+    for (const id of ['done', 'parked']) expect(await codeOf(send(id, 9).outcome)).toBe('id-reused')
+    const waiting = send('parked', 2).outcome
+    await n.app.deadLetters.drop(position)
+    expect(await waiting).toMatchObject({ status: 'committed' })
+    expect(n.effects().map(({ id }) => id)).toEqual(['done', 'parked'])
+  })
+
+  it('gets its outcome at deadLettersMax', async () => {
+    const n = notes({ ...failing, deadLettersMax: 1 })
+    await started(n.app)
+    const send = (id: string) => n.app.submit(n.run, { key: 'a', value: -1 }, { id })
+    const outcome = await send('x')
+    expect(await codeOf(send('y'))).toBe('queue-full')
+    expect(await send('x')).toEqual(outcome)
+  })
+
+  it('gets the retryable refusal when home does not respond', async () => {
+    const n = notes({ rates: { key: { commands: 1, seconds: 3_600 } } })
+    await started(n.app)
+    const send = () => n.app.submit(n.run, { key: 'a', value: 1 }, { id: 'x' })
+    await send()
+    spyOnReads().mockReturnValue(new Promise(() => {}))
+    expect(await codeOf(send())).toBe('rate-limited')
+  })
+})
+
+it('a flood of invalid commands shares its reads of home, and is refused as overloaded past the limit of lookups', async () => {
+  const n = notes({ inFlightMax: 2_000 })
+  await started(n.app)
+  const reads = spyOnReads()
+  const codes: string[] = []
+  const caller = { settled: () => {}, kept: () => {}, refused: ({ code }: HeadraceError) => void codes.push(code) }
+  const message = { command: 'note.run', tenant: 'default', caller: '', patient: false, prompt: false, again: false, suspect: false }
+  for (let id = 0; id <= 2_000; id++) n.app.link.take({ ...message, id: String(id), input: '{}' }, caller)
+  expect(codes).toEqual(['overloaded'])
+  expect(await n.app.submit(n.run, { key: 'a', value: 1 })).toMatchObject({ status: 'committed' })
+  await expect.poll(() => codes.filter((code) => code === 'input-invalid').length).toBe(2_000)
+  expect(reads).toHaveBeenCalledTimes(2)
+})
