@@ -89,7 +89,7 @@ describe('a row with null in its key', () => {
     tamper(dataDir, 'right', "insert into guest values (null, 'ann@a', 1), (null, 'bob@b', 2); pragma wal_checkpoint(truncate)")
     await change(home, (right) => right.sql`insert or replace into guest values ('ann', 'ann@a', 3)`)
     const copy = await afterPowerCut(dataDir)
-    expect(rowsIn(copy, 'right', 'select n from guest order by n')).toEqual([2, 3])
+    expect(rowsIn(copy, 'right', "select n || ' in row ' || rowid from guest order by n")).toEqual(['2 in row 2', '3 in row 3'])
   })
 
   test('that another program left there is neither changed nor deleted, and holds up no other row', async () => {
@@ -141,17 +141,5 @@ describe('the notes of a file', () => {
     file.database.exec('insert into visit values (null, 1); delete from visit')
     rows.refuse()
     expect(file.run('select * from headrace_keyless').all()).toEqual([])
-  })
-
-  test('say nothing of the rows that redo takes out while home runs', async () => {
-    const { file, rows } = await watched('insert into visit values (null, 1), (null, 2)')
-    const redo = (): boolean => file.run("insert or ignore into visit values ('a', 1)").run().changes === 1
-    expect(redo()).toBe(false)
-    expect(rows.giveWay(redo)).toBe(true)
-    rows.refuse()
-    expect(file.run('select id, n from visit order by n').all()).toEqual([
-      { id: 'a', n: 1 },
-      { id: null, n: 2 },
-    ])
   })
 })

@@ -12,6 +12,7 @@
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../std/errors.ts'
 import type { AppFile } from './file.ts'
+import { quoted, RowsAside, storedTable } from './stored-table.ts'
 
 interface Note {
   readonly name: string
@@ -34,17 +35,11 @@ export class KeylessRows {
     this.#file = file
   }
 
-  /** Watches the tables as they are now. Outside of transactions, which would take the triggers with them when they are undone. */
+  /** Creates the triggers for the current tables. The caller has dropped the old triggers, and has no transaction open. */
   watch(): void {
     const { database } = this.#file
     this.#columns = tablesIn(database)
     database.exec('create temp table if not exists headrace_keyless (name text, row integer, comes integer)')
-    // A trigger whose table is gone cannot be dropped, and would be back with the table.
-    database.enableDefensive(false)
-    database.exec(`pragma writable_schema = on;
-      delete from temp.sqlite_master where type = 'trigger' and name like 'headrace\\_keyless\\_%' escape '\\';
-      pragma writable_schema = reset`)
-    database.enableDefensive(true)
     for (const [index, [name, columns]] of [...this.#columns].entries()) database.exec(triggersOf(index, name, columns))
   }
 
@@ -74,20 +69,15 @@ export class KeylessRows {
    */
   giveWay(apply: () => boolean): boolean {
     const { database } = this.#file
-    const putBack = [...tablesIn(database)].map(([name, columns], index) => {
-      const table = `main.${quoted(name)}`
-      const all = (database.prepare('select name from pragma_table_info(?)').all(name) as { name: string }[]).map((column) =>
-        quoted(column.name),
-      )
-      const aside = `temp.headrace_aside_${index}`
-      database.exec(
-        `create table ${aside} as select ${all} from ${table} where ${hasNull(columns)}; delete from ${table} where ${hasNull(columns)}`,
-      )
-      return `insert or ignore into ${table} (${all}) select * from ${aside}; drop table ${aside}`
+    const asides = [...tablesIn(database)].map(([name, columns], index) => {
+      const table = storedTable(database, name)
+      const rows = `${table.target} as t where ${hasNull(columns)}`
+      const aside = new RowsAside(database, table, `keyless_${index}`)
+      database.exec(`${aside.copy(rows)}; delete from ${rows}`)
+      return aside
     })
     const applied = apply()
-    if (applied) for (const statements of putBack) database.exec(statements)
-    if (this.#columns.size > 0) database.exec('delete from headrace_keyless')
+    if (applied) for (const aside of asides) aside.putBack('ignore')
     return applied
   }
 
@@ -111,10 +101,6 @@ export class KeylessRows {
 function tablesIn(database: DatabaseSyncInstance): Map<string, readonly string[]> {
   const found = database.prepare(keysWithNull).all() as { name: string; columns: string }[]
   return new Map(found.map(({ name, columns }) => [name, JSON.parse(columns) as string[]]))
-}
-
-function quoted(name: string): string {
-  return `"${name.replaceAll('"', '""')}"`
 }
 
 function hasNull(columns: readonly string[], row = ''): string {

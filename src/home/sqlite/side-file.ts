@@ -4,24 +4,22 @@
  * decides the batch; so this file commits without fsync, and a crash takes
  * nothing that the next start cannot put back.
  *
- * What must hold: everything that a batch changes is in its changeset. SQLite
- * leaves out in silence what has no primary key: such tables are refused, and
- * such rows of others (keyless.ts).
+ * What must hold: the redo reproduces everything that a batch has changed. A session
+ * of SQLite records the rows, and rowids.ts adds their rowids and the counters of
+ * AUTOINCREMENT. Tables (replayable.ts) and rows (keyless.ts) whose changes a session
+ * would miss are refused.
  */
-import { constants, type DatabaseSyncInstance, type Session } from '@photostructure/sqlite'
+import type { Session } from '@photostructure/sqlite'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { readChangeset, withInserts } from './changeset.ts'
 import type { AppFile } from './file.ts'
 import { KeylessRows } from './keyless.ts'
 import { moveMark } from './mark.ts'
-
-/** What a table does on a conflict, but for the default: to undo the statement alone. */
-const conflictClause = /\bconflict\s+(?:rollback|replace|ignore)\b/gi
-
-interface Defined {
-  readonly name: string
-  readonly sql: string
-}
+import { replay } from './replay.ts'
+import { refuseAutomerge, refuseUnreplayable, statTables } from './replayable.ts'
+import { RowidRecorder, restoreRowids, rowidSection } from './rowids.ts'
+import { quoted } from './stored-table.ts'
 
 /** Where a file that has no mark of home says how far it is. What the changes have of that table is left out. */
 interface OtherMark {
@@ -32,12 +30,15 @@ interface OtherMark {
 export class SideFile {
   readonly file: AppFile
   readonly #keyless: KeylessRows
+  readonly #rowids: RowidRecorder
+  #statTables: readonly string[] = []
   #session: Session | null = null
   #schemaVersion = -1
 
   constructor(file: AppFile) {
     this.file = file
     this.#keyless = new KeylessRows(file)
+    this.#rowids = new RowidRecorder(file)
   }
 
   /** `waitMs`: for other programs that write to the file. */
@@ -48,14 +49,17 @@ export class SideFile {
       this.checkTables()
       await this.file.begin()
     }
+    this.#rowids.begin()
     this.#session = this.file.database.createSession()
   }
 
-  /** Takes what the batch has changed, and moves the mark; null when nothing was changed. Throws 'table-without-key' for a row. */
+  /** Takes what the batch has changed, and moves the mark; null when nothing was changed. Throws 'table-without-key' and 'statement-refused'. */
   prepare(batch: number): Uint8Array | null {
     this.#keyless.refuse()
-    const changes = this.#session?.changeset() ?? new Uint8Array()
+    refuseAutomerge(this.file, this.#statTables, 'statement-refused')
+    const rows = this.#session?.changeset() ?? new Uint8Array()
     this.#endSession()
+    const changes = withInserts(rows, rowidSection, this.#rowids.take(rows.length > 0))
     if (changes.length === 0) return null
     moveMark(this.file, { batch })
     return changes
@@ -71,27 +75,30 @@ export class SideFile {
    * have. When the changes do not fit, somebody else has changed the file:
    * 'data-diverged', and nothing is changed.
    *
-   * Triggers are taken out meanwhile, since what they do is in the changes, and so
-   * is what tables do on a conflict. Changes come back in another order than they
-   * were made, and may be in conflict on the way. SQLite sorts that out, but not
-   * where the table has it undo the transaction, or leave a row out.
+   * Triggers, foreign keys and checks are off meanwhile. They did their work when
+   * the batch ran, and the changes include their effects.
    */
   async redo(changes: Uint8Array, batch: number, mark?: OtherMark): Promise<void> {
     const { database, name, path } = this.file
-    database.exec('pragma foreign_keys = off')
-    database.enableDefensive(false)
+    const sections = readChangeset(changes)
+    // A session also records the planner's statistics, in a form of their own.
+    const tables = sections.filter(({ table }) => ![rowidSection, 'sqlite_stat1', mark?.table].includes(table))
+    const rowids = sections.find(({ table }) => table === rowidSection)
     try {
+      this.#stopWatching()
+      database.exec('pragma foreign_keys = off; pragma ignore_check_constraints = on')
+      database.enableDefensive(false)
       await this.file.begin()
-      const defined = database.prepare('select name, sql from sqlite_master where type = ?')
-      const triggers = defined.all('trigger') as Defined[]
-      for (const trigger of triggers) database.exec(`drop trigger "${trigger.name.replaceAll('"', '""')}"`)
-      const tables = (defined.all('table') as Defined[]).filter(({ sql }) => sql.search(conflictClause) >= 0)
-      rewrite(
-        database,
-        tables.map((table) => ({ ...table, sql: table.sql.replace(conflictClause, 'conflict abort') })),
-      )
-      const filter = (table: string): boolean => table !== mark?.table
-      const apply = (): boolean => database.applyChangeset(changes, { filter, onConflict: () => constants.SQLITE_CHANGESET_ABORT })
+      const triggers = database.prepare("select name, sql from sqlite_master where type = 'trigger'").all() as {
+        name: string
+        sql: string
+      }[]
+      for (const trigger of triggers) database.exec(`drop trigger ${quoted(trigger.name)}`)
+      const apply = (): boolean => {
+        const fits = replay(database, tables)
+        if (fits && rowids !== undefined) restoreRowids(database, rowids)
+        return fits
+      }
       if (!apply() && !this.#keyless.giveWay(apply))
         throw new HeadraceError(
           'data-diverged',
@@ -100,47 +107,44 @@ export class SideFile {
         )
       if (mark === undefined) moveMark(this.file, { batch })
       else mark.move()
-      rewrite(database, tables)
       for (const { sql } of triggers) database.exec(sql)
       this.file.commit()
     } catch (error) {
       this.file.rollback()
       throw sqliteError(name, error)
     } finally {
-      // A schema that was rolled back is read anew.
-      database.exec('pragma writable_schema = reset; pragma foreign_keys = on')
+      // The reset makes virtual tables forget what they have cached of their shadow tables.
+      database.exec('pragma writable_schema = reset; pragma foreign_keys = on; pragma ignore_check_constraints = off')
       database.enableDefensive(true)
     }
   }
 
-  /** Before a batch whenever somebody has changed the schema, and in no transaction. Throws 'table-without-key' and 'constraint-deferred'. */
+  /**
+   * Runs before a batch whenever the schema has changed. No transaction may be open, because its rollback
+   * would remove the temporary triggers. Throws 'table-without-key', 'constraint-deferred' and 'database-unfit'.
+   */
   checkTables(): void {
-    const { file } = this
     const version = this.#schemaNow
-    // A deferred constraint would be checked by the commit of this file, when home has decided already.
-    const deferred = file
-      .run("select name from sqlite_master where type = 'table' and replace(sql, char(10), ' ') like '%deferrable%initially%deferred%'")
-      .get() as { name: string } | undefined
-    if (deferred !== undefined)
-      throw new HeadraceError(
-        'constraint-deferred',
-        `Table '${deferred.name}' of SQLite '${file.name}' has a foreign key that is DEFERRABLE INITIALLY DEFERRED, so a batch could fail after it was decided. Declare the foreign key without that clause.`,
-        { details: { database: file.name, table: deferred.name } },
-      )
-    const keyless = file
-      .run(
-        `select name from pragma_table_list as t where schema = 'main' and type = 'table' and name not like 'sqlite\\_%' escape '\\'
-         and not exists (select 1 from pragma_table_info(t.name) where pk > 0)`,
-      )
-      .get() as { name: string } | undefined
-    if (keyless !== undefined)
-      throw new HeadraceError(
-        'table-without-key',
-        `Table '${keyless.name}' of SQLite '${file.name}' has no primary key, so its changes could not be replayed after a crash. Add a primary key.`,
-        { details: { database: file.name, table: keyless.name } },
-      )
+    refuseUnreplayable(this.file)
+    this.#stopWatching()
+    this.#statTables = statTables(this.file)
     this.#keyless.watch()
+    this.#rowids.watch()
     this.#schemaVersion = version
+  }
+
+  /** Removes the temporary triggers. `drop trigger` fails if the trigger's table is gone, and the trigger would return with the table. */
+  #stopWatching(): void {
+    const { database } = this.file
+    this.#schemaVersion = -1
+    database.enableDefensive(false)
+    try {
+      database.exec(`pragma writable_schema = on;
+        delete from temp.sqlite_master where type = 'trigger' and name like 'headrace\\_%' escape '\\'`)
+    } finally {
+      database.exec('pragma writable_schema = reset')
+      database.enableDefensive(true)
+    }
   }
 
   get #schemaNow(): number {
@@ -151,13 +155,4 @@ export class SideFile {
     this.#session?.close()
     this.#session = null
   }
-}
-
-/** Changes what the schema says of these tables. Their rows and indexes must fit it as they are. */
-function rewrite(database: DatabaseSyncInstance, tables: readonly Defined[]): void {
-  if (tables.length === 0) return
-  database.exec('pragma writable_schema = on')
-  const change = database.prepare("update sqlite_master set sql = ? where type = 'table' and name = ?")
-  for (const { name, sql } of tables) change.run(sql, name)
-  database.exec('pragma writable_schema = reset')
 }

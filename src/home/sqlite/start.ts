@@ -54,7 +54,7 @@ export interface SqliteHomeOptions extends Pick<HomeOptions, 'outcomeRetentionMs
 
 const isCopy = ({ servers }: SqliteHomeOptions): boolean => servers === null
 
-/** Throws 'data-unreadable', 'data-in-use', 'data-corrupt', 'data-diverged', 'data-version', 'queue-differs', 'table-without-key', 'schema-differs', 'disk-full', 'sql-failed'. */
+/** Throws 'data-unreadable', 'data-in-use', 'data-corrupt', 'data-diverged', 'data-version', 'queue-differs', 'table-without-key', 'database-unfit', 'schema-differs', 'disk-full', 'sql-failed'. */
 export async function openSqliteHome(options: SqliteHomeOptions): Promise<SqliteHome> {
   for (const { path } of [options.home, ...options.others]) prepareFolder(dirname(path))
   const release = await lockHomeSoon(options.home.path, options.stopping).catch((error: unknown) => {

@@ -1,0 +1,73 @@
+/** A table of a SQLite file as redo sees it, and a way to take its rows out and put them back with their rowids. */
+import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+
+/** The three names of the rowid. A column with such a name hides it. */
+export const rowidNames = ['_rowid_', 'rowid', 'oid']
+
+/** All names except `name` are quoted for SQL. */
+export interface StoredTable {
+  readonly name: string
+  readonly target: string
+  /** The columns that are not generated, in the order of the table. */
+  readonly columns: readonly string[]
+  readonly keys: readonly string[]
+  /** Null unless the table has a rowid that is separate from its primary key, and that SQL can name. */
+  readonly rowid: string | null
+}
+
+export function quoted(name: string): string {
+  return `"${name.replaceAll('"', '""')}"`
+}
+
+/** An `integer primary key` is the rowid, and is the only primary key that has no index. */
+const separateRowid = `
+  select 1 from pragma_table_list(?1) as t, pragma_index_list(?1, 'main') as i where t.schema = 'main' and not t.wr and i.origin = 'pk'`
+
+/** A table that does not exist has no columns. */
+export function storedTable(database: DatabaseSyncInstance, name: string): StoredTable {
+  type Column = { name: string; pk: number; hidden: number }
+  const all = database.prepare("select name, pk, hidden from pragma_table_xinfo(?, 'main')").all(name) as Column[]
+  const names = (columns: readonly Column[]): string[] => columns.map((column) => quoted(column.name))
+  const rowid = rowidNames.find((each) => !all.some((column) => column.name.toLowerCase() === each)) ?? null
+  return {
+    name,
+    target: `main.${quoted(name)}`,
+    columns: names(all.filter(({ hidden }) => hidden === 0)),
+    keys: names(all.filter(({ pk }) => pk > 0)),
+    rowid: database.prepare(separateRowid).get(name) === undefined ? null : rowid,
+  }
+}
+
+/** A temporary table that holds rows of a stored table. Its columns have no affinity, so every value stays as it is. */
+export class RowsAside {
+  readonly #database: DatabaseSyncInstance
+  readonly #table: StoredTable
+  readonly #name: string
+
+  constructor(database: DatabaseSyncInstance, table: StoredTable, name: string) {
+    this.#database = database
+    this.#table = table
+    this.#name = `temp.headrace_aside_${name}`
+    database.exec(`create table ${this.#name} (row, ${table.columns.map((_, index) => `c${index}`)})`)
+  }
+
+  /** The statement that copies rows here. `from` is the rest of a select, and calls the stored table `t`. */
+  copy(from: string, { rowid, values }: { readonly rowid?: string; readonly values?: readonly string[] } = {}): string {
+    const table = this.#table
+    const row = rowid ?? (table.rowid === null ? 'null' : `t.${table.rowid}`)
+    return `insert into ${this.#name} select ${row}, ${values ?? table.columns.map((column) => `t.${column}`)} from ${from}`
+  }
+
+  /** Inserts the rows into the stored table. A row gets a new rowid only if another program has taken its own. */
+  putBack(onConflict: 'abort' | 'ignore'): void {
+    const { target, columns, rowid } = this.#table
+    const values = columns.map((_, index) => `c${index}`)
+    this.#database.exec(
+      rowid === null
+        ? `insert or ${onConflict} into ${target} (${columns}) select ${values} from ${this.#name}`
+        : `update ${this.#name} as a set row = null where exists (select 1 from ${target} as t where t.${rowid} = a.row);
+           insert or ${onConflict} into ${target} (${rowid}, ${columns}) select * from ${this.#name} order by row is null`,
+    )
+    this.#database.exec(`drop table ${this.#name}`)
+  }
+}
