@@ -481,8 +481,7 @@ it.each([
   expect(await db.selectIn('item', ['remaining', column], keys)).toHaveLength(2)
 })
 
-it('keeps a tiny number a number in a column without a type', async () => {
-  const v = 0.1 + 0.2 - 0.3
+it.for([0.1 + 0.2 - 0.3, -0.9999999999999999])('keeps the nearly whole number %s a number in a column without a type', async (v) => {
   file.exec('create table loose (id integer primary key, v)')
   await db.insertMany(
     'loose',

@@ -374,8 +374,9 @@ function bound(value: SqlValue | undefined, column: string): Bound {
   }
 }
 
-/** The driver takes it for a whole number, and binds 0. So it goes as text, of which its statement makes a number again. */
-const isTiny = (value: SqlValue | undefined): boolean => typeof value === 'number' && value > 0 && value < Number.EPSILON
+/** The driver binds 0 for a number that is a tiny bit above 0 or -1. Such a number is bound as text, and its statement converts it back. */
+const isTiny = (value: SqlValue | undefined): boolean =>
+  typeof value === 'number' && !Number.isInteger(value) && value - Math.floor(value) < Number.EPSILON
 
 const withTinyNumbers = (parts: readonly string[], values: RowSet['values']): string =>
   parts.reduce((text, part, index) => `${text}${isTiny(values[index - 1]) ? '(0.0 + ?)' : '?'}${part}`)
