@@ -32,7 +32,7 @@ export const crashFaults = {
     ['home/sqlite/commits.js', "crashPoint('commit.before-decision');", "sides.commit(); crashPoint('commit.before-decision');"],
     ['home/sqlite/side-files.js', 'side.file.commit();', 'if (side.file.inTransaction) side.file.commit();'],
   ],
-  'the redo is not applied at the start': [['home/sqlite/start.js', 'await side.redo(each.changes, each.batch);', ';']],
+  'the redo is not applied at the start': [['home/sqlite/start.js', 'await side.redo(missing);', ';']],
   'outcomes are stored in a commit of their own': [
     [
       'home/sqlite/commits.js',

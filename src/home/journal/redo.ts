@@ -23,12 +23,10 @@ export async function redoFiles(journal: Journal, files: readonly AppFile[]): Pr
   syncLog(journal.file)
   for (const { file, redo } of lacking) {
     await file.open()
-    const side = new SideFile(file)
-    for (const { changes, batch } of redo) {
-      const move = (): unknown => file.run(`update ${journalTable} set batch = ? where scope = ?`).run(batch, scopeOf(journal, file))
-      await side.redo(changes, batch, { table: journalTable, move })
-      crashPoint('journal.after-redo')
-    }
+    const move = (batch: number): unknown =>
+      file.run(`update ${journalTable} set batch = ? where scope = ?`).run(batch, scopeOf(journal, file))
+    await new SideFile(file).redo(redo, { table: journalTable, move })
+    if (redo.length > 0) crashPoint('journal.after-redo')
     syncLog(file)
   }
 }

@@ -12,7 +12,7 @@
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../std/errors.ts'
 import type { AppFile } from './file.ts'
-import { quoted, RowsAside, storedTable } from './stored-table.ts'
+import { quoted, RowsAside, statementCache, storedTable } from './stored-table.ts'
 
 interface Note {
   readonly name: string
@@ -69,11 +69,13 @@ export class KeylessRows {
    */
   giveWay(apply: () => boolean): boolean {
     const { database } = this.#file
+    const prepare = statementCache(database)
     const asides = [...tablesIn(database)].map(([name, columns], index) => {
-      const table = storedTable(database, name)
+      const table = storedTable(prepare, name)
       const rows = `${table.target} as t where ${hasNull(columns)}`
-      const aside = new RowsAside(database, table, `keyless_${index}`)
-      database.exec(`${aside.copy(rows)}; delete from ${rows}`)
+      const aside = new RowsAside(prepare, table, `keyless_${index}`)
+      aside.copy(rows).run()
+      database.exec(`delete from ${rows}`)
       return aside
     })
     const applied = apply()

@@ -9,10 +9,9 @@
  * The caller has turned off triggers, foreign keys and checks.
  */
 import { isUtf8 } from 'node:buffer'
-import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
 import { fieldOf } from '../../std/thrown.ts'
 import type { TableChanges, Value, Values } from './changeset.ts'
-import { RowsAside, type StoredTable, storedTable } from './stored-table.ts'
+import { type Prepare, RowsAside, type StoredTable, storedTable } from './stored-table.ts'
 
 /** A piece of SQL with the parameters of its placeholders. */
 interface Sql {
@@ -21,30 +20,29 @@ interface Sql {
 }
 
 /** Returns false, and changes nothing, if the file does not have the rows that the changes were made to. */
-export function replay(database: DatabaseSyncInstance, tables: readonly TableChanges[]): boolean {
-  database.exec('savepoint headrace_replay')
-  const fits = unlessViolated(() => tables.every((changes) => new TableReplay(database, changes).apply()))
-  if (!fits) database.exec('rollback to headrace_replay')
-  database.exec('release headrace_replay')
+export function replay(prepare: Prepare, tables: readonly TableChanges[]): boolean {
+  prepare('savepoint headrace_replay').run()
+  const fits = unlessViolated(() => tables.every((changes) => new TableReplay(prepare, changes).apply()))
+  if (!fits) prepare('rollback to headrace_replay').run()
+  prepare('release headrace_replay').run()
   return fits
 }
 
 class TableReplay {
-  readonly #database: DatabaseSyncInstance
+  readonly #prepare: Prepare
   readonly #changes: TableChanges
   readonly #table: StoredTable
-  readonly #statements = new Map<string, StatementSyncInstance>()
 
-  constructor(database: DatabaseSyncInstance, changes: TableChanges) {
-    this.#database = database
+  constructor(prepare: Prepare, changes: TableChanges) {
+    this.#prepare = prepare
     this.#changes = changes
-    this.#table = storedTable(database, changes.table)
+    this.#table = storedTable(prepare, changes.table)
   }
 
   apply(): boolean {
     const { changes, isKey } = this.#changes
     if (this.#table.columns.length < isKey.length) return false
-    const updated = new RowsAside(this.#database, this.#table, 'updated')
+    const updated = new RowsAside(this.#prepare, this.#table, 'replay')
     if (!changes.every(({ before, after }) => before === null || this.#remove(before, after, updated))) return false
     updated.putBack('abort')
     return changes.every(({ before, after }) => before !== null || after === null || this.#insert(after))
@@ -55,10 +53,9 @@ class TableReplay {
     const row = this.#rowWith(before)
     if (after !== null) {
       const values = this.#table.columns.map((column, index) => sqlOf(after[index]) ?? { text: `t.${column}`, parameters: [] })
-      const copy = updated.copy(row.text, { values: values.map(({ text }) => text) })
-      this.#prepared(copy).run(...listOf(values).parameters, ...row.parameters)
+      updated.copy(row.text, { values: values.map(({ text }) => text) }).run(...listOf(values).parameters, ...row.parameters)
     }
-    return Number(this.#prepared(`delete from ${row.text}`).run(...row.parameters).changes) === 1 || this.#hasWholeRealKey(before)
+    return Number(this.#prepare(`delete from ${row.text}`).run(...row.parameters).changes) === 1 || this.#hasWholeRealKey(before)
   }
 
   /**
@@ -75,10 +72,10 @@ class TableReplay {
    */
   #insert(after: Values): boolean {
     const { columns, values } = this.#given(after)
-    const insert = this.#prepared(`insert or abort into ${this.#table.target} (${columns}) values (${values.text})`)
+    const insert = this.#prepare(`insert or abort into ${this.#table.target} (${columns}) values (${values.text})`)
     if (unlessViolated(() => Number(insert.run(...values.parameters).changes) === 1)) return true
     const row = this.#rowWith(after)
-    return this.#prepared(`select 1 from ${row.text}`).get(...row.parameters) !== undefined
+    return this.#prepare(`select 1 from ${row.text}`).get(...row.parameters) !== undefined
   }
 
   /** What follows `from` in a statement that finds the row with these values. */
@@ -92,12 +89,6 @@ class TableReplay {
       columns: this.#table.columns.filter((_, index) => row[index] !== undefined),
       values: listOf(row.flatMap((value) => sqlOf(value) ?? [])),
     }
-  }
-
-  #prepared(text: string): StatementSyncInstance {
-    const statement = this.#statements.get(text) ?? this.#database.prepare(text)
-    this.#statements.set(text, statement)
-    return statement
   }
 }
 

@@ -7,10 +7,9 @@
  * The lists travel in the changeset, as rows of a table that no file has. Earlier
  * releases skip that table, and their redo has no lists.
  */
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import type { TableChanges } from './changeset.ts'
 import type { AppFile } from './file.ts'
-import { RowsAside, rowidNames, type StoredTable, storedTable } from './stored-table.ts'
+import { type Prepare, RowsAside, rowidNames, type StoredTable, statementCache, storedTable } from './stored-table.ts'
 
 /** The name under which a changeset has the lists. */
 export const rowidSection = 'headrace_rowids'
@@ -32,10 +31,11 @@ export class RowidRecorder {
   /** Creates the triggers for the current tables. The caller has dropped the old triggers, and has no transaction open. */
   watch(): void {
     const { database } = this.#file
-    const names = database.prepare("select name from pragma_table_list where schema = 'main' and type = 'table'").all() as {
+    const prepare = statementCache(database)
+    const names = prepare("select name from pragma_table_list where schema = 'main' and type = 'table'").all() as {
       name: string
     }[]
-    const tables = names.map(({ name }) => storedTable(database, name)).filter(({ rowid }) => rowid !== null)
+    const tables = names.map(({ name }) => storedTable(prepare, name)).filter(({ rowid }) => rowid !== null)
     database.exec('create temp table if not exists headrace_rowid (owner integer, row integer)')
     for (const [index, table] of tables.entries()) database.exec(triggersOf(table, index))
     this.#tables = tables.map((table, index) => ({ name: table.name, query: listQuery(table, index) }))
@@ -87,22 +87,20 @@ function listQuery({ target, keys, rowid }: StoredTable, index: number): string 
 }
 
 /** Applies the lists of a batch whose rows have been replayed. */
-export function restoreRowids(database: DatabaseSyncInstance, { changes }: TableChanges): void {
+export function restoreRowids(prepare: Prepare, { changes }: TableChanges): void {
   for (const { after } of changes) {
     const [{ text }, list] = after as [{ text: Buffer }, Buffer]
     const name = text.toString()
-    if (name !== sequence) renumber(database, storedTable(database, name), list)
+    if (name !== sequence) renumber(prepare, storedTable(prepare, name), list)
     else {
-      database.exec(`delete from ${sequence}`)
-      database
-        .prepare(`insert into ${sequence} (rowid, name, seq) select value ->> 0, value ->> 1, value ->> 2 from json_each(?)`)
-        .run(list)
+      prepare(`delete from ${sequence}`).run()
+      prepare(`insert into ${sequence} (rowid, name, seq) select value ->> 0, value ->> 1, value ->> 2 from json_each(?)`).run(list)
     }
   }
 }
 
 /** Rows may have to swap their rowids, so all of them are taken out before any is put back. */
-function renumber(database: DatabaseSyncInstance, table: StoredTable, list: Uint8Array): void {
+function renumber(prepare: Prepare, table: StoredTable, list: Uint8Array): void {
   const { target, keys, rowid } = table
   if (rowid === null) return
   const matches = keys.map((key, index) => {
@@ -110,8 +108,8 @@ function renumber(database: DatabaseSyncInstance, table: StoredTable, list: Uint
     return `t.${key} = iif(json_type(l.value, ${path}) = 'array', unhex(l.value -> ${path} ->> 0), l.value ->> ${path})`
   })
   const misplaced = `json_each(?) as l cross join ${target} as t on ${matches.join(' and ')} where t.${rowid} <> l.value ->> 0`
-  const aside = new RowsAside(database, table, 'renumbered')
-  database.prepare(aside.copy(misplaced, { rowid: 'l.value ->> 0' })).run(list)
-  database.prepare(`delete from ${target} where ${rowid} in (select t.${rowid} from ${misplaced})`).run(list)
+  const aside = new RowsAside(prepare, table, 'replay')
+  aside.copy(misplaced, { rowid: 'l.value ->> 0' }).run(list)
+  prepare(`delete from ${target} where ${rowid} in (select t.${rowid} from ${misplaced})`).run(list)
   aside.putBack('abort')
 }

@@ -71,13 +71,15 @@ function dump(database: DatabaseSyncInstance): Record<string, unknown[]> {
 }
 
 /**
- * Applies the batches to a plain database and to a side file, and only their redo to a second side file.
- * All three must be equal after each batch.
+ * Applies the batches to a plain database and to a side file. A second side file gets the redo of
+ * each batch, and a third gets all the redo at once. All of them must equal the plain database.
  */
 async function compare(folder: string, schema: string, batches: readonly (readonly Command[])[]): Promise<void> {
   const plain = new DatabaseSync(':memory:')
   const live = await openSide(folder, schema)
   const redone = await openSide(folder, schema)
+  const redoneAtOnce = await openSide(folder, schema)
+  const log: { changes: Uint8Array; batch: number }[] = []
   try {
     plain.exec(schema)
     for (const [index, commands] of batches.entries()) {
@@ -87,20 +89,24 @@ async function compare(folder: string, schema: string, batches: readonly (readon
 
       await live.begin()
       expect(commands.map((command) => run(live.file.database, command))).toEqual(results)
-      const redo = live.prepare(index + 2)
-      if (redo === null) live.abort()
+      const batch = index + 2
+      const changes = live.prepare(batch)
+      if (changes === null) live.abort()
       else {
         live.file.commit()
-        await redone.redo(redo, index + 2)
+        log.push({ changes, batch })
+        await redone.redo(log.slice(-1))
       }
       const expected = dump(plain)
       expect(dump(live.file.database)).toEqual(expected)
       expect(dump(redone.file.database)).toEqual(expected)
     }
+    await redoneAtOnce.redo(log)
+    expect(dump(redoneAtOnce.file.database)).toEqual(dump(plain))
+    expect(redoneAtOnce.file.mark?.batch).toBe(live.file.mark?.batch)
   } finally {
     plain.close()
-    live.file.close()
-    redone.file.close()
+    for (const side of [live, redone, redoneAtOnce]) side.file.close()
   }
 }
 
@@ -136,6 +142,11 @@ describe('redo reproduces', () => {
       'create table ticket (id integer primary key autoincrement)',
       [accepted('insert into ticket default values', 'delete from ticket')],
       [accepted('insert into ticket default values')],
+    ],
+    [
+      'an AUTOINCREMENT counter that stays behind an updated id',
+      'create table ticket (id integer primary key autoincrement); insert into ticket default values',
+      [accepted('update ticket set id = 9')],
     ],
     [
       'a whole number in a real key that comes and goes',
@@ -192,7 +203,7 @@ describe('between releases', () => {
     const session = earlier.createSession()
     earlier.exec(`${insert} update guest set seat = seat + 10; update guest set seat = 13 - seat where id <> 'cat'`)
     const side = await sideWith(schema)
-    await side.redo(session.changeset(), 2)
+    await side.redo([{ changes: session.changeset(), batch: 2 }])
     expect(rows(side.file.database)).toEqual(['ann2', 'bob1', 'cat17', 'ticket1'])
   })
 
@@ -219,7 +230,7 @@ describe('redo is refused, and changes nothing, when another program has', () =>
     const redo = await redoOf(await sideWith(schema), batch)
     const side = await sideWith(`${schema}; ${foreign}`)
     const before = dump(side.file.database)
-    await expect(side.redo(redo, 2)).rejects.toMatchObject({ code: 'data-diverged' })
+    await expect(side.redo([{ changes: redo, batch: 2 }])).rejects.toMatchObject({ code: 'data-diverged' })
     expect(dump(side.file.database)).toEqual(before)
   })
 })
@@ -227,9 +238,9 @@ describe('redo is refused, and changes nothing, when another program has', () =>
 test('a file records its rowids again after a redo', async () => {
   const schema = 'create table item (id text primary key not null)'
   const [first, second] = [await sideWith(schema), await sideWith(schema)]
-  await second.redo(await redoOf(first, "insert into item values ('a')"), 2)
+  await second.redo([{ changes: await redoOf(first, "insert into item values ('a')"), batch: 2 }])
   first.file.commit()
-  await first.redo(await redoOf(second, "insert into item (rowid, id) values (7, 'b')"), 3)
+  await first.redo([{ changes: await redoOf(second, "insert into item (rowid, id) values (7, 'b')"), batch: 3 }])
   expect(dump(first.file.database)).toEqual(dump(second.file.database))
 })
 
@@ -282,7 +293,7 @@ const table = (name: string): fc.Arbitrary<string> =>
       generated: pick('', '', 'g as (length(v)),', 'g as (length(v)) stored,'),
       unique: pick('', 'unique', 'text collate nocase unique', 'real unique on conflict replace', 'unique on conflict ignore'),
       index: pick('', '', '(lower(v))', "(v) where typeof(u) = 'text'"),
-      extras: fc.subarray(['log', 'child', 'search', 'box', 'words']),
+      extras: fc.subarray<'log' | 'child' | 'search' | 'box' | 'words'>(['log', 'child', 'search', 'box', 'words']),
     })
     .map(({ key, hasRowid, generated, unique, index, extras }) => {
       const withoutRowid = !hasRowid && !key.includes('autoincrement')
@@ -346,6 +357,6 @@ test('redo reproduces a file of any schema after any batches', async () => {
   const batches = fc.array(fc.array(command, { minLength: 1, maxLength: 12, size: 'max' }), { minLength: 1, maxLength: 4 })
   await fc.assert(
     fc.asyncProperty(table('one'), table('two'), batches, (one, two, all) => compare(folder, one + two, all)),
-    { numRuns: rounds({ some: 40, all: 3_000 }) },
+    { numRuns: rounds({ some: 30, all: 3_000 }) },
   )
 }, 600_000)

@@ -16,15 +16,16 @@ import { readChangeset, withInserts } from './changeset.ts'
 import type { AppFile } from './file.ts'
 import { KeylessRows } from './keyless.ts'
 import { moveMark } from './mark.ts'
+import type { Redo } from './redo.ts'
 import { replay } from './replay.ts'
 import { refuseAutomerge, refuseUnreplayable, statTables } from './replayable.ts'
 import { RowidRecorder, restoreRowids, rowidSection } from './rowids.ts'
-import { quoted } from './stored-table.ts'
+import { type Prepare, quoted, statementCache } from './stored-table.ts'
 
 /** Where a file that has no mark of home says how far it is. What the changes have of that table is left out. */
 interface OtherMark {
   readonly table: string
-  move(): unknown
+  move(batch: number): unknown
 }
 
 export class SideFile {
@@ -71,42 +72,27 @@ export class SideFile {
   }
 
   /**
-   * Applies the changes of a batch that home has decided and this file does not
-   * have. When the changes do not fit, somebody else has changed the file:
-   * 'data-diverged', and nothing is changed.
+   * Applies, in one transaction, the batches that home has decided and this file lacks. Throws
+   * 'data-diverged' and changes nothing if a batch does not fit, because another program has changed the file.
    *
    * Triggers, foreign keys and checks are off meanwhile. They did their work when
-   * the batch ran, and the changes include their effects.
+   * the batches ran, and the changes include their effects.
    */
-  async redo(changes: Uint8Array, batch: number, mark?: OtherMark): Promise<void> {
-    const { database, name, path } = this.file
-    const sections = readChangeset(changes)
-    // A session also records the planner's statistics, in a form of their own.
-    const tables = sections.filter(({ table }) => ![rowidSection, 'sqlite_stat1', mark?.table].includes(table))
-    const rowids = sections.find(({ table }) => table === rowidSection)
+  async redo(batches: readonly Omit<Redo, 'name'>[], mark?: OtherMark): Promise<void> {
+    const last = batches.at(-1)
+    if (last === undefined) return
+    const { database, name } = this.file
+    const prepare = statementCache(database)
     try {
       this.#stopWatching()
       database.exec('pragma foreign_keys = off; pragma ignore_check_constraints = on')
       database.enableDefensive(false)
       await this.file.begin()
-      const triggers = database.prepare("select name, sql from sqlite_master where type = 'trigger'").all() as {
-        name: string
-        sql: string
-      }[]
+      const triggers = prepare("select name, sql from sqlite_master where type = 'trigger'").all() as { name: string; sql: string }[]
       for (const trigger of triggers) database.exec(`drop trigger ${quoted(trigger.name)}`)
-      const apply = (): boolean => {
-        const fits = replay(database, tables)
-        if (fits && rowids !== undefined) restoreRowids(database, rowids)
-        return fits
-      }
-      if (!apply() && !this.#keyless.giveWay(apply))
-        throw new HeadraceError(
-          'data-diverged',
-          `Batch ${batch} does not match the rows of SQLite '${name}' (${path}): another program changed the file after a crash. Restore all files of the app from one backup; nothing was changed.`,
-          { details: { database: name, batch } },
-        )
-      if (mark === undefined) moveMark(this.file, { batch })
-      else mark.move()
+      for (const each of batches) this.#replay(prepare, each, mark)
+      if (mark === undefined) moveMark(this.file, { batch: last.batch })
+      else mark.move(last.batch)
       for (const { sql } of triggers) database.exec(sql)
       this.file.commit()
     } catch (error) {
@@ -117,6 +103,25 @@ export class SideFile {
       database.exec('pragma writable_schema = reset; pragma foreign_keys = on; pragma ignore_check_constraints = off')
       database.enableDefensive(true)
     }
+  }
+
+  #replay(prepare: Prepare, { changes, batch }: Omit<Redo, 'name'>, mark?: OtherMark): void {
+    const sections = readChangeset(changes)
+    // A session also records the planner's statistics, in a form of their own.
+    const tables = sections.filter(({ table }) => ![rowidSection, 'sqlite_stat1', mark?.table].includes(table))
+    const rowids = sections.find(({ table }) => table === rowidSection)
+    const apply = (): boolean => {
+      const fits = replay(prepare, tables)
+      if (fits && rowids !== undefined) restoreRowids(prepare, rowids)
+      return fits
+    }
+    if (apply() || this.#keyless.giveWay(apply)) return
+    const { name, path } = this.file
+    throw new HeadraceError(
+      'data-diverged',
+      `Batch ${batch} does not match the rows of SQLite '${name}' (${path}): another program changed the file after a crash. Restore all files of the app from one backup; nothing was changed.`,
+      { details: { database: name, batch } },
+    )
   }
 
   /**

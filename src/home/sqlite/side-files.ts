@@ -85,7 +85,7 @@ export class SideFiles {
   }
 
   async #catchUp(side: SideFile): Promise<void> {
-    for (const { changes, batch } of this.#redo.after(side.file.name, (side.file.mark as Mark).batch)) await side.redo(changes, batch)
+    await side.redo(this.#redo.after(side.file.name, (side.file.mark as Mark).batch))
     this.#behind.delete(side)
   }
 }

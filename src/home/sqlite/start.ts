@@ -182,7 +182,7 @@ async function bringUp(side: SideFile, { redo }: Records): Promise<number> {
   const { name, mark } = side.file
   const missing = mark === null ? [] : redo.after(name, mark.batch)
   crashPoint('redo.before-apply')
-  for (const each of missing) await side.redo(each.changes, each.batch)
+  await side.redo(missing)
   crashPoint('redo.after-apply')
   return missing.length
 }

@@ -1,5 +1,17 @@
 /** A table of a SQLite file as redo sees it, and a way to take its rows out and put them back with their rowids. */
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
+
+export type Prepare = (text: string) => StatementSyncInstance
+
+/** Prepares each text once. The statements are freed together with the returned function. */
+export function statementCache(database: DatabaseSyncInstance): Prepare {
+  const statements = new Map<string, StatementSyncInstance>()
+  return (text) => {
+    const statement = statements.get(text) ?? database.prepare(text)
+    statements.set(text, statement)
+    return statement
+  }
+}
 
 /** The three names of the rowid. A column with such a name hides it. */
 export const rowidNames = ['_rowid_', 'rowid', 'oid']
@@ -24,9 +36,9 @@ const separateRowid = `
   select 1 from pragma_table_list(?1) as t, pragma_index_list(?1, 'main') as i where t.schema = 'main' and not t.wr and i.origin = 'pk'`
 
 /** A table that does not exist has no columns. */
-export function storedTable(database: DatabaseSyncInstance, name: string): StoredTable {
+export function storedTable(prepare: Prepare, name: string): StoredTable {
   type Column = { name: string; pk: number; hidden: number }
-  const all = database.prepare("select name, pk, hidden from pragma_table_xinfo(?, 'main')").all(name) as Column[]
+  const all = prepare("select name, pk, hidden from pragma_table_xinfo(?, 'main')").all(name) as Column[]
   const names = (columns: readonly Column[]): string[] => columns.map((column) => quoted(column.name))
   const rowid = rowidNames.find((each) => !all.some((column) => column.name.toLowerCase() === each)) ?? null
   return {
@@ -34,40 +46,43 @@ export function storedTable(database: DatabaseSyncInstance, name: string): Store
     target: `main.${quoted(name)}`,
     columns: names(all.filter(({ hidden }) => hidden === 0)),
     keys: names(all.filter(({ pk }) => pk > 0)),
-    rowid: database.prepare(separateRowid).get(name) === undefined ? null : rowid,
+    rowid: prepare(separateRowid).get(name) === undefined ? null : rowid,
   }
 }
 
 /** A temporary table that holds rows of a stored table. Its columns have no affinity, so every value stays as it is. */
 export class RowsAside {
-  readonly #database: DatabaseSyncInstance
+  readonly #prepare: Prepare
   readonly #table: StoredTable
   readonly #name: string
+  readonly #columns: readonly string[]
 
-  constructor(database: DatabaseSyncInstance, table: StoredTable, name: string) {
-    this.#database = database
+  /** The table is kept for the next use, because a change of the schema makes SQLite prepare every statement again. */
+  constructor(prepare: Prepare, table: StoredTable, purpose: string) {
+    this.#prepare = prepare
     this.#table = table
-    this.#name = `temp.headrace_aside_${name}`
-    database.exec(`create table ${this.#name} (row, ${table.columns.map((_, index) => `c${index}`)})`)
+    this.#columns = table.columns.map((_, index) => `c${index}`)
+    this.#name = `temp.headrace_aside_${purpose}_${table.columns.length}`
+    prepare(`create table if not exists ${this.#name} (row, ${this.#columns})`).run()
   }
 
   /** The statement that copies rows here. `from` is the rest of a select, and calls the stored table `t`. */
-  copy(from: string, { rowid, values }: { readonly rowid?: string; readonly values?: readonly string[] } = {}): string {
+  copy(from: string, { rowid, values }: { readonly rowid?: string; readonly values?: readonly string[] } = {}): StatementSyncInstance {
     const table = this.#table
     const row = rowid ?? (table.rowid === null ? 'null' : `t.${table.rowid}`)
-    return `insert into ${this.#name} select ${row}, ${values ?? table.columns.map((column) => `t.${column}`)} from ${from}`
+    return this.#prepare(`insert into ${this.#name} select ${row}, ${values ?? table.columns.map((column) => `t.${column}`)} from ${from}`)
   }
 
-  /** Inserts the rows into the stored table. A row gets a new rowid only if another program has taken its own. */
+  /** Moves the rows into the stored table. A row gets a new rowid only if another program has taken its own. */
   putBack(onConflict: 'abort' | 'ignore'): void {
     const { target, columns, rowid } = this.#table
-    const values = columns.map((_, index) => `c${index}`)
-    this.#database.exec(
+    const statements =
       rowid === null
-        ? `insert or ${onConflict} into ${target} (${columns}) select ${values} from ${this.#name}`
-        : `update ${this.#name} as a set row = null where exists (select 1 from ${target} as t where t.${rowid} = a.row);
-           insert or ${onConflict} into ${target} (${rowid}, ${columns}) select * from ${this.#name} order by row is null`,
-    )
-    this.#database.exec(`drop table ${this.#name}`)
+        ? [`insert or ${onConflict} into ${target} (${columns}) select ${this.#columns} from ${this.#name}`]
+        : [
+            `update ${this.#name} as a set row = null where exists (select 1 from ${target} as t where t.${rowid} = a.row)`,
+            `insert or ${onConflict} into ${target} (${rowid}, ${columns}) select * from ${this.#name} order by row is null`,
+          ]
+    for (const text of [...statements, `delete from ${this.#name}`]) this.#prepare(text).run()
   }
 }
