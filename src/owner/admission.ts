@@ -61,6 +61,11 @@ export class Load {
     return Math.max(0, this.inHome - this.parked) + this.inQueue + this.ready
   }
 
+  /** Whether the commands that home keeps have reached `waitingCommandsMax` or `waitingBytesMax`. */
+  get isHomeFull(): boolean {
+    return this.inHome >= this.#limits.waitingCommandsMax || this.bytesInHome >= this.#limits.waitingBytesMax
+  }
+
   served(commands: number, ms: number): void {
     this.decided += commands
     if (commands > 0) this.#pace.served(commands, ms)

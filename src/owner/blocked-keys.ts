@@ -81,14 +81,14 @@ export class BlockedKeys {
     return block.retryAt === null ? 'held' : block.cancel === null ? 'due' : 'pausing'
   }
 
-  /** Why nothing more may wait behind this key; null while it may. */
-  refusal(key: string): HeadraceError | null {
-    const parked = this.#blocks.get(key)?.parked ?? 0
+  /** Why nothing more may wait behind this key; null while it may. `queued` more commands will be parked when the queue in front delivers them. */
+  refusal(key: string, queued = 0): HeadraceError | null {
+    const parked = (this.#blocks.get(key)?.parked ?? 0) + queued
     const { keyParkedMax } = this.#limits
     if (parked < keyParkedMax) return null
     return new HeadraceError(
       'key-blocked',
-      `${parked} commands are parked for the key ${JSON.stringify(key)}, which is blocked by a failed command; keyParkedMax is ${keyParkedMax}. Redrive or drop the dead letter: headrace dlq ls.`,
+      `${parked} commands are waiting for the key ${JSON.stringify(key)}, which is blocked by a failed command; keyParkedMax is ${keyParkedMax}. Redrive or drop the dead letter: headrace dlq ls.`,
       { retryAfterMs: 1_000 },
     )
   }

@@ -117,6 +117,11 @@ export class Waiting {
     return this.#keys.has(key)
   }
 
+  /** As `refusal` of the blocked keys. */
+  keyRefusal(key: string, queued: number): HeadraceError | null {
+    return this.#keys.refusal(key, queued)
+  }
+
   stateOf(key: string): KeyState {
     return this.#keys.stateOf(key)
   }

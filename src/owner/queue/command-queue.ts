@@ -126,7 +126,8 @@ export class CommandQueue {
           app,
           topic,
           partition,
-          room: () => waiting.room,
+          // Messages of other programs cannot be refused. While home is full they stay in the queue, whose limit their publishers meet.
+          room: () => (waiting.load.isHomeFull ? 0 : waiting.room),
           mayHold: () => this.#still?.isSilent !== true,
           onHeld: () => this.#held(),
           looked: () => ({ askedAt: this.#lookedAt, depth: this.#depths[partition] ?? Number.POSITIVE_INFINITY }),
@@ -143,16 +144,20 @@ export class CommandQueue {
     return reason === null ? this.#publishes.trouble : { reason, kind: this.#met ?? 'away' }
   }
 
-  /** Puts a command into the queue. Its caller waits for it by its id. Throws 'overloaded', 'queue-full' and 'queue-slow'. */
+  /** Puts a command into the queue. Its caller waits for it by its id. Throws 'key-blocked', 'overloaded', 'queue-full' and 'queue-slow'. */
   add(checked: Checked, message: CommandMessage, caller: Caller): Taken {
-    const refusal = this.#waiting.load.refusal(message.input.length)
+    const { id, key, digest } = checked
+    const isBlocked = this.#waiting.isBlocked(key)
+    // As without a queue, a command that was sent to an earlier owner is not refused for its key.
+    const keyRefusal = isBlocked && !message.again ? this.#waiting.keyRefusal(key, this.#underWay.toPark(key)) : null
+    const refusal = keyRefusal ?? this.#waiting.load.refusal(message.input.length)
     if (refusal !== null) throw refusal
-    const { id, digest } = checked
     const state = { kept: false, keepAsked: false }
     const keep = (): void => {
       if (state.kept && state.keepAsked && this.#waiting.callers.unawait(id, caller)) caller.kept()
     }
     const isNew = this.#underWay.begin(id)
+    if (isBlocked) this.#underWay.willPark(id, key)
     this.#waiting.callers.await({ id, digest, input: message.input }, caller)
     const published = messageOf(checked, message, this.#topic)
     const publish = (): Promise<Published> => this.#producer.publish(published)

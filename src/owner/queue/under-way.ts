@@ -37,6 +37,9 @@ export class UnderWay {
   readonly #unconfirmed = new Map<number, { readonly partition: number; readonly confirmed: number }>()
   /** How many messages the queue has confirmed, by partition. */
   readonly #confirmed: number[] = []
+  /** The keys of the commands that were given to the queue while their key was blocked, by hash; and their number by key. */
+  readonly #blockedKeys = new Map<number, string>()
+  readonly #countOfKey = new Map<string, number>()
   readonly #repeated = new Set<string>()
   readonly #questions = new Rounds(() => this.#ask())
 
@@ -59,7 +62,30 @@ export class UnderWay {
 
   /** Home has its outcome, or keeps it; or it never was in the queue. */
   end(id: string): void {
-    this.#hashes.delete(hash53(id))
+    this.#forget(hash53(id))
+  }
+
+  /** A command that is under way will be parked behind this key, unless the key is free by then. */
+  willPark(id: string, key: string): void {
+    const hash = hash53(id)
+    if (this.#blockedKeys.has(hash)) return
+    this.#blockedKeys.set(hash, key)
+    this.#countOfKey.set(key, this.toPark(key) + 1)
+  }
+
+  /** How many commands are under way that `willPark` was called for with this key. */
+  toPark(key: string): number {
+    return this.#countOfKey.get(key) ?? 0
+  }
+
+  #forget(hash: number): void {
+    this.#hashes.delete(hash)
+    const key = this.#blockedKeys.size === 0 ? undefined : this.#blockedKeys.get(hash)
+    if (key === undefined) return
+    this.#blockedKeys.delete(hash)
+    const left = this.toPark(key) - 1
+    if (left === 0) this.#countOfKey.delete(key)
+    else this.#countOfKey.set(key, left)
   }
 
   /** The queue has a message of this partition, and with it all that was sent to it before. */
@@ -80,7 +106,7 @@ export class UnderWay {
   look(): (depthOf: (partition: number) => number | undefined) => void {
     const arrived = [...this.#unconfirmed].filter(([, { partition, confirmed }]) => this.#confirmedOf(partition) > confirmed)
     return (depthOf) => {
-      for (const [hash, { partition }] of arrived) if (depthOf(partition) === 0 && this.#unconfirmed.delete(hash)) this.#hashes.delete(hash)
+      for (const [hash, { partition }] of arrived) if (depthOf(partition) === 0 && this.#unconfirmed.delete(hash)) this.#forget(hash)
     }
   }
 
