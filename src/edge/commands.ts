@@ -46,16 +46,17 @@ export function postCommand(edge: Edge, request: NamedRequest, reply: Reply, sen
       .catch((error: Error) => reply.send(error))
     return
   }
+  const id = readIdempotencyKey(headers['idempotency-key'])
+  if (body === undefined) throw new HeadraceError('body-missing')
+  const input = bodyText(body as Buffer, edge.jsonDepthMax)
   const { tenant, caller } = sender
   const prompt = preference.waitMs > 0
+  // The throttle comes last, because only the owner's response brings back the credit that a request takes.
   const refusal = prompt ? edge.throttle.refusal(command, tenant) : null
   if (refusal !== null) {
     sendProblem(reply, refusal.problem, refusal.text)
     return
   }
-  const id = readIdempotencyKey(headers['idempotency-key'])
-  if (body === undefined) throw new HeadraceError('body-missing')
-  const input = bodyText(body as Buffer, edge.jsonDepthMax)
   const answer = new Answer(edge, reply, { command, tenant, id }, preference)
   const traceparent = traceparentIn(headers['traceparent'])
   const message = { command, id, tenant, caller, input, traceparent, patient: false, prompt, again: false, suspect: false }

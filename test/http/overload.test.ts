@@ -64,3 +64,23 @@ describe('a tenant over its rate', () => {
     expect(lines).toMatchObject([{ status: 'committed' }, { status: 'committed' }, { code: 'rate-limited', status: 429, line: 3 }])
   })
 })
+
+test('invalid requests get their own error after an overload, and leave the credit of the edge to valid ones', async () => {
+  // No credit comes back by itself while the clock stands.
+  vi.useFakeTimers({ toFake: ['performance'] })
+  afterTest(() => vi.useRealTimers())
+  const { url, gates } = await startShop({ app: { inFlightMax: 1 } })
+  const send = async (body: string, id?: string) => {
+    const { json } = await post(`${url}/commands/gate.pass`, body, id === undefined ? {} : { 'idempotency-key': id })
+    return json['code'] ?? json['status']
+  }
+  const valid = '{"gate":"g"}'
+  const first = send(valid, 'first')
+  await gates.reached('g')
+  expect(await send(valid, 'refused')).toBe('overloaded')
+  gates.open('g')
+  await first
+  const invalid = async () => [await send(valid), await send(valid, 'a b'), await send('{', 'x'), await send('{}', 'x')]
+  for (const _ of [1, 2]) expect(await invalid()).toEqual(['id-missing', 'id-invalid', 'body-not-json', 'input-invalid'])
+  expect(await send(valid, 'last')).toBe('committed')
+})
