@@ -41,6 +41,7 @@ import { check, type Checked } from './accept.ts'
 import { Arrivals } from './arrivals.ts'
 import { cleanUp } from './clean-up.ts'
 import { CostHistory } from './cost-history.ts'
+import { FullLimits } from './full-limits.ts'
 import { isFatal, isOutage } from './judgement.ts'
 import type { Identifier } from './identifier.ts'
 import { Impairment } from './impairment.ts'
@@ -102,6 +103,7 @@ export class Owner implements Link {
   readonly #waiting: Waiting
   readonly #loop: Loop
   readonly #impairment: Impairment
+  readonly #fullLimits: FullLimits
   readonly #room: RoomWatch
   readonly #life = new Lifetime(stoppingError)
   readonly #recovered: AppDescription['recovered']
@@ -127,6 +129,7 @@ export class Owner implements Link {
     this.#waiting = waiting
     this.#counted = counts
     this.#impairment = new Impairment(home, this.#life, definition.commands)
+    this.#fullLimits = new FullLimits(definition.options, waiting.load, [...definition.commands.keys()])
     this.#rates = new RateCounts(definition.rates, definition.commands)
     this.stalls = new Stalls(definition.options.retryMaxMs)
     const costHistory = new CostHistory(definition.name)
@@ -202,6 +205,7 @@ export class Owner implements Link {
     this.#life.every(tickMs, 'idle', () => {
       tenants.tick()
       room.tick()
+      this.#fullLimits.look()
     })
   }
 
@@ -243,6 +247,7 @@ export class Owner implements Link {
     // A client that has lost its connection sends again what was counted.
     if (!message.again || !this.#wasLetIn(caller)) this.#rates.count(message.command, names)
     this.#noteLetIn(caller)
+    if (!message.patient && !message.again) this.#fullLimits.admitted()
     this.#reportTaken(message)
     return taken
   }
@@ -279,7 +284,8 @@ export class Owner implements Link {
 
   /** Why a write would not go through though this owner runs; null when it would. */
   get trouble(): string | null {
-    return this.#state === 'ready' ? (this.#impairment.reason ?? this.#parts.queues.commands?.trouble?.reason ?? null) : null
+    if (this.#state !== 'ready') return null
+    return this.#impairment.reason ?? this.#parts.queues.commands?.trouble?.reason ?? this.#fullLimits.reason
   }
 
   get readiness(): Readiness {
@@ -367,6 +373,7 @@ export class Owner implements Link {
   }
 
   #openGates(): void {
+    this.#fullLimits.look()
     this.#waiting.openGate()
     if (this.#state === 'ready') this.#lines?.open()
   }
