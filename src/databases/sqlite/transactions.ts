@@ -4,12 +4,16 @@
  *
  * Not for a database of an app: there home decides (`src/home`).
  */
+import { AsyncLocalStorage } from 'node:async_hooks'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
 import type { Database } from '../contract.ts'
+import { deferred } from '../../std/deferred.ts'
+import { detach } from '../../std/detach.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { Mutex } from '../../std/mutex.ts'
+import { within } from '../../std/within.ts'
 import { SqliteWriter } from '../../connections/sqlite/writer.ts'
 import { writeHandle } from './handle.ts'
 import { Verbs } from './verbs.ts'
@@ -25,11 +29,18 @@ export interface SqliteTransactionsOptions {
 }
 
 export interface SqliteTransactions {
-  /** Runs one transaction and commits it with `synchronous=FULL`; rolls back when `run`, or a statement in it, fails. */
+  /**
+   * Runs one transaction and commits it with `synchronous=FULL`; rolls back when `run`, or a statement in it, fails.
+   * Rejects with 'transaction-nested' after `timeoutMs` if it is awaited inside another transaction of this object,
+   * and with 'sql-busy' after it has waited ten minutes for its turn.
+   */
   transact<T>(run: (database: Database) => Promise<T>): Promise<T>
   /** Undoes the transaction that is open. That one, those that wait and later ones fail with 'sql-failed'. */
   close(): void
 }
+
+/** The longest wait behind the transactions of the same object. `timeoutMs` does not apply there, because handlers may take long. */
+const turnMsMax = 600_000
 
 /** Opens a file for transactions. Throws 'data-unreadable' and 'sql-failed'. */
 export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTransactions {
@@ -43,14 +54,38 @@ export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTr
   }
   const writer = new SqliteWriter(file, file, { synchronous: 'full', define, life })
   const verbs = new Verbs(file, writer.database)
-  // `timeoutMs` is not for the wait behind its own transactions: handlers may take long.
   const own = new Mutex()
+  /** The end of the transaction that the running code is inside of. It slows every promise, so it is disabled between transactions. */
+  const enclosing = new AsyncLocalStorage<Promise<void>>()
   const wait = { gid: null, waitMs: timeoutMs }
   life.atClose(() => writer.close())
 
+  const refuseNested = (): never => {
+    throw new HeadraceError(
+      'transaction-nested',
+      `transact() was called inside another transaction on SQLite '${file}', which did not end within ${timeoutMs} ms. Use the database of the outer transaction.`,
+    )
+  }
+  const refuseLate = (): never => {
+    throw new HeadraceError('sql-busy', `Earlier transactions on SQLite '${file}' did not end within ${turnMsMax} ms. A handler may hang.`)
+  }
+  const waitForTurn = async (): Promise<void> => {
+    const outerEnd = enclosing.getStore()
+    const turn = own.acquire()
+    try {
+      // A nested call is not refused at once, because it succeeds if the outer transaction does not wait for it.
+      if (outerEnd !== undefined) await within(life.during(outerEnd), timeoutMs, refuseNested)
+      await within(life.during(turn), turnMsMax, refuseLate)
+    } catch (error) {
+      detach(turn.then(() => own.release()))
+      throw error
+    }
+  }
+
   return {
     async transact(run) {
-      await life.during(own.acquire(), () => own.release())
+      await waitForTurn()
+      const end = deferred<void>()
       let over = false
       let failed: unknown = null
       try {
@@ -67,13 +102,15 @@ export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTr
             throw HeadraceError.is(error) ? writer.failed(error) : error
           }
         })
-        const result = await run(handle)
+        const result = await enclosing.run(end.promise, run, handle)
         if (failed !== null) throw failed as Error
         life.check()
         writer.commit()
         return result
       } finally {
         over = true
+        enclosing.disable()
+        end.resolve()
         writer.rollback()
         own.release()
       }

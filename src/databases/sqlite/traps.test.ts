@@ -3,9 +3,10 @@ import { chmodSync, copyFileSync, existsSync, mkdirSync, mkdtempSync, rmSync, wr
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { openToWrite } from '../../connections/sqlite/file.ts'
 import { captureWarnings } from '../../../test/support/warnings.ts'
+import { within } from '../../std/within.ts'
 import { deferred } from '../../std/deferred.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Database } from '../contract.ts'
@@ -495,6 +496,48 @@ describe('transactions on a file of the user', () => {
       await database.insertMany('free', [{ n: 1 }])
     })
     expect(await codeOf(told)).toBe('sql-failed')
+  })
+
+  it('refuse one that is awaited inside another, and go on', async () => {
+    const store = sqliteTransactions({ file: path(), schema, timeoutMs: 20 })
+    onTestFinished(() => store.close())
+    const outer = store.transact(async (database) => {
+      await database.insertMany('free', [{ n: 1 }])
+      await store.transact((inner) => inner.insertMany('free', [{ n: 2 }]))
+    })
+    const later = store.transact((database) => database.sql`select n from free`)
+    expect(await within(codeOf(outer), 10_000)).toBe('transaction-nested')
+    expect(await later).toEqual([])
+    expect(await store.transact((database) => database.sql`select n from free`)).toEqual([])
+  })
+
+  it('wait longer than timeoutMs behind a slow one, even if another one started them without waiting', async () => {
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+    onTestFinished(() => void vi.useRealTimers())
+    const store = sqliteTransactions({ file: path(), schema })
+    onTestFinished(() => store.close())
+    const slow = deferred<void>()
+    const first = store.transact(async () => ({ started: store.transact(async () => 'started') }))
+    const others = [store.transact(() => slow.promise), store.transact(async () => 'last')]
+    const { started } = await first
+    await vi.advanceTimersByTimeAsync(60_000)
+    slow.resolve()
+    expect(await Promise.all([...others, started])).toEqual([undefined, 'last', 'started'])
+  })
+
+  it('refuse one that has waited for ten minutes behind one that hangs', async () => {
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+    onTestFinished(() => void vi.useRealTimers())
+    const store = sqliteTransactions({ file: path(), schema })
+    onTestFinished(() => store.close())
+    const hanging = deferred<void>()
+    const first = store.transact(() => hanging.promise)
+    const waiting = codeOf(store.transact(async () => {}))
+    await vi.advanceTimersByTimeAsync(601_000)
+    hanging.resolve()
+    await first
+    expect(await waiting).toBe('sql-busy')
+    expect(await store.transact(async () => 'next')).toBe('next')
   })
 
   it('refuse those that wait behind one that hangs when they are closed, also twice', async () => {
