@@ -146,6 +146,26 @@ describe('a lease that is kept', () => {
     expect(told).toEqual(['lost'])
   })
 
+  it.each([0, 1, 50, 99])('is lost when it ends and not at the next beat, if it came %i ms after a beat', async (offsetMs) => {
+    now += offsetMs
+    const endsAt = now + ttlMs
+    keep(0)
+    await new Promise(setImmediate)
+    answer = () => new Promise(() => {})
+    for (; !told.includes('lost') && now < endsAt + ttlMs; vi.advanceTimersByTime(1)) now += 1
+    expect(now - endsAt).toBe(1)
+  })
+
+  it('leaves the engine time to answer after a pause of the process that begins just before the lease ends', async () => {
+    now += 50
+    keep(0)
+    await new Promise(setImmediate)
+    answer = () => new Promise(() => {})
+    for (const ms of [50, 100, 100]) await beatAfter(ms)
+    await beatAfter(1_000)
+    expect(told).not.toContain('lost')
+  })
+
   it('is lost when the engine has not answered for as long as it lasts; without an order only when the engine says so', async () => {
     for (const partition of [0, sharedPartition]) {
       keep(partition)

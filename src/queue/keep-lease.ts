@@ -80,15 +80,25 @@ export function keepLease(lease: QueueLease, ttlMs: number, onLost: () => void, 
   const mayHaveSlept = (): boolean => isOrdered && Date.now() - heldAtWall > ttlMs
   let beatAt = heldAt
   let wokeAt = Number.NEGATIVE_INFINITY
+  /** After a pause of the process, answers may have come that are not read yet. */
+  const hasPaused = (now: number): boolean => now - beatAt > everyMs * 1.5
+  const isExpired = (now: number): boolean => !hasPaused(now) && now - wokeAt >= everyMs && isSilent()
+  /** Loses the lease at its end, if that comes before the next beat. A timer may fire early, so this sets the next one. */
+  const watchEnd = (): void => {
+    const now = performance.now()
+    const leftMs = heldAt + ttlMs - now
+    if (isExpired(now)) lose()
+    else if (isOrdered && leftMs >= 0 && leftMs < everyMs) life.after(Math.floor(leftMs) + 1, 'busy', watchEnd)
+  }
   const beat = (): void => {
     life.after(untilBeatMs(everyMs), 'busy', beat)
     const now = performance.now()
-    // After a pause of the process, answers may have come that are not read yet. The next beat may follow at once.
-    if (now - beatAt > everyMs * 1.5) wokeAt = now
+    // The next beat may follow at once.
+    if (hasPaused(now)) wokeAt = now
     beatAt = now
     if (mayHaveSlept()) isConfirmed = false
-    if (now - wokeAt >= everyMs && isSilent()) lose()
-    else ask()
+    watchEnd()
+    if (!life.isOver) ask()
   }
   life.after(untilBeatMs(everyMs), 'busy', beat)
   if (!isConfirmed) ask()
