@@ -1058,7 +1058,8 @@ describe('taking a key that is held already', () => {
 describe('what the locks tell of themselves', () => {
   it('publishes waiting, grants, refusals, releases and losses, with gauges', async () => {
     const { clock, open } = world()
-    const locks = open({ ttlMs: 1_000 })
+    // The counts cover every Locks object of the process whose engine has this name.
+    const locks = open({ ttlMs: 1_000 }, (engine) => ({ ...engine, engine: 'observed' }))
     const heard: DiagnosticEvents['headrace:lock'][] = []
     const stop = listen('headrace:lock', (event) => heard.push(event))
     const first = await locks.acquire('k')
@@ -1083,7 +1084,7 @@ describe('what the locks tell of themselves', () => {
       'granted',
       'refused',
     ])
-    expect(heard[1]).toEqual({ engine: 'memory', event: 'waiting', key: 'k', waitMs: 0, heldMs: 0, held: 1, waiting: 1 })
+    expect(heard[1]).toEqual({ engine: 'observed', event: 'waiting', key: 'k', waitMs: 0, heldMs: 0, held: 1, waiting: 1 })
     expect(heard[2]).toMatchObject({ heldMs: 20, held: 0 })
     expect(heard[3]).toMatchObject({ waitMs: 20, held: 1, waiting: 0 })
   })

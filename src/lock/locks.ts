@@ -7,6 +7,7 @@
  * No lock alone is safe: a holder that was stopped past its lease writes when
  * it runs again. Give `lease` to the fence of each database that is written to.
  */
+import { Totals } from '../std/totals.ts'
 import { detach } from '../std/detach.ts'
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
@@ -68,6 +69,9 @@ const shared: Share = { permits: 1, limit: wholeLimit }
 /** A token this far ahead of our wall clock, in microseconds, was set by a caller, and is no floor for other keys. */
 const tokenAheadMax = 86_400_000_000
 
+/** The counts of all Locks objects of this process, by the name of their engine. */
+const totals = { held: new Totals(), waiting: new Totals() }
+
 class EngineLocks implements Locks, HoldOwner {
   readonly engine: LockEngine
   readonly clock: LockClock
@@ -76,6 +80,8 @@ class EngineLocks implements Locks, HoldOwner {
   readonly #defaults: Acquisition
   readonly #waiters: Waiters
   readonly #holds = new Map<string, Hold>()
+  readonly #countHeld: (count: number) => number
+  readonly #countWaiting: (count: number) => number
   #count = 0
   /** The highest token that this process has seen: tokens of every key start above it, whatever the engine has lost. */
   #highest = 0
@@ -85,6 +91,8 @@ class EngineLocks implements Locks, HoldOwner {
     this.engine = engine
     this.clock = options.clock ?? monotonicClock
     this.#defaults = defaults
+    this.#countHeld = totals.held.contributor(engine.engine)
+    this.#countWaiting = totals.waiting.contributor(engine.engine)
     this.releases = new Releases(engine, this.clock, this.#life)
     this.#waiters = new Waiters({
       engine,
@@ -329,15 +337,9 @@ class EngineLocks implements Locks, HoldOwner {
   }
 
   #tell(event: 'waiting' | 'granted' | 'refused' | 'released' | 'lost', key: string, waitMs = 0, heldMs = 0): void {
-    tell('headrace:lock', () => ({
-      engine: this.engine.engine,
-      event,
-      key,
-      waitMs,
-      heldMs,
-      held: this.#holds.size,
-      waiting: this.#waiters.waiting,
-    }))
+    const held = this.#countHeld(this.#holds.size)
+    const waiting = this.#countWaiting(this.#waiters.waiting)
+    tell('headrace:lock', () => ({ engine: this.engine.engine, event, key, waitMs, heldMs, held, waiting }))
   }
 }
 

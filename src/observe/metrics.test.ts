@@ -4,6 +4,8 @@ import { listen, tell } from '../std/diagnostics.ts'
 import { AggregatorRegistry } from 'prom-client'
 import { resolveEdgeOptions } from '../edge/options.ts'
 import type { OwnerStatus } from '../link/contract.ts'
+import { createLocks, type Locks } from '../lock/locks.ts'
+import { memoryLocks } from '../lock/memory/engine.ts'
 import { createMetrics, type Metrics } from './metrics.ts'
 
 /** As a scrape shows them. */
@@ -130,6 +132,22 @@ describe('what happens is counted', () => {
     expect(await sampleOf(metrics, 'headrace_lock_held_seconds_sum{engine="memory"}')).toBeCloseTo(0.07)
     expect(await sampleOf(metrics, 'headrace_locks_held{engine="memory"}')).toBe(0)
     expect(await sampleOf(metrics, 'headrace_lock_waiters{engine="memory"}')).toBe(1)
+  })
+
+  test('by engine, for all Locks objects of the process together', async () => {
+    const metrics = metricsOf('a')
+    const [stock, mail] = [1, 2].map(() => createLocks({ ...memoryLocks(), engine: 'several' })) as [Locks, Locks]
+    const shown = (): Promise<unknown[]> =>
+      Promise.all(['headrace_locks_held', 'headrace_lock_waiters'].map((name) => sampleOf(metrics, `${name}{engine="several"}`)))
+    await stock.acquire(['a', 'b'])
+    const waiting = stock.acquire('a').catch(() => undefined)
+    await expect.poll(() => stock.counts.waiting).toBe(1)
+    await mail.acquire('c')
+    expect(await shown()).toEqual([3, 1])
+    await Promise.all([stock.close(), waiting])
+    expect(await shown()).toEqual([1, 0])
+    await mail.close()
+    expect(await shown()).toEqual([0, 0])
   })
 })
 

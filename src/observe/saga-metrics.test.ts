@@ -91,4 +91,19 @@ describe('sagas are counted', () => {
       ]),
     )
   })
+
+  test('in the logs of several deployments are added up, and the oldest of all is shown', async () => {
+    const lines = listening()
+    const census = (deployment: string, count: number, oldestMs: number): void =>
+      tell('headrace:saga-census', () => ({ deployment, runs: [{ kind: 'saga', name: 'trip', status: 'parked', count, oldestMs }] }))
+    census('north', 9, 1_000)
+    census('north', 2, 90_000)
+    census('south', 1, 5_000)
+    expect(await lines()).toEqual(
+      expect.arrayContaining([
+        'headrace_saga_parked{kind="saga",name="trip"} 3',
+        'headrace_saga_oldest_parked_age_seconds{kind="saga",name="trip"} 90',
+      ]),
+    )
+  })
 })

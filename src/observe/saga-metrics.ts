@@ -6,7 +6,7 @@
  * the same in every process on it: take their maximum, not their sum.
  */
 import { Gauge, type Registry } from 'prom-client'
-import { listen } from '../std/diagnostics.ts'
+import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
 import { Counters, Histograms } from './series.ts'
 
 /** From a call of a millisecond to a run of some hours. */
@@ -70,6 +70,8 @@ export function listenToSagas(registry: Registry, durations: readonly number[]):
   const parked = gauge('headrace_saga_parked', 'Runs in the saga log that are parked and wait for an operator.')
   const oldestRunning = gauge('headrace_saga_oldest_running_age_seconds', 'Time since the oldest run in progress was started.')
   const oldestParked = gauge('headrace_saga_oldest_parked_age_seconds', 'How long ago the oldest of the parked runs was started.')
+  /** The last census of each deployment. Orchestrators of one deployment share a log, so their counts are not added. */
+  const censuses = new Map<string, DiagnosticEvents['headrace:saga-census']['runs']>()
 
   return [
     listen('headrace:saga', ({ kind, name, event, branch, operation, code, ms }) => {
@@ -99,8 +101,13 @@ export function listenToSagas(registry: Registry, durations: readonly number[]):
           return ended.add(1, kind, name, event)
       }
     }),
-    listen('headrace:saga-census', ({ runs }) => {
-      for (const { kind, name, status, count, oldestMs } of runs) {
+    listen('headrace:saga-census', ({ deployment, runs }) => {
+      censuses.set(deployment, runs)
+      const all = [...censuses.values()].flat()
+      for (const { kind, name, status } of runs) {
+        const same = all.filter((line) => line.kind === kind && line.name === name && line.status === status)
+        const count = same.reduce((sum, line) => sum + line.count, 0)
+        const oldestMs = Math.max(...same.map((line) => line.oldestMs))
         const labels = { kind, name }
         ;(status === 'running' ? running : parked).set(labels, count)
         ;(status === 'running' ? oldestRunning : oldestParked).set(labels, oldestMs / 1_000)

@@ -97,7 +97,10 @@ export interface DiagnosticEvents {
     readonly participant: string
     readonly end: 'committed' | 'aborted' | 'heuristic'
   }
-  /** What one pass of recovery saw. `oldestMs` is how long the oldest branch in doubt has been seen. */
+  /**
+   * What one pass of recovery saw. `oldestMs` is how long the oldest branch in doubt has been seen.
+   * `unfinished` covers all open coordinators of the deployment in this process.
+   */
   'headrace:recovery-pass': {
     readonly deployment: string
     readonly inDoubt: number

@@ -324,6 +324,20 @@ describe('the protocol', () => {
     }
   })
 
+  it('reports the unfinished transactions of all open coordinators of a deployment in this process', async () => {
+    const options = { deployment: 'several', phase2WaitMs: 10, closeTimeoutMs: 10 }
+    const [busy, idle] = [await world(options), await world(options)]
+    const reported: number[] = []
+    onTestFinished(listen('headrace:recovery-pass', ({ deployment, unfinished }) => deployment === 'several' && reported.push(unfinished)))
+    busy.plan('wallet', 'commitPrepared', ...Array.from({ length: 10_000 }, () => 'lost-before' as const))
+    await busy.coordinator.transaction({}, all)
+    await busy.coordinator.recover()
+    await idle.coordinator.recover()
+    await busy.coordinator.close()
+    await idle.coordinator.recover()
+    expect(reported).toEqual([1, 1, 0])
+  })
+
   it('answers when it is decided, though a database is away, finishes behind the answer, and bounds how many do so', async () => {
     const here = await world({ phase2WaitMs: 10, unfinishedMax: 1 })
     here.plan('wallet', 'commitPrepared', ...Array.from({ length: 5 }, () => 'lost-before' as const))

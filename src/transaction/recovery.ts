@@ -24,6 +24,7 @@
  * commit may still arrive, and must find the decision taken. `isRetired` tells when
  * it cannot arrive any more.
  */
+import { Totals } from '../std/totals.ts'
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Decision, DecisionLog } from '../databases/participant-contract.ts'
@@ -103,6 +104,9 @@ interface Sighting {
 /** A call that fails after so long was not refused: its database is silent. */
 const silentMs = 500
 
+/** The unfinished transactions of the open coordinators of this process, by deployment. */
+const unfinishedTotals = new Totals()
+
 export class Recovery {
   readonly #parts: RecoveryParts
   readonly #life = new Lifetime(() => new HeadraceError('stopping', 'The coordinator is closed.'))
@@ -112,10 +116,13 @@ export class Recovery {
   readonly #staying = new Map<string, number>()
   readonly #retired = new Set<string>()
   readonly #passes = new Rounds(() => this.#pass())
+  readonly #countUnfinished: (count: number) => number
   #awayBefore: readonly string[] = []
 
   constructor(parts: RecoveryParts) {
     this.#parts = parts
+    this.#countUnfinished = unfinishedTotals.contributor(parts.deployment.name)
+    this.#life.atClose(() => this.#countUnfinished(0))
   }
 
   start(): void {
@@ -176,13 +183,14 @@ export class Recovery {
     const now = clock.now()
     const doubted = [...pass.waiting, ...pass.homeless, ...pass.heuristics.map(({ gid }) => gid)]
     const oldestMs = doubted.reduce((ms, gid) => Math.max(ms, now - (this.#sightings.get(gid)?.firstAt ?? now)), 0)
+    const unfinished = this.#countUnfinished(this.#life.isOver ? 0 : phaseTwo.unfinished)
     tell('headrace:recovery-pass', () => ({
       deployment: deployment.name,
       inDoubt: new Set(doubted).size,
       oldestMs,
       resolved: pass.resolved.length,
       heuristics: pass.heuristics.length,
-      unfinished: phaseTwo.unfinished,
+      unfinished,
       away,
       ms: now - from,
     }))

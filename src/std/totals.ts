@@ -1,0 +1,15 @@
+/** Sums by name, to which several objects each contribute a number. A gauge of the whole process shows such a sum. */
+export class Totals {
+  readonly #sums = new Map<string, number>()
+
+  /** Adds a contributor. The function that it returns replaces the contributor's number, and returns the new sum. */
+  contributor(name: string): (value: number) => number {
+    let own = 0
+    return (value) => {
+      const sum = (this.#sums.get(name) ?? 0) + value - own
+      own = value
+      this.#sums.set(name, sum)
+      return sum
+    }
+  }
+}
