@@ -45,7 +45,7 @@ export const monotonicClock: LockClock = {
   set(callback, ms, kind) {
     // Who waits may have the lock already: a push that came while the process stood still.
     if (kind === 'limit') return answerLimit(ms, callback)
-    const timer = setTimeout(callback, ms)
+    const timer = setTimeout(callback, Math.max(0, ms))
     if (kind === 'idle') timer.unref()
     return () => clearTimeout(timer)
   },

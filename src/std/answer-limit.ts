@@ -16,8 +16,9 @@ export function answerLimit(ms: number, late: (readUntil: number) => void): () =
     // Timers come before what has arrived: that is read until the next one.
     timer = setTimeout(late, 0, performance.now())
   }
-  let timer = setTimeout(() => {
+  const due = (): void => {
     timer = setTimeout(read, Math.max(0, Math.min(performance.now() - dueAt, ms)))
-  }, ms)
+  }
+  let timer = setTimeout(due, Math.max(0, ms))
   return () => clearTimeout(timer)
 }

@@ -96,10 +96,11 @@ export class Lifetime {
 
   /** Calls `action` once after `ms`, unless it is over by then, and keeps what it returns. Returns what cancels it. */
   after(ms: number, kind: TimerKind, action: () => unknown): () => void {
-    const timer = setTimeout(() => {
+    const due = (): void => {
       cancel()
       this.#act(action, null)
-    }, ms)
+    }
+    const timer = setTimeout(due, Math.max(0, ms))
     const cancel = this.#timed(timer, kind)
     return cancel
   }

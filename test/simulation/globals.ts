@@ -2,6 +2,7 @@
 import crypto from 'node:crypto'
 import { createRequire, syncBuiltinESMExports } from 'node:module'
 import os from 'node:os'
+import { isInvalidDelay } from './timer-delay.ts'
 import { createRandom } from '../../dist/std/random.js'
 import { netModule, tlsModule } from './net/modules.ts'
 import { crashed, current, type Event, type Process, running, textOf, world } from './world.ts'
@@ -73,6 +74,11 @@ function randomUUID(): string {
   return `${hex.slice(0, 8)}-${hex.slice(8, 12)}-4${hex.slice(13, 16)}-a${hex.slice(17, 20)}-${hex.slice(20)}`
 }
 
+function delayOf(ms: number | undefined): number {
+  if (isInvalidDelay(ms)) world.violate('no-surprise', `${current?.name} set a timer with the delay ${ms}`)
+  return Math.max(1, Number(ms) || 1)
+}
+
 export function takeOver(): void {
   // They are made on first use, and must be real.
   void process.stdout.writable
@@ -83,8 +89,8 @@ export function takeOver(): void {
     return controller.signal
   }
   const timers = {
-    setTimeout: (run: Callback, ms?: number, ...args: unknown[]) => new Timer(bound(run, args), Math.max(1, Number(ms) || 1), false),
-    setInterval: (run: Callback, ms?: number, ...args: unknown[]) => new Timer(bound(run, args), Math.max(1, Number(ms) || 1), true),
+    setTimeout: (run: Callback, ms?: number, ...args: unknown[]) => new Timer(bound(run, args), delayOf(ms), false),
+    setInterval: (run: Callback, ms?: number, ...args: unknown[]) => new Timer(bound(run, args), delayOf(ms), true),
     setImmediate: (run: Callback, ...args: unknown[]) => {
       const process = running()
       return { event: process.world.after(0.005 + process.random.next() * 0.02, process, bound(run, args)) }

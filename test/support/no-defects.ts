@@ -1,11 +1,33 @@
-/** A failure that Headrace only warns of, since nobody waits for that work, fails the test during which it happens. */
+/**
+ * A failure that Headrace only warns of, since nobody waits for that work, fails the test during which it happens.
+ * So does a timer of Headrace with an invalid delay, on every version of Node.js.
+ */
+import { fileURLToPath } from 'node:url'
 import { afterAll, afterEach, beforeAll } from 'vitest'
 import { defectCode } from '../../src/std/detach.ts'
+import { isInvalidDelay } from '../simulation/timer-delay.ts'
 
 const defects: Error[] = []
 
 function hear(warning: Error & { code?: string; detail?: string }): void {
   if (warning.code === defectCode) defects.push(new Error(`${warning.message}\n${warning.detail}`))
+}
+
+const source = fileURLToPath(new URL('../../src/', import.meta.url))
+let restoreTimers = (): void => {}
+
+function checking<Timer extends (...given: never[]) => unknown>(timer: Timer): Timer {
+  return new Proxy(timer, {
+    apply: function apply(target, self, given: unknown[]) {
+      if (isInvalidDelay(given[1])) {
+        const error = new Error(`A timer got the delay ${String(given[1])}.`)
+        Error.captureStackTrace(error, apply)
+        // The timers of client libraries are not ours to repair.
+        if (error.stack?.split('\n')[1]?.includes(source)) defects.push(error)
+      }
+      return Reflect.apply(target, self, given)
+    },
+  })
 }
 
 function fail(): void {
@@ -14,9 +36,15 @@ function fail(): void {
 }
 
 // A file whose tests are all skipped runs no hooks, and so must add no listener.
-beforeAll(() => void process.on('warning', hear))
+beforeAll(() => {
+  process.on('warning', hear)
+  const timers = { setTimeout, setInterval }
+  restoreTimers = () => void Object.assign(globalThis, timers)
+  Object.assign(globalThis, { setTimeout: checking(setTimeout), setInterval: checking(setInterval) })
+})
 afterEach(fail)
 afterAll(() => {
   process.off('warning', hear)
+  restoreTimers()
   fail()
 })
