@@ -52,7 +52,7 @@ export interface BulkOrder {
 /** Answers that are ready go out together, in writes of about this size. */
 const writeBytes = 64 * 1024
 
-/** Starts a bulk answer, and resolves at its first line. Rejects with 'stopping', 'streams-full', 'body-too-large' and 'body-not-json'. */
+/** Starts a bulk answer, and resolves at its first line. Rejects with 'stopping', 'streams-full', 'overloaded', 'body-too-large' and 'body-not-json'. */
 export async function answerBulk(edge: Edge, body: LineBody, reply: Reply, order: BulkOrder): Promise<Readable> {
   // Streams that are open were drained while this one waited for the app.
   edge.refuseWhenDraining()
@@ -64,11 +64,22 @@ export async function answerBulk(edge: Edge, body: LineBody, reply: Reply, order
       `A bulk request may have at most ${edge.limits.bulkBytesMax} bytes. Send several requests, or raise bulkBytesMax.`,
     )
   }
+  checkAbandoned(edge)
   const answer = edge.bulkRequests.take(order.sender.tenant, () => new BulkAnswer(edge, body, reply, order))
   await answer.begun.promise
   reply.header('content-type', lineMediaType)
   if (order.preference.applied !== undefined) reply.header('preference-applied', order.preference.applied)
   return answer
+}
+
+/** An abandoned request gives its slot back at once, but its lines wait while the owner is full. They get as much room again as all slots have. */
+function checkAbandoned({ abandoned, limits: { bulkRequestsMax, bulkInFlightMax, bulkInFlightBytesMax } }: Edge): void {
+  if (abandoned.lines < bulkRequestsMax * bulkInFlightMax && abandoned.bytes < bulkRequestsMax * bulkInFlightBytesMax) return
+  throw new HeadraceError(
+    'overloaded',
+    `${abandoned.lines} lines of bulk requests whose clients have disconnected are still waiting for capacity. Send the request again after the pause.`,
+    { retryAfterMs: 1_000 },
+  )
 }
 
 /** A line that the owner has, or whose answer waits for the lines before it. */
@@ -82,6 +93,8 @@ class Line implements Caller {
   bytes: number
   /** When its wait was over: since then it is asked for no more than that it is kept. */
   expiredAt: number | null = null
+  /** Its client went before it had an answer, so it counts in `abandoned` of the edge. */
+  isAbandoned = false
 
   constructor(answer: BulkAnswer, number: number, id: string | undefined, bytes: number) {
     this.#answer = answer
@@ -171,10 +184,20 @@ class BulkAnswer extends Readable {
     this.#over = true
     this.#wakeup.wake()
     this.begun.resolve()
-    // Nothing else ends the waits of these lines now, and the owner counts each as a caller until its wait has ended.
-    const now = performance.now()
-    for (const line of this.#lines) if (line.text === null && line.expiredAt === null) this.#expire(line, now)
+    for (const line of this.#lines) if (line.text === null) this.#abandon(line)
     callback(error)
+  }
+
+  /** Nothing else ends the wait of this line now, and the owner counts it as a caller until its wait has ended. */
+  #abandon(line: Line): void {
+    line.isAbandoned = true
+    this.#countAbandoned(line, 1)
+    if (line.expiredAt === null) this.#expire(line, performance.now())
+  }
+
+  #countAbandoned({ bytes }: Line, change: 1 | -1): void {
+    this.#edge.abandoned.lines += change
+    this.#edge.abandoned.bytes += change * bytes
   }
 
   #stop(reason: HeadraceError): void {
@@ -314,6 +337,7 @@ class BulkAnswer extends Readable {
 
   settle(line: Line, text: string): void {
     if (line.text !== null) return
+    if (line.isAbandoned) this.#countAbandoned(line, -1)
     line.text = text
     this.#bytes += text.length - line.bytes
     line.bytes = text.length

@@ -2,7 +2,8 @@
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { sqliteQueue } from '../../src/entries/sqlite.ts'
-import { awaited, temporaryFolder } from '../support/apps.ts'
+import { awaited, stateOf, temporaryFolder } from '../support/apps.ts'
+import { bulk, countingShop } from './bulk-client.ts'
 import { blockEcho, post, startShop } from './fixture.ts'
 import { postHead, rawClient } from './raw.ts'
 
@@ -37,6 +38,26 @@ describe.each([
     await unblock()
     for (const id of 'abcd') expect(await awaited(app, 'echo.any', id, AbortSignal.timeout(10_000))).toMatchObject({ status: 'committed' })
   })
+})
+
+test.each([
+  ['number', { bulkInFlightMax: 2 }, '1'],
+  ['size', { bulkInFlightBytesMax: 2_048, lineBytesMax: 2_048 }, JSON.stringify('x'.repeat(1_024))],
+])('abandoned lines that wait for capacity are bounded in %s', async (_, limits, input) => {
+  const { app, url, gates, taken } = await countingShop({ app: { inFlightMax: 1 }, server: { bulkRequestsMax: 1, ...limits } })
+  const held = post(`${url}/commands/gate.pass`, { gate: 'g' }, { 'idempotency-key': 'held' })
+  await gates.reached('g')
+  const client = await rawClient(url)
+  client.send(whole(ndjson, `{"id":"a","input":${input}}\n{"id":"b","input":${input}}\n`))
+  await expect.poll(() => taken, { interval: 5 }).toEqual(['held', 'a', 'b'])
+  client.socket.destroy()
+  const send = () => bulk(url, 'echo.any', [{ id: 'c', input: 3 }])
+  await expect.poll(async () => (await send()).json['code'], { interval: 5, timeout: 10_000 }).toBe('overloaded')
+
+  gates.open('g')
+  await held
+  await expect.poll(() => stateOf(app, 'echo.any', 'b'), { interval: 5 }).toMatchObject({ state: 'done' })
+  expect((await send()).lines).toMatchObject([{ id: 'c', status: 'committed' }])
 })
 
 test('a client that stays connected waits for as long as it has asked', async () => {
