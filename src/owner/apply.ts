@@ -6,7 +6,8 @@
  *                     (judgement.ts): parked for another try, or dead letters.
  *                     A command that only other nodes know waits for them.
  *   culprit unknown   the batch is split in half, until the command that breaks
- *                     it is alone.
+ *                     it is alone. In both cases, further failures of `load`, `decide`
+ *                     and `save` are undone by savepoints (handlers.ts).
  *   data refused      the batch is repeated under savepoints, which find the culprits
  *                     (violations.ts). Where they cannot, as at the commit, it is split.
  *   a locked row,     the batch is repeated, and waits for its turn (neighbours.ts). If that

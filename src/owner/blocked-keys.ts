@@ -21,6 +21,9 @@ import type { Judged } from './judgement.ts'
  */
 const returnMs = 100
 
+/** How many commands a key's window gains for each command that gets its outcome. It thus grows fourfold with each batch. */
+const windowGrowth = 3
+
 /** The command that blocks a key, and its last error. */
 export type Cause = Pick<DeadLetter, 'id' | 'command' | 'position' | 'acceptedAt' | 'code' | 'message'>
 
@@ -36,6 +39,11 @@ interface Block {
   /** Milliseconds since 1970, or null. */
   retryAt: number | null
   parked: number
+  /**
+   * How many parked commands are worth reading for the next batch. After a failed attempt it is one, and then it grows, as in
+   * TCP's slow start. Otherwise each retry would read and check a whole batch that only waits behind the failing command.
+   */
+  window: number
   /** Cancels the timer that runs until the time has come. */
   cancel: (() => void) | null
 }
@@ -59,7 +67,7 @@ export class BlockedKeys {
     const returning = (): void => {}
     for (const { key, retryAt, parked } of blocked) {
       if (retryAt === null || retryAt > returned) this.block(key, retryAt, parked)
-      else this.#blocks.set(key, { retryAt, parked, cancel: returning, cause: null })
+      else this.#blocks.set(key, { retryAt, parked, window: Infinity, cancel: returning, cause: null })
     }
     if (blocked.length > 0)
       this.#life.after(Math.min(returnMs, limits.retryMaxMs), 'busy', () => {
@@ -95,7 +103,7 @@ export class BlockedKeys {
 
   /** Blocks a key until a time, or changes the time. */
   block(key: string, retryAt: number | null, parked = 0): void {
-    const block = this.#blocks.get(key) ?? { retryAt, parked: 0, cancel: null, cause: null }
+    const block = this.#blocks.get(key) ?? { retryAt, parked: 0, window: Infinity, cancel: null, cause: null }
     this.#blocks.set(key, block)
     // Its dead letter was redriven or dropped.
     if (block.retryAt === null && retryAt !== null) block.cause = null
@@ -111,11 +119,12 @@ export class BlockedKeys {
     block.cancel = this.#life.after(ms, 'busy', () => this.#timeCame(key, block))
   }
 
-  /** Notes why a key is blocked, for operators. */
+  /** Notes why a key is blocked: for operators, and for the size of its next batch. */
   explain({ entry: { id, key, command, position, acceptedAt }, letter, failure = letter ?? undefined }: Judged): void {
     const block = this.#blocks.get(key)
-    if (block !== undefined)
-      block.cause = failure ? { id, command, position, acceptedAt, code: failure.code, message: failure.message.slice(0, quotedMax) } : null
+    if (block === undefined) return
+    if (letter === null && failure !== undefined) block.window = 1
+    block.cause = failure ? { id, command, position, acceptedAt, code: failure.code, message: failure.message.slice(0, quotedMax) } : null
   }
 
   /** Those that were blocked first come first. */
@@ -135,12 +144,14 @@ export class BlockedKeys {
     const block = this.#blocks.get(key)
     if (block === undefined) return
     block.parked -= 1
+    block.window += windowGrowth
     block.cause = null
   }
 
   /**
    * Keys whose parked commands are to be applied now, those that became due first; they are due no more.
    * `keyLimit` shares a batch of `limit` commands among them: what a key with few commands leaves goes to the others.
+   * It is no higher than the largest window of these keys.
    */
   takeDue(limit: number): Due {
     const keys: string[] = []
@@ -157,7 +168,11 @@ export class BlockedKeys {
       if (size >= keyLimit) break
       room -= size
     }
-    return { keys, keyLimit }
+    const wanted = keys.reduce((most, key) => {
+      const { parked = 0, window = 0 } = this.#blocks.get(key) ?? {}
+      return Math.max(most, Math.min(parked, window))
+    }, 1)
+    return { keys, keyLimit: Math.min(keyLimit, wanted) }
   }
 
   /** After some of its commands were applied: the next of them are due, or the key is free, unless one has failed meanwhile. */

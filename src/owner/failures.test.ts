@@ -3,6 +3,7 @@ import { z } from 'zod'
 import {
   codeOf,
   errorOf,
+  hangsInSave,
   heard,
   next,
   type NoteContext,
@@ -126,44 +127,41 @@ for (const form of ['batch', 'run'] as const) {
   })
 }
 
-describe('a command whose save fails', () => {
+describe.each([
+  // After the first split, savepoints undo the halves within one transaction.
+  { how: 'throws', bad: 0.5, splits: [32] },
+  { how: 'hangs', bad: hangsInSave, splits: [32, 16, 8, 4, 2] },
+])('a command whose save $how', ({ bad, splits }) => {
   it('is found by halving the batch, though nobody names it, and the others commit once', async () => {
+    useSteppedClock(20)
     const n = notes({ ...fast, retries: 0 })
     await started(n.app)
     const release = await n.hold()
     const retries = heard('headrace:retry')
-    // A number that only save refuses.
     const outcomes = Array.from({ length: 32 }, (_, value) =>
-      n.app.submit(n.batch, { key: `k${value}`, value: value === 21 ? 0.5 : value }),
+      n.app.submit(n.batch, { key: `k${value}`, value: value === 21 ? bad : value }),
     )
     await release()
     const statuses = (await Promise.all(outcomes)).map(({ status }) => status)
     expect(statuses.map((status, value) => (status === 'failed' ? value : -1)).filter((value) => value >= 0)).toEqual([21])
     expect(valuesOf(n).sort((a, b) => a - b)).toEqual(Array.from({ length: 32 }, (_, value) => value).filter((value) => value !== 21))
-    // log2(32) times in half.
-    expect(retries.map(({ way, commands }) => [way, commands])).toEqual([
-      ['split', 32],
-      ['split', 16],
-      ['split', 8],
-      ['split', 4],
-      ['split', 2],
-    ])
+    expect(retries.map(({ way, commands }) => [way, commands])).toEqual(splits.map((commands) => ['split', commands]))
   })
 
   it.each([
     { first: 3, applied: [3, 4], dead: 9 },
-    // It fails only after the split, in the half before that of the other failure.
+    // It fails only after the later command has been judged. In a split, it is in the half before that command.
     { first: 1, applied: [], dead: 1 },
   ])('lets no later failure of a key pass what came before it ($first)', async ({ first, applied, dead }) => {
+    useSteppedClock(20)
     const retries = heard('headrace:retry')
-    const once = failing({ 1: 1 })
-    const isSplit = (): boolean => retries.some(({ way }) => way === 'split')
-    const does = (note: NoteContext) => (note.value === 9 ? 'throw' : isSplit() ? once(note) : 'accept')
+    const isLate = (): boolean => retries.some(({ way }) => way === (bad === hangsInSave ? 'split' : 'alone'))
+    const does = ({ value }: NoteContext) => (value === 9 || (value === 1 && isLate()) ? 'throw' : 'accept')
     const n = notes({ ...fast, retries: 0, onDeadLetter: 'block', does })
     await started(n.app)
     const release = await n.hold()
     const send = (key: string, value: number) => n.app.enqueue(n.batch, { key, value })
-    const sent = [send('x', 0.5), send('k', first), send('y', 2), send('k', 4), send('k', 9)]
+    const sent = [send('x', bad), send('k', first), send('y', 2), send('k', 4), send('k', 9)]
     await release()
     await Promise.all(sent)
     await expect.poll(async () => (await n.app.deadLetters.list()).length).toBe(2)

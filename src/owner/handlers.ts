@@ -5,22 +5,24 @@
  *   run with databases     one command at a time, each inside a savepoint (run-alone.ts)
  *   load / decide / save   load once, decide once for each command, save once
  *
- * After a database has refused their data, `load` and `save` run under a savepoint, and in parts (violations.ts).
+ * After one of them has thrown, or a database has refused their data, `load` and `save` run under a savepoint, and in parts (violations.ts).
  */
 import type { Applied, BatchHandlers, Decision, Handles, Submitted } from '../app/command.ts'
 import { type Violation, violationOf } from '../databases/failure-contract.ts'
 import type { Batch } from '../home/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { isInstance } from '../std/thrown.ts'
 import type { Command } from './command.ts'
 import { checkedDecision } from './decision.ts'
 import { closable } from './handles.ts'
 import { type KeptInput, withLent } from './inputs.ts'
+import { conflictIn, isOfStorage, judge } from './judgement.ts'
 import { callerId } from './outcome.ts'
 import { impureRejections, snapshot } from './purity.ts'
 import { runSegment } from './run-alone.ts'
 import { segmentsInOrder } from './segments.ts'
 import { applyTables } from './tables/apply.ts'
-import { partsOf } from './violations.ts'
+import { halvesOf, partsOf, readsSnapshot } from './violations.ts'
 import {
   type Calls,
   Culprits,
@@ -29,6 +31,7 @@ import {
   HandlerFailed,
   type Inputs,
   note,
+  noteFailed,
   type Segment,
   segmentOf,
   settleRefused,
@@ -95,9 +98,15 @@ async function applySegment(calls: Calls, commands: readonly Command[]): Promise
   if (first === undefined || first.definition === null) return
   const { handlers } = first.definition
   if (neighbours.watchesHandlers && !('run' in handlers)) await neighbours.before(batch, segment.commands)
-  if ('run' in handlers) await runSegment(calls, segment, handlers)
-  else if (violations.isGuarded(first)) await decideInParts(calls, segment.commands, handlers, null)
-  else await decideSegment(calls, segment, handlers)
+  if ('run' in handlers) return runSegment(calls, segment, handlers)
+  try {
+    if (violations.hasFailed(first)) await decideInParts(calls, segment.commands, handlers, null)
+    else await decideSegment(calls, segment, handlers)
+  } catch (error) {
+    // This attempt is lost. The next one finds all culprits within its transaction.
+    if (violationOf(batch.failure) === null && canUndo(calls, error)) violations.guard([first], null)
+    throw error
+  }
 }
 
 function nextOf(calls: Calls): readonly Command[] | undefined {
@@ -108,48 +117,74 @@ function nextOf(calls: Calls): readonly Command[] | undefined {
   return calls.left.pop()
 }
 
+/** Why a segment was undone. `culprit` is the command to blame for an error, where that is known. */
+type Setback = { readonly violation: Violation } | { readonly violation: null; readonly error: unknown; readonly culprit: Command | null }
+
 /**
- * Applies the commands but for those whose data is refused. Parts run in their order, and
+ * Applies the commands but for those that fail, or whose data is refused. Parts run in their order, and
  * each loads what those before it have saved. `expected` spares a try that would fail.
- * Resolves with whether nothing was refused.
+ * Resolves with whether nothing failed or was refused.
  */
-async function decideInParts(calls: Calls, given: readonly Command[], handlers: FastForm, expected: Violation | null): Promise<boolean> {
+async function decideInParts(calls: Calls, given: readonly Command[], handlers: FastForm, expected: Setback | null): Promise<boolean> {
   const commands = given.filter((command) => !standsBehind(calls, command))
   const [first] = commands
   if (first === undefined) return true
-  const violation = (commands.length > 1 ? expected : null) ?? (await decideOrUndo(calls, segmentOf(calls, commands), handlers))
-  if (violation === null) return true
-  if (commands.length === 1) {
+  const setback = (commands.length > 1 ? expected : null) ?? (await decideOrUndo(calls, segmentOf(calls, commands), handlers))
+  if (setback === null) return true
+  const { violation } = setback
+  if (violation !== null && commands.length === 1) {
     if (!settleRefused(calls, first, violation)) await decideInParts(calls, commands, handlers, null)
     return false
   }
   calls.violations.guard(commands, violation)
-  const parts = partsOf(commands, violation)
-  let left: Violation | null = violation
+  if (setback.violation === null && setback.culprit !== null) {
+    const { culprit, error } = setback
+    const place = commands.indexOf(culprit)
+    // If an earlier command fails too, the culprit has met a state that never comes about, so it runs again.
+    if (await decideInParts(calls, commands.slice(0, place), handlers, null)) noteFailed(calls, judge(culprit, error, calls.limits))
+    else await decideInParts(calls, [culprit], handlers, null)
+    // In halves, since otherwise each further culprit would load all the rest again.
+    for (const part of halvesOf(commands.slice(place + 1))) await decideInParts(calls, part, handlers, null)
+    return false
+  }
+  const parts = violation === null ? halvesOf(commands) : partsOf(commands, violation)
+  let left: Setback | null = setback
   for (const part of parts) if (!(await decideInParts(calls, part, handlers, part === parts.at(-1) ? left : null))) left = null
   return false
 }
 
-/** Under a savepoint. Resolves with what was refused, and then nothing of the segment is left. Any other failure ends the batch. */
-async function decideOrUndo(calls: Calls, segment: Segment, handlers: FastForm): Promise<Violation | null> {
+/** Under a savepoint. If it resolves with a setback, nothing of the segment is left. Any other failure ends the batch. */
+async function decideOrUndo(calls: Calls, segment: Segment, handlers: FastForm): Promise<Setback | null> {
   const { batch, work } = calls
+  const { commands } = segment
   await batch.savepoint()
   const handles = closable(segment.databases)
   try {
     await decideSegment(calls, { ...segment, databases: handles.databases }, handlers)
+    if (batch.failure !== null) throw new HandlerFailed(batch.failure)
     await batch.releaseSavepoint()
     return null
   } catch (error) {
     const violation = violationOf(batch.failure)
-    if (violation === null) throw error
+    if (violation === null ? !canUndo(calls, error) : readsSnapshot(commands[0] as Command)) throw error
     handles.close()
     await batch.rollbackToSavepoint()
-    for (const command of segment.commands) {
+    for (const command of commands) {
       work.outcomes.delete(command)
       work.events.delete(command)
     }
-    return violation
+    if (violation !== null) return { violation }
+    const [failure] = isInstance(error, Culprits) ? error.failures : []
+    if (failure !== undefined) return { violation, error: failure.error, culprit: failure.command }
+    return { violation, error: (error as HandlerFailed).error, culprit: commands.length === 1 ? (commands[0] as Command) : null }
   }
+}
+
+/** Whether a handler has failed on its own, so that a savepoint can undo it. A handler that ran out of time may still use the batch. */
+function canUndo({ batch: { failure } }: Calls, error: unknown): boolean {
+  if (isOfStorage(failure) || conflictIn(failure) !== null) return false
+  if (!isInstance(error, HandlerFailed)) return isInstance(error, Culprits)
+  return !(HeadraceError.is(error.error) && error.error.code === 'handler-timeout')
 }
 
 async function decideSegment(calls: Calls, segment: Segment, handlers: FastForm): Promise<void> {

@@ -9,6 +9,7 @@
  * - `load`, `save` and table commands run without a savepoint as long as nothing is refused. After a
  *   refusal their command is *guarded* for some batches: it runs under a savepoint, and
  *   what is refused is run again in parts, within the one transaction (handlers.ts).
+ *   A command is also guarded after its `load`, `decide` or `save` has thrown.
  */
 import { type AnyCommand, reject } from '../app/command.ts'
 import { databasesIn } from '../app/table.ts'
@@ -45,14 +46,19 @@ export class Violations {
   }
 
   isGuarded(command: Command): boolean {
-    return this.#guarded.has(command.entry.command) && !readsSnapshot(command)
+    return this.hasFailed(command) && !readsSnapshot(command)
   }
 
-  /** One of these commands was refused. False when all were guarded already. */
-  guard(commands: readonly Command[], violation: Violation): boolean {
+  /** Whether a command with this name was refused or has thrown in one of the last batches. */
+  hasFailed({ entry }: Command): boolean {
+    return this.#guarded.has(entry.command)
+  }
+
+  /** One of these commands was refused, or has thrown (null). False when all were guarded already. */
+  guard(commands: readonly Command[], violation: Violation | null): boolean {
     const before = this.#guarded.size
     for (const { entry } of commands) this.#guarded.set(entry.command, guardedBatches)
-    const value = valueKey(violation)
+    const value = violation === null ? null : valueKey(violation)
     if (value !== null) this.#seen.add(value)
     return this.#guarded.size > before
   }
@@ -84,6 +90,10 @@ export function readsSnapshot({ definition }: Command): boolean {
 export function partsOf(commands: readonly Command[], { value }: Violation): (readonly Command[])[] {
   const at = value === null || commands.length > searchedCommandsMax ? -1 : placeOf(value, commands)
   if (at >= 0) return [commands.slice(0, at), commands.slice(at, at + 1), commands.slice(at + 1)].filter(({ length }) => length > 0)
+  return halvesOf(commands)
+}
+
+export function halvesOf(commands: readonly Command[]): (readonly Command[])[] {
   const half = Math.ceil(commands.length / 2)
   return [commands.slice(0, half), commands.slice(half)]
 }

@@ -199,6 +199,9 @@ export interface NotesOptions extends AppOptions {
   readonly timeoutMs?: number
 }
 
+/** With this value, `save` of 'note.batch' never returns. With any other fraction it throws. */
+export const hangsInSave = -0.5
+
 const note = z.object({ key: z.string(), value: z.number() })
 
 /**
@@ -254,6 +257,7 @@ export function notes({
         'effect',
         accepted.map(({ id, key, input, position }) => ({ id, key, value: input.value, position })),
       )
+      if (accepted.some(({ input }) => input.value === hangsInSave)) await new Promise(() => {})
       if (accepted.some(({ input }) => !Number.isInteger(input.value))) throw new Error('a value is not whole')
       await sums.upsertMany(
         'total',
