@@ -11,85 +11,59 @@
 import { isUtf8 } from 'node:buffer'
 import { fieldOf } from '../../std/thrown.ts'
 import type { TableChanges, Value, Values } from './changeset.ts'
-import { type Prepare, RowsAside, type StoredTable, storedTable } from './stored-table.ts'
+import { type Prepare, RowsAside, storedTable } from './stored-table.ts'
 
-/** A piece of SQL with the parameters of its placeholders. */
-interface Sql {
-  readonly text: string
-  readonly parameters: readonly (string | number | bigint | Uint8Array)[]
-}
+type Parameter = null | string | number | bigint | Uint8Array
 
 /** Returns false, and changes nothing, if the file does not have the rows that the changes were made to. */
 export function replay(prepare: Prepare, tables: readonly TableChanges[]): boolean {
   prepare('savepoint headrace_replay').run()
-  const fits = unlessViolated(() => tables.every((changes) => new TableReplay(prepare, changes).apply()))
+  const fits = unlessViolated(() => tables.every((changes) => replayTable(prepare, changes)))
   if (!fits) prepare('rollback to headrace_replay').run()
   prepare('release headrace_replay').run()
   return fits
 }
 
-class TableReplay {
-  readonly #prepare: Prepare
-  readonly #changes: TableChanges
-  readonly #table: StoredTable
+/** The statements depend only on the table. The driver frees none before the event loop turns, so their number must be small. */
+function replayTable(prepare: Prepare, { table: name, isKey, changes }: TableChanges): boolean {
+  const table = storedTable(prepare, name)
+  if (table.columns.length < isKey.length) return false
+  const columns = table.columns.slice(0, isKey.length)
+  // A key is always given. Its expression must not mention the row, or SQLite could not use the index.
+  const given = columns.map((column, index) => valueSql(index, isKey[index] ? 'null' : `t.${column}`))
+  const row = `${table.target} as t where (${columns}) is (${given})`
+  const next = table.columns.map((column, index) =>
+    index < columns.length ? valueSql(columns.length + index, `t.${column}`) : `t.${column}`,
+  )
+  const updated = new RowsAside(prepare, table, 'replay')
+  const setAside = updated.copy(row, { values: next })
+  const remove = prepare(`delete from ${row}`)
+  const insert = prepare(`insert or abort into ${table.target} (${columns}) values (${columns.map((_, index) => valueSql(index, 'null'))})`)
 
-  constructor(prepare: Prepare, changes: TableChanges) {
-    this.#prepare = prepare
-    this.#changes = changes
-    this.#table = storedTable(prepare, changes.table)
+  for (const { before, after } of changes) {
+    if (before === null) continue
+    const old = parametersOf(before)
+    if (after !== null) setAside.run(...old, ...parametersOf(after))
+    if (Number(remove.run(...old).changes) !== 1 && !hasWholeRealKey(before, isKey)) return false
   }
+  updated.putBack('abort')
+  for (const { before, after } of changes) {
+    if (before !== null || after === null) continue
+    const values = parametersOf(after)
+    if (unlessViolated(() => Number(insert.run(...values).changes) === 1)) continue
+    // A session tells keys apart by their bytes, but reads the final rows by comparing keys as the
+    // table does. So it reports one row twice if a batch has used both 'ann' and 'Ann', or 1 and 1.0.
+    if (prepare(`select 1 from ${row}`).get(...values) === undefined) return false
+  }
+  return true
+}
 
-  apply(): boolean {
-    const { changes, isKey } = this.#changes
-    if (this.#table.columns.length < isKey.length) return false
-    const updated = new RowsAside(this.#prepare, this.#table, 'replay')
-    if (!changes.every(({ before, after }) => before === null || this.#remove(before, after, updated))) return false
-    updated.putBack('abort')
-    return changes.every(({ before, after }) => before !== null || after === null || this.#insert(after))
-  }
-
-  /** Deletes an old row. If the row was updated, its new state is set aside first. */
-  #remove(before: Values, after: Values | null, updated: RowsAside): boolean {
-    const row = this.#rowWith(before)
-    if (after !== null) {
-      const values = this.#table.columns.map((column, index) => sqlOf(after[index]) ?? { text: `t.${column}`, parameters: [] })
-      updated.copy(row.text, { values: values.map(({ text }) => text) }).run(...listOf(values).parameters, ...row.parameters)
-    }
-    return Number(this.#prepare(`delete from ${row.text}`).run(...row.parameters).changes) === 1 || this.#hasWholeRealKey(before)
-  }
-
-  /**
-   * A session sees the key 1.0 as an integer when the row is inserted, and as a real when the row is
-   * changed. It then reports an old row that never was in the file, next to the insert of the final row.
-   */
-  #hasWholeRealKey(row: Values): boolean {
-    return row.some((value, index) => this.#changes.isKey[index] && Number.isInteger(value))
-  }
-
-  /**
-   * A session tells keys apart by their bytes, but reads the final rows by comparing keys as the
-   * table does. So it reports one row twice if a batch has used both 'ann' and 'Ann', or 1 and 1.0.
-   */
-  #insert(after: Values): boolean {
-    const { columns, values } = this.#given(after)
-    const insert = this.#prepare(`insert or abort into ${this.#table.target} (${columns}) values (${values.text})`)
-    if (unlessViolated(() => Number(insert.run(...values.parameters).changes) === 1)) return true
-    const row = this.#rowWith(after)
-    return this.#prepare(`select 1 from ${row.text}`).get(...row.parameters) !== undefined
-  }
-
-  /** What follows `from` in a statement that finds the row with these values. */
-  #rowWith(row: Values): Sql {
-    const { columns, values } = this.#given(row)
-    return { text: `${this.#table.target} as t where (${columns}) is (${values.text})`, parameters: values.parameters }
-  }
-
-  #given(row: Values): { readonly columns: readonly string[]; readonly values: Sql } {
-    return {
-      columns: this.#table.columns.filter((_, index) => row[index] !== undefined),
-      values: listOf(row.flatMap((value) => sqlOf(value) ?? [])),
-    }
-  }
+/**
+ * A session sees the key 1.0 as an integer when the row is inserted, and as a real when the row is
+ * changed. It then reports an old row that never was in the file, next to the insert of the final row.
+ */
+function hasWholeRealKey(row: Values, isKey: readonly boolean[]): boolean {
+  return row.some((value, index) => isKey[index] && Number.isInteger(value))
 }
 
 const constraintFailed = 19
@@ -103,18 +77,31 @@ function unlessViolated(action: () => boolean): boolean {
   }
 }
 
-function listOf(items: readonly Sql[]): Sql {
-  return { text: items.map(({ text }) => text).join(), parameters: items.flatMap(({ parameters }) => parameters) }
+/**
+ * The driver cuts a string at a zero character, and binds some reals as integers. So each value
+ * is bound as two parameters: its content, and its form. The form of a real is its exponent.
+ */
+const form = { plain: 2_001, missing: 2_002, json: 2_003, bytes: 2_004 }
+
+function valueSql(index: number, ifMissing: string): string {
+  const [content, formOf] = [`?${2 * index + 1}`, `?${2 * index + 2}`]
+  return `case ${formOf} when ${form.plain} then ${content} when ${form.missing} then ${ifMissing} when ${form.json} then ${content} ->> '$'
+    when ${form.bytes} then cast(${content} as text) else ${content} * pow(2.0, ${formOf}) end`
 }
 
-/** An expression for exactly this value. The driver cuts a string at a zero character, and binds some reals as integers. */
-function sqlOf(value: Value | undefined): Sql | undefined {
-  if (value === undefined) return undefined
-  if (value === null) return { text: 'null', parameters: [] }
-  if (typeof value === 'number') return { text: '? * pow(2.0, ?)', parameters: mantissaAndExponent(value) }
-  if (typeof value === 'bigint' || !('text' in value)) return { text: '?', parameters: [value] }
+function parametersOf(row: Values): Parameter[] {
+  const parameters: Parameter[] = []
+  for (const value of row) parameters.push(...contentAndForm(value))
+  return parameters
+}
+
+function contentAndForm(value: Value | undefined): [Parameter, number] {
+  if (value === undefined) return [null, form.missing]
+  if (typeof value === 'number') return mantissaAndExponent(value)
+  if (value === null || typeof value === 'bigint' || !('text' in value)) return [value, form.plain]
   const { text } = value
-  return isUtf8(text) && !text.includes(0) ? { text: '?', parameters: [text.toString()] } : { text: '+cast(? as text)', parameters: [text] }
+  if (!isUtf8(text)) return [text, form.bytes]
+  return text.includes(0) ? [JSON.stringify(text.toString()), form.json] : [text.toString(), form.plain]
 }
 
 function mantissaAndExponent(real: number): [bigint, number] {

@@ -75,3 +75,12 @@ export function refuseAutomerge(file: AppFile, tables: readonly string[], code: 
     { details: { database: file.name, table } },
   )
 }
+
+/** A handler cannot run DDL, but FTS3 creates a shadow table at its first `merge` or `automerge`. */
+export function schemaChanged({ name }: AppFile): HeadraceError {
+  return new HeadraceError(
+    'statement-refused',
+    `A statement has created a table in SQLite '${name}', which could not be replayed after a crash. FTS3 does that at its first merge: use FTS4 or FTS5.`,
+    { details: { database: name } },
+  )
+}

@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import fc from 'fast-check'
-import { describe, expect, onTestFinished, test } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { rounds } from '../../../test/support/sample.ts'
 import { takeSqliteSteps } from '../../connections/sqlite/steps.ts'
 import { AppFile } from './file.ts'
@@ -161,7 +161,7 @@ describe('redo reproduces', () => {
     [
       'a file in UTF-16',
       "pragma encoding = 'UTF-16le'; create table word (id text primary key not null, n)",
-      ['c', 'äöü', 'd', '😀'].map((id) => accepted(`insert into word values ('${id}', '${id}')`)),
+      ['c', 'äöü', 'd', '😀'].map((id) => accepted(`insert into word values ('${id}', '${id}' || char(0) || 'ab')`)),
     ],
     [
       'a row that is older than a column and a check of its table',
@@ -264,6 +264,26 @@ describe('what redo cannot reproduce is refused, with the remedy:', () => {
     const side = await sideWith(search + automerge(2) + automerge(0))
     await expect(redoOf(side, automerge(2))).rejects.toMatchObject({ code: 'statement-refused', message })
   })
+
+  test('a statement that makes FTS3 create a table', async () => {
+    const side = await sideWith('create virtual table search using fts3(body)')
+    await expect(redoOf(side, automerge(2))).rejects.toMatchObject({ code: 'statement-refused', message: expect.stringContaining('FTS3') })
+  })
+})
+
+test('redo prepares as many statements for rows of many shapes as for one row', async () => {
+  const schema = 'create table wide (id text primary key not null, a, b, c, d)'
+  const shapeOf = (n: number): string[] => [0, 2, 4, 6].map((shift) => ['null', '1.5', "'x'", 'char(0)'][(n >> shift) & 3] as string)
+  const preparedFor = async (rows: number): Promise<number> => {
+    const values = Array.from({ length: rows }, (_, n) => `('${n}', ${shapeOf(n)})`)
+    const changes = await redoOf(await sideWith(schema), `insert into wide values ${values}`)
+    const side = await sideWith(schema)
+    const prepare = vi.fn(side.file.database.prepare.bind(side.file.database))
+    Object.defineProperty(side.file.database, 'prepare', { value: prepare })
+    await side.redo([{ changes, batch: 2 }])
+    return prepare.mock.calls.length
+  }
+  expect(await preparedFor(256)).toBe(await preparedFor(1))
 })
 
 const pick = <T>(...values: T[]): fc.Arbitrary<T> => fc.constantFrom(...values)

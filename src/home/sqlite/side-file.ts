@@ -18,7 +18,7 @@ import { KeylessRows } from './keyless.ts'
 import { moveMark } from './mark.ts'
 import type { Redo } from './redo.ts'
 import { replay } from './replay.ts'
-import { refuseAutomerge, refuseUnreplayable, statTables } from './replayable.ts'
+import { refuseAutomerge, refuseUnreplayable, schemaChanged, statTables } from './replayable.ts'
 import { RowidRecorder, restoreRowids, rowidSection } from './rowids.ts'
 import { type Prepare, quoted, statementCache } from './stored-table.ts'
 
@@ -58,6 +58,7 @@ export class SideFile {
   prepare(batch: number): Uint8Array | null {
     this.#keyless.refuse()
     refuseAutomerge(this.file, this.#statTables, 'statement-refused')
+    if (this.#schemaNow !== this.#schemaVersion) throw schemaChanged(this.file)
     const rows = this.#session?.changeset() ?? new Uint8Array()
     this.#endSession()
     const changes = withInserts(rows, rowidSection, this.#rowids.take(rows.length > 0))
