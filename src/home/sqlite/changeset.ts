@@ -59,6 +59,12 @@ export function withInserts(changeset: Uint8Array, table: string, rows: Readonly
   return Buffer.concat(parts)
 }
 
+/** The rows that `withInserts` has appended. */
+export function insertsIn(tables: readonly TableChanges[], table: string): Map<string, Buffer> {
+  const rows = (tables.find((each) => each.table === table)?.changes ?? []).map(({ after }) => after as [{ text: Buffer }, Buffer])
+  return new Map(rows.map(([{ text }, blob]) => [text.toString(), blob]))
+}
+
 /** Seven bits per byte, the highest first. The top bit is set in every byte but the last. */
 function varint(length: number): number[] {
   const bytes = [length & 0x7f]

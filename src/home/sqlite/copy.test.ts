@@ -10,7 +10,7 @@ import { sqlite } from '../../databases/sqlite/database.ts'
 import type { Home } from '../contract.ts'
 import { codeOf, commitOf, entryOf } from '../harness.ts'
 import { copyApp } from './copy.ts'
-import { bytesIn, killed, newFolder, openOn, put, rowsIn } from './files-harness.ts'
+import { bytesIn, killed, newFolder, openOn, put, rowsIn, tamper } from './files-harness.ts'
 import { lockHome, shareLock } from './lock.ts'
 import type { CopyProgress } from './progress.ts'
 import { filesOfCopy, restoreApp } from './restore.ts'
@@ -256,6 +256,15 @@ describe('a restore', () => {
     const again = await openOn(dataDir, three)
     for (const name of three) expect(rowsIn(dataDir, name)).toEqual(['id-1'])
     await put(again, three, 2)
+  })
+
+  test('works for a file whose tables a start would refuse, because only the app can repair them', async () => {
+    const { dataDir, home } = await backedUp()
+    await home.close()
+    tamper(dataDir, 'right', "create virtual table search using fts4(body); insert into search (search) values ('automerge=2')")
+    const target = newFolder()
+    await restoreApp(filesOfCopy(await backUp(dataDir), target))
+    expect(rowsIn(target, 'right')).toEqual(['id-1'])
   })
 
   test('is refused while a node runs on the files', async () => {

@@ -12,7 +12,7 @@
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../std/errors.ts'
 import type { AppFile } from './file.ts'
-import { quoted, RowsAside, statementCache, storedTable } from './stored-table.ts'
+import { literal, quoted, RowsAside, statementCache, storedTable } from './stored-table.ts'
 
 interface Note {
   readonly name: string
@@ -111,7 +111,7 @@ function hasNull(columns: readonly string[], row = ''): string {
 
 function triggersOf(index: number, name: string, columns: readonly string[]): string {
   const [before, after] = [hasNull(columns, 'old.'), hasNull(columns, 'new.')]
-  const text = `'${name.replaceAll("'", "''")}'`
+  const text = literal(name)
   const goes = `insert into headrace_keyless select ${text}, old._rowid_, 0 where ${before};`
   const comes = `insert into headrace_keyless select ${text}, new._rowid_, 1 where ${after};`
   const trigger = (event: string, when: string, notes: string): string =>

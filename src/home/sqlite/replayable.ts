@@ -1,7 +1,8 @@
 /** Refuses the tables of a file other than home whose changes redo could not reproduce. Each message names the remedy. */
 import { HeadraceError } from '../../std/errors.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import type { AppFile } from './file.ts'
-import { quoted } from './stored-table.ts'
+import { literal, quoted } from './stored-table.ts'
 
 /** Throws 'constraint-deferred', 'table-without-key' and 'database-unfit'. */
 export function refuseUnreplayable(file: AppFile): void {
@@ -43,18 +44,42 @@ const keyColumns = `
 function refuseLooseKeys(file: AppFile): void {
   for (const { name, column, collation } of file.run(keyColumns).all() as { name: string; column: string; collation: string }[]) {
     // No pragma reports the collation of a column, but the column of a compound select inherits it.
-    const { own } = file.database
-      .prepare(
-        `select case when k = 'A' then 'NOCASE' when k = 'a ' then 'RTRIM' end as own
-         from (select ${quoted(column)} as k from main.${quoted(name)} where 0 union all select 'a')`,
-      )
-      .get() as { own: string | null }
+    const probe = `select case when k = 'A' then 'NOCASE' when k = 'a ' then 'RTRIM' end as own
+      from (select ${quoted(column)} as k from main.${quoted(name)} where 0 union all select 'a')`
+    if (whyNotPrepared(file, probe) !== null) continue
+    const { own } = file.database.prepare(probe).get() as { own: string | null }
     if (own !== null && own !== collation)
       throw new HeadraceError(
         'database-unfit',
         `Column '${column}' of table '${name}' of SQLite '${file.name}' has the collation ${own}, but its primary key uses ${collation}, so its changes could not be replayed after a crash. Use the same collation for both.`,
         { details: { database: file.name, table: name } },
       )
+  }
+}
+
+/**
+ * An index may use a collation or a function that only another program defines. SQLite then allows nothing but updates
+ * of other columns, which redo could not replay. Temporary triggers refuse these updates; the table may well be unused.
+ */
+export function refuseForeignIndexes(file: AppFile): void {
+  const tables = file.run("select distinct tbl_name as name from sqlite_master where type = 'index'").all() as { name: string }[]
+  for (const [index, { name }] of tables.entries()) {
+    const why = whyNotPrepared(file, `reindex main.${quoted(name)}`)
+    if (why === null) continue
+    const message = `Changes to table '${name}' could not be replayed after a crash, because an index needs another program (${why}). Drop the index, or make this file home`
+    file.database.exec(
+      `create temp trigger headrace_foreign_${index} before update on main.${quoted(name)} begin select raise(abort, ${literal(message)}); end`,
+    )
+  }
+}
+
+function whyNotPrepared(file: AppFile, statement: string): string | null {
+  try {
+    file.database.prepare(statement)
+    return null
+  } catch (error) {
+    if (/no such (?:collation|function)|unknown function/.test(errorMessage(error))) return errorMessage(error)
+    throw error
   }
 }
 

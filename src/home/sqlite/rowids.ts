@@ -1,28 +1,16 @@
 /**
- * Records and restores the numbers that a changeset lacks: the rowids of tables
- * whose primary key is not the rowid, and the counters of AUTOINCREMENT.
+ * Records and restores the rowids of tables whose primary key is not the rowid. A changeset lacks them.
  *
  * Temporary triggers note each rowid that is given to a row or to a new key. At the
  * end of the batch, each table gets a JSONB list of `[rowid, ...key]` for these rows.
- * The lists travel in the changeset, as rows of a table that no file has. Earlier
- * releases skip that table, and their redo has no lists.
  */
-import type { TableChanges } from './changeset.ts'
 import type { AppFile } from './file.ts'
 import { type Prepare, RowsAside, rowidNames, type StoredTable, statementCache, storedTable } from './stored-table.ts'
-
-/** The name under which a changeset has the lists. */
-export const rowidSection = 'headrace_rowids'
-
-const sequence = 'sqlite_sequence'
-const sequenceList = `select jsonb_group_array(jsonb_array(rowid, cast(name as text), cast(seq as integer))) as list from ${sequence}`
 
 export class RowidRecorder {
   readonly #file: AppFile
   /** For each watched table, the query for its list. The notes refer to a table by its index here. */
   #tables: readonly { readonly name: string; readonly query: string }[] = []
-  #hasSequence = false
-  #sequenceBefore: Uint8Array | null = null
 
   constructor(file: AppFile) {
     this.#file = file
@@ -39,34 +27,17 @@ export class RowidRecorder {
     database.exec('create temp table if not exists headrace_rowid (owner integer, row integer)')
     for (const [index, table] of tables.entries()) database.exec(triggersOf(table, index))
     this.#tables = tables.map((table, index) => ({ name: table.name, query: listQuery(table, index) }))
-    this.#hasSequence = names.some(({ name }) => name === sequence)
   }
 
-  /** Call at the start of each transaction. */
-  begin(): void {
-    this.#sequenceBefore = this.#hasSequence ? this.#list(sequenceList) : null
-  }
-
-  /**
-   * Returns the lists of the open transaction, by table. Replaying rows moves the
-   * counters, so a transaction with any change lists them even if they are unchanged.
-   */
-  take(hasChanges: boolean): Map<string, Uint8Array> {
+  /** Returns the lists of the open transaction, by table. */
+  take(): Map<string, Uint8Array> {
     const lists = new Map<string, Uint8Array>()
-    if (this.#tables.length > 0) {
-      const noted = this.#file.run('select distinct owner from temp.headrace_rowid').all() as { owner: number }[]
-      for (const { name, query } of noted.flatMap(({ owner }) => this.#tables[owner] ?? [])) lists.set(name, this.#list(query))
-      if (noted.length > 0) this.#file.run('delete from temp.headrace_rowid').run()
-    }
-    if (this.#sequenceBefore !== null) {
-      const list = this.#list(sequenceList)
-      if (hasChanges || lists.size > 0 || Buffer.compare(list, this.#sequenceBefore) !== 0) lists.set(sequence, list)
-    }
+    if (this.#tables.length === 0) return lists
+    const noted = this.#file.run('select distinct owner from temp.headrace_rowid').all() as { owner: number }[]
+    for (const { name, query } of noted.flatMap(({ owner }) => this.#tables[owner] ?? []))
+      lists.set(name, (this.#file.run(query).get() as { list: Uint8Array }).list)
+    if (noted.length > 0) this.#file.run('delete from temp.headrace_rowid').run()
     return lists
-  }
-
-  #list(query: string): Uint8Array {
-    return (this.#file.run(query).get() as { list: Uint8Array }).list
   }
 }
 
@@ -86,21 +57,9 @@ function listQuery({ target, keys, rowid }: StoredTable, index: number): string 
     where ${rowid} in (select row from temp.headrace_rowid where owner = ${index})`
 }
 
-/** Applies the lists of a batch whose rows have been replayed. */
-export function restoreRowids(prepare: Prepare, { changes }: TableChanges): void {
-  for (const { after } of changes) {
-    const [{ text }, list] = after as [{ text: Buffer }, Buffer]
-    const name = text.toString()
-    if (name !== sequence) renumber(prepare, storedTable(prepare, name), list)
-    else {
-      prepare(`delete from ${sequence}`).run()
-      prepare(`insert into ${sequence} (rowid, name, seq) select value ->> 0, value ->> 1, value ->> 2 from json_each(?)`).run(list)
-    }
-  }
-}
-
-/** Rows may have to swap their rowids, so all of them are taken out before any is put back. */
-function renumber(prepare: Prepare, table: StoredTable, list: Uint8Array): void {
+/** Applies the list of a table whose rows have been replayed. Rows may swap their rowids, so all are taken out before any is put back. */
+export function restoreRowids(prepare: Prepare, name: string, list: Uint8Array): void {
+  const table = storedTable(prepare, name)
   const { target, keys, rowid } = table
   if (rowid === null) return
   const matches = keys.map((key, index) => {

@@ -235,6 +235,17 @@ describe('redo is refused, and changes nothing, when another program has', () =>
   })
 })
 
+test('redo leaves a counter alone that another program has raised since the crash', async () => {
+  const schema = ['ticket', 'job'].map((name) => `create table ${name} (id integer primary key autoincrement);`).join('')
+  const changes = await redoOf(await sideWith(schema), 'insert into ticket default values')
+  const side = await sideWith(`${schema} insert into job values (7); delete from job`)
+  await side.redo([{ changes, batch: 2 }])
+  expect(side.file.run('select name, seq from sqlite_sequence order by name').all()).toEqual([
+    { name: 'job', seq: 7 },
+    { name: 'ticket', seq: 1 },
+  ])
+})
+
 test('a file records its rowids again after a redo', async () => {
   const schema = 'create table item (id text primary key not null)'
   const [first, second] = [await sideWith(schema), await sideWith(schema)]
@@ -263,6 +274,19 @@ describe('what redo cannot reproduce is refused, with the remedy:', () => {
     await expect(sideWith(search + automerge(2))).rejects.toMatchObject({ code: 'database-unfit', message })
     const side = await sideWith(search + automerge(2) + automerge(0))
     await expect(redoOf(side, automerge(2))).rejects.toMatchObject({ code: 'statement-refused', message })
+  })
+
+  test.for(['name collate rtrim', 'rtrim(name)'])('an update of a table with an index of another program: %s', async (indexed) => {
+    const side = await sideWith(`create table item (id integer primary key, name text, n); insert into item values (1, 'a', 0);
+      create index by_name on item (${indexed}); create table tag (name text collate rtrim primary key); create table log (id primary key)`)
+    const other = new DatabaseSync(side.file.path)
+    other.enableDefensive(false)
+    other.exec(`pragma writable_schema = on; update sqlite_master set sql = replace(sql, 'rtrim', 'theirs');
+      pragma writable_schema = reset; create view changed as select 1`)
+    other.close()
+    await expect(redoOf(side, 'update item set n = 1')).rejects.toThrow(/table 'item'.*theirs.*Drop the index/)
+    side.abort()
+    expect(await redoOf(side, 'insert into log values (1)')).not.toBeNull()
   })
 
   test('a statement that makes FTS3 create a table', async () => {
@@ -362,7 +386,7 @@ const step = fc
       ['null', a, b].map((u, place) => `update ${t} set u = ${u} where ${row(place % 2)}`),
       [`delete from ${t} where ${row(n % 2)}`],
       [`delete from ${t}`],
-      [`update sqlite_sequence set seq = ${n}`],
+      [n === 1 ? `delete from sqlite_sequence where name = '${t}'` : `update sqlite_sequence set seq = ${n}`],
       [`insert into ${t}_search (${t}_search) values ('${n % 2 === 0 ? 'rebuild' : 'optimize'}')`],
     )
   })

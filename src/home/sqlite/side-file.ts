@@ -5,22 +5,28 @@
  * nothing that the next start cannot put back.
  *
  * What must hold: the redo reproduces everything that a batch has changed. A session
- * of SQLite records the rows, and rowids.ts adds their rowids and the counters of
- * AUTOINCREMENT. Tables (replayable.ts) and rows (keyless.ts) whose changes a session
- * would miss are refused.
+ * of SQLite records the rows, and rowids.ts and counters.ts add what a session lacks.
+ * Tables (replayable.ts) and rows (keyless.ts) whose changes cannot be recorded are refused.
  */
 import type { Session } from '@photostructure/sqlite'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import { readChangeset, withInserts } from './changeset.ts'
+import { insertsIn, readChangeset, withInserts } from './changeset.ts'
+import { type Counters, changedCounters, counterTable, readCounters, restoreCounters } from './counters.ts'
 import type { AppFile } from './file.ts'
 import { KeylessRows } from './keyless.ts'
 import { moveMark } from './mark.ts'
 import type { Redo } from './redo.ts'
 import { replay } from './replay.ts'
-import { refuseAutomerge, refuseUnreplayable, schemaChanged, statTables } from './replayable.ts'
-import { RowidRecorder, restoreRowids, rowidSection } from './rowids.ts'
+import { refuseAutomerge, refuseForeignIndexes, refuseUnreplayable, schemaChanged, statTables } from './replayable.ts'
+import { RowidRecorder, restoreRowids } from './rowids.ts'
 import { type Prepare, quoted, statementCache } from './stored-table.ts'
+
+/**
+ * The changeset carries the rowids and the counters as rows of this table, which no file has.
+ * Earlier releases skip the table, and their redo lacks it.
+ */
+const numbersTable = 'headrace_numbers'
 
 /** Where a file that has no mark of home says how far it is. What the changes have of that table is left out. */
 interface OtherMark {
@@ -32,7 +38,10 @@ export class SideFile {
   readonly file: AppFile
   readonly #keyless: KeylessRows
   readonly #rowids: RowidRecorder
+  readonly #prepare: Prepare = (text) => this.file.run(text)
   #statTables: readonly string[] = []
+  #hasCounters = false
+  #countersBefore: Counters = []
   #session: Session | null = null
   #schemaVersion = -1
 
@@ -50,7 +59,7 @@ export class SideFile {
       this.checkTables()
       await this.file.begin()
     }
-    this.#rowids.begin()
+    if (this.#hasCounters) this.#countersBefore = readCounters(this.#prepare)
     this.#session = this.file.database.createSession()
   }
 
@@ -61,10 +70,12 @@ export class SideFile {
     if (this.#schemaNow !== this.#schemaVersion) throw schemaChanged(this.file)
     const rows = this.#session?.changeset() ?? new Uint8Array()
     this.#endSession()
-    const changes = withInserts(rows, rowidSection, this.#rowids.take(rows.length > 0))
-    if (changes.length === 0) return null
+    const numbers = this.#rowids.take()
+    const counters = this.#hasCounters ? changedCounters(this.#countersBefore, readCounters(this.#prepare)) : []
+    if (rows.length === 0 && numbers.size === 0 && counters.length === 0) return null
+    if (this.#hasCounters) numbers.set(counterTable, Buffer.from(JSON.stringify(counters)))
     moveMark(this.file, { batch })
-    return changes
+    return withInserts(rows, numbersTable, numbers)
   }
 
   abort(): void {
@@ -109,12 +120,16 @@ export class SideFile {
   #replay(prepare: Prepare, { changes, batch }: Omit<Redo, 'name'>, mark?: OtherMark): void {
     const sections = readChangeset(changes)
     // A session also records the planner's statistics, in a form of their own.
-    const tables = sections.filter(({ table }) => ![rowidSection, 'sqlite_stat1', mark?.table].includes(table))
-    const rowids = sections.find(({ table }) => table === rowidSection)
+    const tables = sections.filter(({ table }) => ![numbersTable, 'sqlite_stat1', mark?.table].includes(table))
+    const numbers = insertsIn(sections, numbersTable)
     const apply = (): boolean => {
-      const fits = replay(prepare, tables)
-      if (fits && rowids !== undefined) restoreRowids(prepare, rowids)
-      return fits
+      const counters = numbers.has(counterTable) ? readCounters(prepare) : []
+      if (!replay(prepare, tables)) return false
+      for (const [table, list] of numbers) {
+        if (table === counterTable) restoreCounters(prepare, counters, JSON.parse(list.toString()) as Counters)
+        else restoreRowids(prepare, table, list)
+      }
+      return true
     }
     if (apply() || this.#keyless.giveWay(apply)) return
     const { name, path } = this.file
@@ -134,6 +149,8 @@ export class SideFile {
     refuseUnreplayable(this.file)
     this.#stopWatching()
     this.#statTables = statTables(this.file)
+    this.#hasCounters = this.file.run('select 1 from sqlite_master where name = ?').get(counterTable) !== undefined
+    refuseForeignIndexes(this.file)
     this.#keyless.watch()
     this.#rowids.watch()
     this.#schemaVersion = version

@@ -118,7 +118,8 @@ async function start(options: SqliteHomeOptions, home: AppFile, others: readonly
     // What it lacks was written to the tables as they were, before this version of the app changes them.
     redone += await bringUp(side, records)
     await file.define(schema)
-    side.checkTables()
+    // A copy runs no batch, and no schema that could repair its tables.
+    if (!isCopy(options)) side.checkTables()
     await claim(file, home.mark as Mark)
     file.relyOnHome()
     sides.set(file.name, side)

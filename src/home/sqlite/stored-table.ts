@@ -31,6 +31,10 @@ export function quoted(name: string): string {
   return `"${name.replaceAll('"', '""')}"`
 }
 
+export function literal(text: string): string {
+  return `'${text.replaceAll("'", "''")}'`
+}
+
 /** An `integer primary key` is the rowid, and is the only primary key that has no index. */
 const separateRowid = `
   select 1 from pragma_table_list(?1) as t, pragma_index_list(?1, 'main') as i where t.schema = 'main' and not t.wr and i.origin = 'pk'`
