@@ -184,6 +184,10 @@ describe('a statement that SQLite refuses with the code of a storage failure', (
     ['delete from note', 'virtual table'],
     ['delete from note returning id', 'virtual table'],
     ["select rowid, bm25(word) from word where word match 'common'", 'virtual table'],
+    ["select rowid, bm25(word) from word where word match 'common'; -- The end.", 'virtual table'],
+    ["select ';', bm25(word) from word where word match 'common' /* never closed", 'virtual table'],
+    // SQLite ignores the text behind a zero character, so this read cannot be wrapped in another.
+    ["select rowid, bm25(word) from word where word match 'common'\0", 'virtual table'],
     ['insert into counter values (9223372036854775807), (null)', 'AUTOINCREMENT'],
   ])('fails alone: %s', async (sql, cause) => {
     const { app, send } = await sending()

@@ -11,13 +11,16 @@ interface SqliteError extends Error {
 
 const primary = { busy: 5, locked: 6, readonly: 8, ioerr: 10, corrupt: 11, full: 13, cantopen: 14, auth: 23, notadb: 26 }
 
+/** The message of both SQLITE_CORRUPT and SQLITE_CORRUPT_VTAB. */
+export const malformed = 'database disk image is malformed'
+
 /** What SQLite says for each code (sqlite3_errstr): the driver gives no code with the errors of `all` and `iterate`. */
 const messages: Readonly<Record<string, number>> = {
   'database is locked': primary.busy,
   'database table is locked': primary.locked,
   'attempt to write a readonly database': primary.readonly,
   'disk I/O error': primary.ioerr,
-  'database disk image is malformed': primary.corrupt,
+  [malformed]: primary.corrupt,
   'database or disk is full': primary.full,
   'unable to open database file': primary.cantopen,
   'authorization denied': primary.auth,
@@ -25,7 +28,7 @@ const messages: Readonly<Record<string, number>> = {
 }
 
 /** SQLITE_CORRUPT_VTAB. The file is intact: ordinary statements can make the index of a virtual table differ from its content. */
-const corruptVirtualTable = 267
+export const corruptVirtualTable = 267
 const virtualTableRemedy =
   ". The index of a virtual table does not match its content. Rebuild the index, as with the 'rebuild' command of FTS5."
 

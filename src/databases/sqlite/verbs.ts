@@ -23,7 +23,7 @@ import { keyText } from '../sql/key-text.ts'
 import { type Spreading, spreadLists } from '../sql/lists.ts'
 import { notReturned, placesColumn } from '../sql/returning.ts'
 import { changedColumns, columnsBeside, Names, refuseOwnTables, statementRefused, valueRefused } from '../sql/rules.ts'
-import { allRows, type Bound, isTooLarge } from './all-rows.ts'
+import { allRows, type Bound, isTooLarge, semicolons } from './all-rows.ts'
 import { canGrow, fullOfItsOwn } from './full.ts'
 import { isLarge, OldKeys, operandsOf } from './large-numbers.ts'
 import { type RowSet, rowSetOf } from './rows.ts'
@@ -41,8 +41,6 @@ const parametersMax = 4_096
 
 const refusedStatement =
   /^(?:\s|--[^\n]*\n|\/\*[\s\S]*?\*\/|;)*(begin|commit|end|rollback|savepoint|release|attach|detach|pragma|vacuum|create|alter|drop|reindex|analyze)\b/i
-/** What may hold a semicolon that ends nothing, and the semicolon that ends a statement. */
-const semicolons = /'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|\[[^\]]*\]|--[^\n]*|\/\*[\s\S]*?\*\/|;/g
 const onlyComments = /^(?:\s|;|--[^\n]*|\/\*[\s\S]*?\*\/)*$/
 
 const lists: Spreading = { pads: true }
@@ -64,7 +62,13 @@ export class Verbs {
     this.#database = database
     this.#readOnly = readOnly
     const ask = (text: string, values: RowSet['values']): Row[] =>
-      this.#attempt(text, (statement) => statement.all(...values.map((value) => bound(value, 'a key'))) as Row[])
+      this.#attempt(text, (statement) =>
+        allRows(
+          database,
+          statement,
+          values.map((value) => bound(value, 'a key')),
+        ),
+      )
     this.#oldKeys = new OldKeys(name, this.#names, ask)
     this.#keys = new TableKeys(ask)
   }
