@@ -8,6 +8,7 @@
  * A row that is set aside has its refusal as JSON in the column `refused`. A bare code
  * there is of a release that gave rows up for reasons that pass: such a row waits.
  */
+import { asciiEncoding } from '../connections/postgres/encoding.ts'
 import { closedSql } from '../connections/postgres/row-security.ts'
 import { refuseRowSecurity } from '../connections/postgres/schema.ts'
 import type { Database, Row, SqlValue } from '../databases/contract.ts'
@@ -79,7 +80,7 @@ export class OutboxFeed implements Feed<OutboxItem> {
   }
 
   async setAside(refused: readonly Refused<OutboxItem>[]): Promise<void> {
-    const rows = refused.map(({ item, refusal }) => ({ n: item.n, refused: JSON.stringify(refusal) }))
+    const rows = refused.map(({ item, refusal }) => ({ n: item.n, refused: asciiEncoding.json(JSON.stringify(refusal)) }))
     await this.#transact((database) => database.updateMany(outboxTable, 'n', rows))
   }
 

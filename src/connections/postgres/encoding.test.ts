@@ -1,13 +1,22 @@
-/** Home and the queue in a database whose encoding lacks characters. */
+/** Headrace's tables in a database whose encoding lacks characters. */
 import fc from 'fast-check'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { because } from '../../../test/crash/disk.ts'
 import { newDatabaseIn } from '../../../test/support/shared-servers.ts'
+import { createLocks } from '../../lock/locks.ts'
+import { postgres } from '../../entries/postgres.ts'
+import { addToOutbox, outboxSchema } from '../../queue/outbox.ts'
 import type { Entry } from '../../home/contract.ts'
 import { newStore, opened } from '../../home/postgres/database-harness.ts'
+import { postgresLocks } from '../../lock/postgres/engine.ts'
+import type { Transact } from '../../queue/inbox.ts'
+import { OutboxFeed } from '../../queue/outbox-feed.ts'
 import { postgresQueue } from '../../queue/postgres/engine.ts'
 import { testSeed } from '../../testing/seed.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
+import { createCoordinator } from '../../transaction/coordinator.ts'
+import { participantSagaLog } from '../../transaction/orchestrator/participant-log.ts'
+import { postgresSagaSql } from '../../transaction/orchestrator/tables.ts'
 import { ServerEncoding, unescapedJson } from './encoding.ts'
 
 it('stores any text in the characters of the encoding, and reads the same text back', () => {
@@ -84,5 +93,51 @@ describe.skipIf(missing !== null).each(['WIN1252', 'EUC_JP'])(`in a database in 
     const reason = { code: 'handler-failed', message: text, attempts: 1 } as const
     for (const each of taken) await lease?.bury(each, reason)
     expect(await topic.deadLetters({ group: 'mail', limit: 10 })).toMatchObject([{ message, reason }])
+  })
+
+  async function connected(schema: string) {
+    const participant = await postgres('shop', { url: await newDatabaseIn(name), schema }).connect()
+    onTestFinished(() => participant.close())
+    await participant.migrate()
+    return participant
+  }
+  const lacking = { message: expect.stringContaining(name) }
+
+  it('the saga log keeps records and errors with any character, and refuses only the input that it cannot store', async () => {
+    const log = participantSagaLog(await connected(postgresSagaSql))
+    onTestFinished(() => log.close())
+    const start = (id: string, input: string) => log.start({ id, name: 'saga/trip', gid: `shop_${id}`, input, owner: 'one' })
+    const starts = await Promise.allSettled(['1', '"é"', '"😀"', '2'].map((input, id) => start(String(id), input)))
+    expect(starts).toMatchObject([{ status: 'fulfilled' }, { status: 'fulfilled' }, { reason: lacking }, { status: 'fulfilled' }])
+
+    await log.append({ id: '1', epoch: 1, after: 0, records: [json], end: { status: 'parked', error: json } })
+    expect(await log.read(['1'])).toMatchObject([{ input: '"é"', error: json }])
+    await log.redrive('1', json)
+    expect(await log.records('1')).toEqual([json, json])
+  })
+
+  it('the outbox refuses a message that it cannot store, and keeps any reason of a dead letter', async () => {
+    const coordinator = await createCoordinator({
+      deployment: 'shop',
+      databases: [await connected(outboxSchema.postgres)],
+      recovery: false,
+    })
+    onTestFinished(() => coordinator.close())
+    const transact: Transact = (run) => coordinator.transaction({ databases: ['shop'] }, (tx) => run(tx.database('shop')))
+    const add = (message: string) => transact((database) => addToOutbox(database, [{ topic: 'sold', message }]))
+    expect(await Promise.allSettled([add('😀'), add('é')])).toMatchObject([{ reason: lacking }, { status: 'fulfilled' }])
+
+    const feed = new OutboxFeed(transact, { batch: 10, pollMs: 25, leaseTtlMs: 60_000 })
+    const refusal = { code: 'message-invalid', message: text, diedAt: 1 } as const
+    await feed.setAside((await feed.page([])).items.map((item) => ({ item, refusal })))
+    expect(await feed.dead(0, 10)).toMatchObject([refusal])
+  })
+
+  it('locks refuse only the key that they cannot store', async () => {
+    const locks = createLocks(postgresLocks({ url: await newDatabaseIn(name), timeoutMs: 20_000 }))
+    onTestFinished(() => locks.close())
+    const leases = await Promise.allSettled(['a', '😀', 'é'].map((key) => locks.acquire(key)))
+    const refused = { code: 'lock-key-invalid', message: expect.stringContaining('encoding') }
+    expect(leases).toMatchObject([{ status: 'fulfilled' }, { reason: refused }, { status: 'fulfilled' }])
   })
 })

@@ -59,6 +59,9 @@ export class ServerEncoding {
 
 export const completeEncoding = new ServerEncoding(null)
 
+/** For JSON that is never compared as text, and so needs no knowledge of the encoding: every encoding has ASCII. */
+export const asciiEncoding = new ServerEncoding(new Set())
+
 /** Undoes `ServerEncoding.json`. Changes no text that `JSON.stringify` has written. */
 export const unescapedJson = (json: string): string =>
   json.includes('\\u') ? json.replace(escapes, (found) => (found === '\\\\' ? found : (JSON.parse(`"${found}"`) as string))) : json

@@ -7,6 +7,7 @@
  */
 import { randomBytes } from 'node:crypto'
 import type { Pool } from 'pg'
+import { completeEncoding, encodingOf } from '../../connections/postgres/encoding.ts'
 import type { Part, Result } from '../../connections/postgres/flight.ts'
 import { PostgresListener } from '../../connections/postgres/listener.ts'
 import { ConnectionPool } from '../../connections/postgres/pool.ts'
@@ -85,6 +86,8 @@ const pruneRowsMax = 10_000
 const trustMs = 1_000
 /** How long a renewal of the functions waits for a lock, in milliseconds: whoever holds it is renewing them. */
 const renewalWaitMs = 100
+/** Listing the characters of a multibyte encoding, once per process, may take longer than `timeoutMs`. */
+const encodingTimeoutMs = 10_000
 
 /** Locks on PostgreSQL: `createLocks(postgresLocks({ url }))`. */
 export function postgresLocks(options: PostgresLocksOptions): LockEngine {
@@ -117,6 +120,7 @@ class PostgresLockEngine implements LockEngine {
   /** They name the schema of the tables, which the set-up finds. */
   #calls = lockCalls('public')
   #hiddenSql = ''
+  #encoding = completeEncoding
   #trustedUntil = 0
   #events: LockEvents | null = null
   #setUp: Promise<void> | null = null
@@ -173,18 +177,30 @@ class PostgresLockEngine implements LockEngine {
 
   async acquire(request: LockRequest): Promise<LockAnswer> {
     await this.#ready()
+    this.#checkKey(request.key)
     const session = request.waitMs > 0 ? await this.#within('listening for locks', this.#listener.ready()) : '0'
     return this.#takings.add({ ...request, session })
   }
 
   async extend(key: string, id: string, token: number, ttlMs: number): Promise<LockEnd> {
     await this.#ready()
+    this.#checkKey(key)
     return this.#extensions.add({ key, id, token, ttlMs })
   }
 
   async release(key: string, id: string): Promise<LockEnd> {
     await this.#ready()
+    this.#checkKey(key)
     return this.#releases.add({ key, id })
+  }
+
+  /** The server would refuse the whole statement, which has the calls for other keys too. */
+  #checkKey(key: string): void {
+    if (this.#encoding.json(key) === key) return
+    throw new HeadraceError(
+      'lock-key-invalid',
+      'The key of a lock has a character that the encoding of the PostgreSQL database lacks. Use another key, or a database in UTF8.',
+    )
   }
 
   async #take(calls: readonly Taking[]): Promise<LockAnswer[]> {
@@ -216,6 +232,7 @@ class PostgresLockEngine implements LockEngine {
 
   async break(key: string, id = ''): Promise<number> {
     await this.#ready()
+    this.#checkKey(key)
     const [row] = await this.#query('breaking a lock', this.#calls.break, [key, id, this.#timeoutMs])
     const broken = Number(row?.['broken'])
     if (broken === 0) await this.#refuseHidden()
@@ -267,6 +284,11 @@ class PostgresLockEngine implements LockEngine {
     this.#hiddenSql = hiddenSql(sharedLocks, schema)
     const [rights] = await this.#query('checking its tables', this.#hiddenSql, [])
     refuseRowSecurity('PostgreSQL', rights?.['hidden'])
+    const readEncoding = async (connection: PostgresConnection): Promise<Result[]> => {
+      this.#encoding = await encodingOf(connection, encodingTimeoutMs)
+      return []
+    }
+    await this.#send('reading its encoding', readEncoding, encodingTimeoutMs)
     // Several statements in one text are one transaction.
     const script = (waitMs: number): string =>
       `set transaction isolation level read committed; set local lock_timeout = ${waitMs}; ${setUpSql(sharedLocks, this.#schemas, place)}`
@@ -310,7 +332,11 @@ class PostgresLockEngine implements LockEngine {
    * The wait for a connection counts: a call that has run out of time is not sent when one comes free at last.
    * When `send` gives null, it is called again with another connection.
    */
-  #send(what: string, send: (connection: PostgresConnection) => Promise<Result[] | null>): Promise<Record<string, unknown>[]> {
+  #send(
+    what: string,
+    send: (connection: PostgresConnection) => Promise<Result[] | null>,
+    timeoutMs = this.#timeoutMs,
+  ): Promise<Record<string, unknown>[]> {
     let isLate = false
     let taken: PostgresConnection | undefined
     const ask = async (): Promise<Record<string, unknown>[]> => {
@@ -323,19 +349,20 @@ class PostgresLockEngine implements LockEngine {
       }
       return ask()
     }
-    return this.#within(what, ask(), () => {
+    const giveUp = (): void => {
       isLate = true
       taken?.destroy()
-    })
+    }
+    return this.#within(what, ask(), giveUp, timeoutMs)
   }
 
-  async #within<T>(what: string, work: Promise<T>, giveUp?: () => void): Promise<T> {
+  async #within<T>(what: string, work: Promise<T>, giveUp?: () => void, timeoutMs = this.#timeoutMs): Promise<T> {
     const timedOut = (): never => {
       giveUp?.()
-      throw new HeadraceError('engine-timeout', `PostgreSQL did not answer within ${this.#timeoutMs} ms while ${what}.`)
+      throw new HeadraceError('engine-timeout', `PostgreSQL did not answer within ${timeoutMs} ms while ${what}.`)
     }
     try {
-      return await within(work, this.#timeoutMs, timedOut)
+      return await within(work, timeoutMs, timedOut)
     } catch (error) {
       throw asErrorOfLocks(error as HeadraceError)
     }

@@ -6,7 +6,11 @@
  * whatever their number, they take the rows of their runs, compare the epochs,
  * and change what they may, in a handful of statements. A commit whose answer is
  * lost is asked for by its marker, so that no write is told a guess.
+ *
+ * A PostgreSQL database may lack characters, so records and errors are stored there with JSON escapes. An input is stored
+ * as it is, because earlier releases compare its text. If the database refuses an input, only the start of that run fails.
  */
+import { asciiEncoding, completeEncoding, type ServerEncoding, unescapedJson } from '../../connections/postgres/encoding.ts'
 import { closedSql } from '../../connections/postgres/row-security.ts'
 import { refuseRowSecurity } from '../../connections/postgres/schema.ts'
 import type { Database } from '../../databases/contract.ts'
@@ -82,6 +86,7 @@ class ParticipantLog implements SagaLog {
   readonly #participant: Participant
   readonly #commits: Commits
   readonly #writesMax: number
+  readonly #encoding: ServerEncoding
   readonly #life = new Lifetime(() => new HeadraceError('stopping', 'The saga log is closed.'))
   #writes: Write[] = []
   readonly #rounds = new Rounds(() => this.#writeBatch())
@@ -99,6 +104,7 @@ class ParticipantLog implements SagaLog {
     this.#participant = participant
     this.#commits = new Commits(participant, statementTimeoutMs, settleWaitMs)
     this.#writesMax = writesMax
+    this.#encoding = participant.engine === 'postgres' ? asciiEncoding : completeEncoding
   }
 
   start(run: NewRun): Promise<{ readonly created: boolean; readonly run: StoredRun }> {
@@ -165,14 +171,14 @@ class ParticipantLog implements SagaLog {
   async read(ids: readonly string[]): Promise<StoredRun[]> {
     const rows = await this.#participant.reader.selectIn(runTable, 'id', ids.filter(canBeRun))
     if (rows.length === 0 && ids.length > 0) await this.#refuseHidden()
-    return rows.map(storedRun)
+    return rows.map(runOf)
   }
 
   async records(id: string): Promise<string[]> {
     if (!canBeRun(id)) return []
     const rows = await this.#participant.reader.sql<{ body: string }>`select body from saga_record where id = ${id} order by seq`
     if (rows.length === 0) await this.#refuseHidden()
-    return rows.map(({ body }) => body)
+    return rows.map(({ body }) => this.#encoding.jsonIn(body))
   }
 
   async list({ status, names, after = '', limit }: ListRequest): Promise<StoredRun[]> {
@@ -186,7 +192,7 @@ class ParticipantLog implements SagaLog {
           ? await reader.sql`select * from saga_run where id > ${from} order by id limit ${limit}`
           : await reader.sql`select * from saga_run where id > ${from} and status = ${status} order by id limit ${limit}`
       if (rows.length === 0) await this.#refuseHidden()
-      const page = rows.map(storedRun)
+      const page = rows.map(runOf)
       found.push(...page.filter(({ name }) => names?.includes(name) ?? true))
       if (found.length >= limit || page.length < limit) return found.slice(0, limit)
       from = page.at(-1)?.id ?? from
@@ -278,15 +284,24 @@ class ParticipantLog implements SagaLog {
   async #writeBatch(): Promise<void> {
     const batch = this.#nextBatch()
     if (batch.length === 0) return
+    await this.#commit(batch)
+    if (this.#writes.length > 0) this.#rounds.ask()
+  }
+
+  async #commit(batch: readonly Write[]): Promise<void> {
     try {
       const answers = await this.#commits.run((database) => this.#applyAll(database, batch))
       for (const answer of answers) answer()
     } catch (error) {
+      if (batch.length > 1 && lacksCharacter(error)) {
+        const half = batch.length >> 1
+        await this.#commit(batch.slice(0, half))
+        return this.#commit(batch.slice(half))
+      }
       for (const { reject } of batch) reject(error)
       // close() does not wait for one failure after the other.
       if (this.#life.isOver) for (const { reject } of this.#writes.splice(0)) reject(error)
     }
-    if (this.#writes.length > 0) this.#rounds.ask()
   }
 
   /** Of each run one write: the next one must see what it did. */
@@ -315,7 +330,8 @@ class ParticipantLog implements SagaLog {
         if (insert !== undefined) inserts.push(insert)
         if (run !== undefined) {
           updates.push(run)
-          for (const [index, body] of added.entries()) records.push({ id, seq: run.records - added.length + 1 + index, body })
+          for (const [index, body] of added.entries())
+            records.push({ id, seq: run.records - added.length + 1 + index, body: this.#encoding.json(body) })
         }
         return () => resolve(value)
       } catch (error) {
@@ -341,7 +357,7 @@ class ParticipantLog implements SagaLog {
           owner,
           epoch,
           records: count,
-          error,
+          error: error === null ? null : this.#encoding.json(error),
           changed_at: now,
         })),
       )
@@ -350,6 +366,14 @@ class ParticipantLog implements SagaLog {
     return answers
   }
 }
+
+function runOf(row: Readonly<Record<string, unknown>>): StoredRun {
+  const run = storedRun(row)
+  return run.error === null ? run : { ...run, error: unescapedJson(run.error) }
+}
+
+/** SQLSTATE untranslatable_character. */
+const lacksCharacter = (error: unknown): boolean => HeadraceError.is(error) && error.details?.['sqlState'] === '22P05'
 
 /** A server may refuse to compare any other text with the ids, and so fail a statement that others share. */
 const canBeRun = (id: string): boolean => runIdPattern.test(id)
@@ -360,7 +384,7 @@ async function runsOf(database: Database, writes: readonly Write[]): Promise<Map
   const rows = await database.selectIn<{ id: string }>(runTable, 'id', ids, { columns: ['id'], lock: false })
   const present = new Set(rows.map(({ id }) => id))
   const idsOf = (locks: boolean): string[] => writes.filter((each) => each.locks === locks && present.has(each.id)).map(({ id }) => id)
-  const read = (await database.selectIn(runTable, 'id', idsOf(false), { lock: false })).map(storedRun)
+  const read = (await database.selectIn(runTable, 'id', idsOf(false), { lock: false })).map(runOf)
   return new Map([...read, ...(await lockedRuns(database, idsOf(true)))].map((run) => [run.id, run]))
 }
 
@@ -368,5 +392,5 @@ async function runsOf(database: Database, writes: readonly Write[]): Promise<Map
 async function lockedRuns(database: Database, ids: readonly string[]): Promise<StoredRun[]> {
   if (ids.length === 0) return []
   const rows = await database.selectIn(runTable, 'id', [...ids].sort(), { lock: true })
-  return rows.map(storedRun)
+  return rows.map(runOf)
 }
