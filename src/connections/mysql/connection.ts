@@ -19,6 +19,8 @@ import { execute, query, type Result, rowsOf } from './results.ts'
 
 /** How long an interrupted statement may take to end before its connection is closed, in milliseconds. */
 const interruptGraceMs = 1_000
+/** Room in a packet for the command, and for the separator behind XA START. */
+const packetHeadBytes = 8
 
 export interface RunOptions {
   readonly timeoutMs: number
@@ -43,6 +45,8 @@ export interface ConnectionState {
   branchIdleS: number | null
   /** The SQL mode that the session came with, by which statements of the app are meant. */
   sqlMode: ReadonlySet<string>
+  /** The session's `max_allowed_packet`, which the server fixes at the login. */
+  packetBytesMax: number
   readOnly: boolean
   lockWaitS: number | null
   /** The deployment whose session it is, as others can find out. */
@@ -100,6 +104,12 @@ export class Connection {
     this.#interrupt?.('transaction-closed')
   }
 
+  /** Whether the server takes this text in one call. A character has at most three bytes, so most texts need not be counted. */
+  fits(text: string): boolean {
+    const bytesMax = this.state.packetBytesMax - packetHeadBytes - (this.ahead?.length ?? 0)
+    return text.length * 3 <= bytesMax || Buffer.byteLength(text) <= bytesMax
+  }
+
   /** Runs statements; throws errors of the table. An empty text sends what goes ahead, and nothing more. */
   async run(text: string, options: RunOptions): Promise<Result[]> {
     const context: ErrorContext = {
@@ -112,6 +122,12 @@ export class Connection {
       throw new HeadraceError('engine-unavailable', `The connection to MySQL '${context.name}' at ${context.address} is lost.`)
     options.mustGoOn?.()
     if (options.signal?.aborted === true) throw stopped('wait-aborted', context, options)
+    // The server would close the connection, which looks like an outage.
+    if (!this.fits(text)) {
+      // Only a new connection gets a limit that has been raised.
+      this.#tainted = true
+      throw tooLarge(this.state.packetBytesMax, context)
+    }
     const { ahead } = this
     this.ahead = null
     try {
@@ -215,6 +231,14 @@ export class Connection {
     this.#drop?.(new HeadraceError('engine-unavailable', `The connection to MySQL '${name}' at ${address} was closed.`))
     this.release()
   }
+}
+
+function tooLarge(packetBytesMax: number, { name, statement }: ErrorContext): HeadraceError {
+  const where = statement === undefined ? '' : ` In ${JSON.stringify(statement.slice(0, 200))}.`
+  return new HeadraceError(
+    'sql-failed',
+    `A statement for MySQL '${name}' is larger than its max_allowed_packet of ${packetBytesMax} bytes. Raise max_allowed_packet, or store large values elsewhere.${where}`,
+  )
 }
 
 function stopped(

@@ -66,8 +66,6 @@ function pin(idleS: number, sqlMode: ReadonlySet<string>): string {
 
 export interface Server {
   readonly mariadb: boolean
-  /** Bytes of the longest statement. */
-  readonly packetBytesMax: number
   /** The answers to `asks`. */
   readonly row: Row | undefined
 }
@@ -244,6 +242,7 @@ export class Connections implements ConnectionHost {
       idleS: null,
       branchIdleS: null,
       sqlMode: new Set(),
+      packetBytesMax: Number.POSITIVE_INFINITY,
       readOnly: false,
       lockWaitS: null,
       owner: null,
@@ -271,7 +270,9 @@ export class Connections implements ConnectionHost {
           return null
         },
       )
-      state.sqlMode = new Set(String(rowsOf((await run('select @@sql_mode as modes'))[0])[0]?.['modes']).split(','))
+      const [settings] = rowsOf((await run('select @@sql_mode as modes, @@max_allowed_packet as packet'))[0])
+      state.sqlMode = new Set(String(settings?.['modes']).split(','))
+      state.packetBytesMax = Number(settings?.['packet'] ?? 1024 ** 2)
     }
     if (state.idleS === null || state.idleS < this.#idleS) {
       await run(pin(this.#idleS, state.sqlMode))
@@ -307,10 +308,10 @@ async function isTrusted(connection: Connection, timeoutMs: number): Promise<boo
 }
 
 async function serverOf(connection: Connection, asks: string, timeoutMs: number): Promise<Server> {
-  const [result] = await connection.run(`select version() as version, @@max_allowed_packet as packet, ${asks}`, {
+  const [result] = await connection.run(`select version() as version, ${asks}`, {
     timeoutMs,
     interruptible: false,
   })
   const [row] = rowsOf(result)
-  return { mariadb: /mariadb/i.test(String(row?.['version'])), packetBytesMax: Number(row?.['packet'] ?? 1024 ** 2), row }
+  return { mariadb: /mariadb/i.test(String(row?.['version'])), row }
 }

@@ -15,7 +15,6 @@ import { type Result, rowsOf } from '../../connections/mysql/results.ts'
 export interface CheckedTablesOptions {
   readonly name: string
   readonly catalog: Catalog
-  readonly packetBytesMax: number
   /** Whether several statements may go in one call. */
   readonly several: boolean
 }
@@ -35,17 +34,10 @@ export class CheckedTables {
 
   /** Runs statements on a table, in one call where that is possible. Throws 'sql-conflict' when the table was changed. */
   async send(table: Table, texts: readonly string[], connection: Connection, options: RunOptions): Promise<Result[]> {
-    const { name, packetBytesMax, several } = this.#its
     const isChecked = table.definition === null || this.#checked.has(table)
     const all = isChecked ? texts : [...texts, definitionQuery(table.name)]
-    const fits = (text: string): boolean => Buffer.byteLength(text) < packetBytesMax
     const whole = all.join('; ')
-    const calls = several && fits(whole) ? [whole] : all
-    if (calls === all && !all.every(fits))
-      throw new HeadraceError(
-        'sql-failed',
-        `A row for MySQL '${name}' is larger than its max_allowed_packet of ${packetBytesMax} bytes. Raise max_allowed_packet, or store large values elsewhere. In ${JSON.stringify(options.shape)}.`,
-      )
+    const calls = this.#its.several && connection.fits(whole) ? [whole] : all
     const results: Result[] = []
     try {
       for (const text of calls) results.push(...(await connection.run(text, options)))

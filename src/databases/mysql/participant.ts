@@ -295,7 +295,7 @@ export class MysqlParticipant implements Participant {
   }
 
   #host(): BranchHost {
-    const { mariadb, packetBytesMax } = this.#pools.server
+    const { mariadb } = this.#pools.server
     return {
       layout: this.#pools.layout,
       name: this.name,
@@ -303,7 +303,6 @@ export class MysqlParticipant implements Participant {
       quote: this.#quote,
       catalog: this.#catalog,
       mariadb,
-      packetBytesMax,
       several: this.#options.several,
       attach: (gid, attached) => this.#pools.attach(gid, attached),
       undo: (gid) => this.#undo(gid),
@@ -312,14 +311,13 @@ export class MysqlParticipant implements Participant {
   }
 
   #readVerbs(): Verbs {
-    const { mariadb, packetBytesMax } = this.#pools.server
+    const { mariadb } = this.#pools.server
     return new Verbs({
       name: this.name,
       names: this.#names,
       quote: this.#quote,
       catalog: this.#catalog,
       mariadb,
-      packetBytesMax,
       several: this.#options.several,
       onWrite: () => undefined,
     })

@@ -40,7 +40,7 @@ export interface PoolsOptions {
 }
 
 /** Before the first connection. */
-const unknownServer: Server = { mariadb: false, packetBytesMax: 1024 ** 2, row: undefined }
+const unknownServer: Server = { mariadb: false, row: undefined }
 
 export class Pools {
   readonly context: ErrorContext

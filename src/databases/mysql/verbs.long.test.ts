@@ -461,6 +461,18 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       await branch.abort()
     })
 
+    it('send a large statement once max_allowed_packet has been raised, without a restart', async () => {
+      const length = 2 * 1024 ** 2
+      const ask = () => one.reader.sql`select length(${'x'.repeat(length)}) as n`
+      await expect(ask()).rejects.toThrow('max_allowed_packet')
+      await admin.query(`set global max_allowed_packet = ${2 * length}`)
+      try {
+        await expect.poll(ask, { timeout: 10_000 }).toEqual([{ n: length }])
+      } finally {
+        await admin.query(`set global max_allowed_packet = ${1024 ** 2}`)
+      }
+    })
+
     it.each([
       'commit',
       'BEGIN',

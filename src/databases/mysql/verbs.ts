@@ -128,7 +128,6 @@ class Running implements Sender {
 
   async sql({ parts, values }: SqlVerb): Promise<Row[]> {
     const statement = statementOf(parts, values, this.#its.name, this.#its.quote, this.#connection.state.sqlMode)
-    mustFitPacket(statement, this.#its)
     if (statement.changes !== null) await this.#its.catalog.writable(statement.changes, [], this.#connection, this.#run)
     if (!statement.plainRead) this.#its.onWrite()
     const options = { ...this.#run, shape: statement.shape }
@@ -288,7 +287,7 @@ class Running implements Sender {
   }
 
   chunks(rows: readonly Literals[]): Literals[][] {
-    const charactersMax = Math.min(statementCharactersMax, Math.floor((this.#its.packetBytesMax - headBytesMax) / 3))
+    const charactersMax = Math.min(statementCharactersMax, Math.floor((this.#connection.state.packetBytesMax - headBytesMax) / 3))
     const chunks: Literals[][] = []
     let chunk: Literals[] = []
     let characters = 0
@@ -331,15 +330,3 @@ function floatsOf({ columns, floats }: Table, wanted: readonly string[] | undefi
 
 /** What a row has in a column, as a text that differs for values that differ. */
 const storedText = ({ name, kind }: Column): string => `hex(cast(${quoted(name)}${kind === 'float' ? ' + 0e0' : ''} as binary))`
-
-/** The server would close the connection, which looks like an outage. A character has at most three bytes, so most texts need not be counted. */
-function mustFitPacket(
-  { text, shape }: { readonly text: string; readonly shape: string },
-  { name, packetBytesMax }: { readonly name: string; readonly packetBytesMax: number },
-): void {
-  if (text.length * 3 < packetBytesMax || Buffer.byteLength(text) < packetBytesMax) return
-  throw new HeadraceError(
-    'sql-failed',
-    `A statement for MySQL '${name}' is larger than its max_allowed_packet of ${packetBytesMax} bytes. Raise max_allowed_packet, or store large values elsewhere. In ${JSON.stringify(shape.slice(0, 200))}.`,
-  )
-}
