@@ -24,15 +24,16 @@ export interface SqliteTransactionsOptions {
   readonly file: string
   /** SQL that makes the tables, run at the start: write it so that a second run changes nothing. */
   readonly schema?: string | undefined
-  /** Longest wait for others that write to the file, in milliseconds. Default: 5000. */
+  /** Longest wait for others that write to the file, and of a nested `transact` for the outer one, in milliseconds. Default: 5000. */
   readonly timeoutMs?: number | undefined
 }
 
 export interface SqliteTransactions {
   /**
    * Runs one transaction and commits it with `synchronous=FULL`; rolls back when `run`, or a statement in it, fails.
-   * Rejects with 'transaction-nested' after `timeoutMs` if it is awaited inside another transaction of this object,
-   * and with 'sql-busy' after it has waited ten minutes for its turn.
+   * A call from inside another transaction of this object runs after that transaction. It rejects with 'transaction-nested'
+   * if that transaction is still open after `timeoutMs`, whether or not the call is awaited there. An awaited call always does.
+   * Rejects with 'sql-busy' after it has waited ten minutes for its turn.
    */
   transact<T>(run: (database: Database) => Promise<T>): Promise<T>
   /** Undoes the transaction that is open. That one, those that wait and later ones fail with 'sql-failed'. */
@@ -73,7 +74,7 @@ export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTr
     const outerEnd = enclosing.getStore()
     const turn = own.acquire()
     try {
-      // A nested call is not refused at once, because it succeeds if the outer transaction does not wait for it.
+      // A nested call is not refused at once, because it succeeds if the outer transaction ends in time.
       if (outerEnd !== undefined) await within(life.during(outerEnd), timeoutMs, refuseNested)
       await within(life.during(turn), turnMsMax, refuseLate)
     } catch (error) {

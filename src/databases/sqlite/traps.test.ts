@@ -511,6 +511,19 @@ describe('transactions on a file of the user', () => {
     expect(await store.transact((database) => database.sql`select n from free`)).toEqual([])
   })
 
+  it('refuse one that is not awaited inside another, if the outer one outlasts timeoutMs', async () => {
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+    onTestFinished(() => void vi.useRealTimers())
+    const store = sqliteTransactions({ file: path(), schema })
+    onTestFinished(() => store.close())
+    const { nested } = await store.transact(async () => {
+      const nested = codeOf(store.transact(async () => {}))
+      await vi.advanceTimersByTimeAsync(6_000)
+      return { nested }
+    })
+    expect(await nested).toBe('transaction-nested')
+  })
+
   it('wait longer than timeoutMs behind a slow one, even if another one started them without waiting', async () => {
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
     onTestFinished(() => void vi.useRealTimers())
