@@ -42,7 +42,7 @@ export interface GlobalTransaction extends AsyncDisposable {
   client(name: string): Promise<unknown>
   /** Changes `lockTimeoutMs` for the statements that follow, as `Branch.waitForRows` does. Not inside a savepoint. */
   waitForRows?(ms: number): Promise<void>
-  /** Whether a database was called whose branch has not begun yet, for example because its login is slow. */
+  /** Whether a database was called whose branch has not begun, because its login is slow or has failed. Neither is the caller's fault. */
   isBeginning?(): boolean
   savepoint(): Promise<void>
   rollbackToSavepoint(): Promise<void>
