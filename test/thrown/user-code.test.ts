@@ -42,12 +42,13 @@ describe('an app', () => {
 
   it('makes a dead letter of a command whose handler throws, and logs it', async () => {
     const run = command('odd.run', { ...common, run: ({ input }) => fail(input) })
-    const decide = command('odd.decide', { ...common, load: nothing, decide: (_state, given) => fail(given), save: nothing })
-    const app = await started(defineApp({ name: 'odd', commands: [run, decide], dataDir: temporaryFolder() }))
+    // Only the first throw of a `decide` makes its batch retry, which logs the thrown value. So each value gets its own command.
+    const decides = places.map((at) => command(`odd.decide${at}`, { ...common, load: nothing, decide: () => fail({ at }), save: nothing }))
+    const app = await started(defineApp({ name: 'odd', commands: [run, ...decides], dataDir: temporaryFolder() }))
     const { lines, logger } = memoryPino()
     afterTest(logEvents('odd', logger, { linesMax: 1_000 }))
-    for (const each of [run, decide])
-      for (const at of places) {
+    for (const [at, decide] of decides.entries())
+      for (const each of [run, decide, decide]) {
         const { position } = await app.submit(each, { at })
         expect(await app.deadLetters.get(position)).toMatchObject({ code: 'handler-failed', message: reasons[at] })
       }
