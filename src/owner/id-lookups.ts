@@ -82,8 +82,8 @@ export class IdLookups {
     const id = possibleId(message)
     while (id !== null && !this.#parts.stopped.aborted) {
       const found = await this.find(id)
-      if (found.state === 'done') return hasDigest(message, found.outcome.digest)
-      if (found.state === 'kept') return hasDigest(message, found.digest)
+      if (found.state === 'done') return new RefusedInput(message).matches(found.outcome.digest)
+      if (found.state === 'kept') return new RefusedInput(message).matches(found.digest)
       if (found.state === 'unknown') return false
       await this.nextPoll()
     }
@@ -143,11 +143,31 @@ export function possibleId(message: CommandMessage): string | null {
   return isName(message.command) ? scopedId(message.command, message.tenant, message.id) : null
 }
 
-/** Whether a stored digest is that of the message's input. */
-export function hasDigest({ input }: Pick<CommandMessage, 'input'>, stored: string): boolean {
-  try {
-    return isSameInput(stored, { digest: digestOfJson(parseJson(input, { name: 'The input' })), input })
-  } catch {
-    return false
+/** The input of a refused message. It is parsed and digested only when an id is found, and not again at each poll. */
+export class RefusedInput {
+  readonly #input: string
+  #digest: string | null | undefined
+  #compared: { readonly stored: string; readonly isSame: boolean } | undefined
+
+  constructor({ input }: Pick<CommandMessage, 'input'>) {
+    this.#input = input
+  }
+
+  /** Null when the input is not JSON. */
+  get digest(): string | null {
+    try {
+      if (this.#digest === undefined) this.#digest = digestOfJson(parseJson(this.#input, { name: 'The input' }))
+    } catch {
+      this.#digest = null
+    }
+    return this.#digest
+  }
+
+  /** Whether a stored digest is that of this input. */
+  matches(stored: string): boolean {
+    const { digest } = this
+    if (this.#compared?.stored !== stored)
+      this.#compared = { stored, isSame: digest !== null && isSameInput(stored, { digest, input: this.#input }) }
+    return this.#compared.isSame
   }
 }

@@ -24,7 +24,7 @@ import { late, within } from '../std/within.ts'
 import { abortable } from './abortable.ts'
 import { checkAddress, knownCommand } from './accept.ts'
 import type { Arrival, Arrivals } from './arrivals.ts'
-import { type Found, hasDigest, IdLookups, possibleId } from './id-lookups.ts'
+import { type Found, IdLookups, possibleId, RefusedInput } from './id-lookups.ts'
 import { idReused, scopedId } from './outcome.ts'
 import type { Told } from './waiter.ts'
 import type { Waiting } from './waiting.ts'
@@ -98,6 +98,7 @@ export class KnownIds {
     const { message } = arrival
     const id = possibleId(message)
     if (id === null) return null
+    const input = new RefusedInput(message)
     const mustKnow = message.again || !refusal.retryable
     // Nodes ask home themselves before they deny a name (`nodes/other-names.ts`).
     const mustBeOwner = message.again || (mustKnow && refusal.code !== 'command-unknown')
@@ -107,8 +108,8 @@ export class KnownIds {
     if (!mustKnow && this.#lookups.isBehind) return null
     let found = await (mustKnow ? this.#find(id) : within(this.#find(id), optionalLookupMsMax))
     for (; found !== late; found = await this.#find(id)) {
-      if (found.state === 'done') return hasDigest(message, found.outcome.digest) ? found.outcome : ofOtherInput()
-      if (found.state === 'kept' && !hasDigest(message, found.digest)) return ofOtherInput()
+      if (found.state === 'done') return input.matches(found.outcome.digest) ? found.outcome : ofOtherInput()
+      if (found.state === 'kept' && !input.matches(found.digest)) return ofOtherInput()
       if (found.state === 'kept' && arrival.keepAsked) return 'kept'
       if (found.state === 'unknown') return mustBeOwner ? this.#ownerChecks.next().then(() => null) : null
       if (found.state === 'perhaps-queued' && !message.again) {

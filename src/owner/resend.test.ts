@@ -125,6 +125,23 @@ describe('a command that a limit would refuse by now', () => {
     expect(n.effects().map(({ id }) => id)).toEqual(['done', 'parked'])
   })
 
+  it('parses its input once, however long it waits', async () => {
+    const n = notes({ ...failing, onDeadLetter: 'block', keyParkedMax: 1 })
+    await started(n.app)
+    const { position } = await n.app.submit(n.run, { key: 'a', value: -1 })
+    const send = () => take(n.app, 'note.run', { key: 'a', value: 2 }, { id: 'x' })
+    await send().kept()
+    await expect.poll(async () => (await n.app.status()).counts.parked).toBe(1)
+    const reads = spyOnReads()
+    const resend = send().outcome
+    const parses = vi.spyOn(JSON, 'parse')
+    afterTest(() => parses.mockRestore())
+    await expect.poll(() => reads.mock.calls.length).toBeGreaterThan(3)
+    expect(parses.mock.calls.filter(([text]) => text === '{"key":"a","value":2}')).toHaveLength(1)
+    await n.app.deadLetters.drop(position)
+    expect(await resend).toMatchObject({ status: 'committed' })
+  })
+
   it('gets its outcome at deadLettersMax', async () => {
     const n = notes({ ...failing, deadLettersMax: 1 })
     await started(n.app)
