@@ -2,7 +2,18 @@
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
-import { afterTest, codeOf, Gates, heard, type NotesOptions, notes, started, take, temporaryFolder } from '../../test/support/apps.ts'
+import {
+  afterTest,
+  codeOf,
+  Gates,
+  heard,
+  type NotesOptions,
+  notes,
+  started,
+  stateOf,
+  take,
+  temporaryFolder,
+} from '../../test/support/apps.ts'
 import { sqliteQueue } from '../entries/sqlite.ts'
 import { SqliteHome } from '../home/sqlite/home.ts'
 import { type AppOptions, accept, command, defineApp, HeadraceError } from '../index.ts'
@@ -173,4 +184,36 @@ it('a flood of invalid commands shares its reads of home, and is refused as over
   expect(await n.app.submit(n.run, { key: 'a', value: 1 })).toMatchObject({ status: 'committed' })
   await expect.poll(() => codes.filter((code) => code === 'input-invalid').length).toBe(2_000)
   expect(reads).toHaveBeenCalledTimes(2)
+})
+
+describe('with a queue in front', () => {
+  /** Resolves when the queue has delivered what it had at the start. */
+  async function queued(check: Check, options: AppOptions = {}) {
+    const file = join(temporaryFolder(), 'queue.sqlite')
+    const fickleApp = fickle(check, { queuePartitions: 1, ...options })
+    const { app } = fickleApp
+    afterTest(() => app.stop())
+    await app.start({ queue: sqliteQueue({ file }) })
+    const client = sqliteQueue({ file })
+    afterTest(() => client.close())
+    const topic = await client.open('a.commands')
+    await expect.poll(() => stateOf(app, 'thing.put', 'never')).toEqual({ state: 'unknown' })
+    const message = (id: string, value: unknown) => ({
+      ...{ partition: 0, key: 'k', id, headers: { type: 'thing.put' } },
+      ...{ body: JSON.stringify({ value }), publishedAt: Date.now(), availableAt: null },
+    })
+    return { ...fickleApp, topic, message }
+  }
+
+  it('a message that is held back hides only its own id', async () => {
+    const { app, send, state, topic, message } = await queued('throwing input', { retryBaseMs: 20, retryMaxMs: 20 })
+    state.fails = true
+    await topic.append([message('held', 1), message('behind', 1)])
+    await expect.poll(() => stateOf(app, 'thing.put', 'held')).toEqual({ state: 'pending' })
+    expect(await stateOf(app, 'thing.put', 'behind')).toEqual({ state: 'pending' })
+    expect(await stateOf(app, 'thing.put', 'never')).toEqual({ state: 'unknown' })
+    expect(await codeOf(send('new', 'text' as never))).toBe('input-invalid')
+    state.fails = false
+    await expect.poll(() => stateOf(app, 'thing.put', 'behind')).toMatchObject({ state: 'done' })
+  })
 })

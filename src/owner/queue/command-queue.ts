@@ -195,7 +195,7 @@ export class CommandQueue {
    * and memory for home.
    */
   mayHold(id: string): boolean {
-    return this.#underWay.has(id) || !this.#partitions.every((partition) => partition.settledSince(0) !== null)
+    return this.#underWay.has(id) || this.#partitions.some((partition) => partition.mayHide(id))
   }
 
   /** Whether no message can come again whose outcome is older than `retentionMs`: then outcomes may be forgotten. */

@@ -19,11 +19,15 @@ export interface HeldBackContext<Message> {
   readonly admit: (message: Message) => Promise<void>
   /** Looks whether a message behind the first one has the same trouble. */
   readonly probe: (message: Message) => Promise<void>
+  /** The id by which `has` finds a message. Default: messages are not looked for. */
+  readonly idOf?: (message: Message) => string
 }
 
 export class HeldBack<Message extends Held> {
   readonly #context: HeldBackContext<Message>
   readonly #keys = new Map<string, Deque<Message>>()
+  /** The number of messages by id. */
+  readonly #ids = new Map<string, number>()
   /** Of all that is held back, about. */
   bytes = 0
 
@@ -33,6 +37,10 @@ export class HeldBack<Message extends Held> {
 
   get keys(): ReadonlySet<string> {
     return new Set(this.#keys.keys())
+  }
+
+  has(id: string): boolean {
+    return this.#ids.has(id)
   }
 
   /** Puts a message behind an earlier one of its key that is held back; false when there is none. */
@@ -54,7 +62,7 @@ export class HeldBack<Message extends Held> {
       try {
         await admit(head)
         waiting.shift()
-        this.bytes -= bytesOf(head)
+        this.#count(head, -1)
         failures = 0
       } catch {
         failures += 1
@@ -67,7 +75,16 @@ export class HeldBack<Message extends Held> {
 
   #push(waiting: Deque<Message>, message: Message): void {
     waiting.push(message)
-    this.bytes += bytesOf(message)
+    this.#count(message, 1)
+  }
+
+  #count(message: Message, more: 1 | -1): void {
+    this.bytes += more * bytesOf(message)
+    const id = this.#context.idOf?.(message)
+    if (id === undefined) return
+    const count = (this.#ids.get(id) ?? 0) + more
+    if (count === 0) this.#ids.delete(id)
+    else this.#ids.set(id, count)
   }
 }
 

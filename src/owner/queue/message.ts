@@ -95,6 +95,12 @@ export function commandWith({ id: own, headers }: Pick<QueueMessage, 'id' | 'hea
   }
 }
 
+/** The scoped id of the command that the headers of a message name. */
+export function scopedIdIn(message: Pick<QueueMessage, 'id' | 'headers'>): string {
+  const { type = '', tenant = 'default', id = message.id } = message.headers
+  return scopedId(type, tenant, id)
+}
+
 function checkCaller(text: string): void {
   try {
     parseJson(text, { name: "The header 'caller'" })

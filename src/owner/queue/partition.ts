@@ -28,7 +28,7 @@ import { Lifetime } from '../../std/lifetime.ts'
 import { endOfTurn, Rounds } from '../../std/rounds.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { unless, within } from '../../std/within.ts'
-import { commandGroup } from './message.ts'
+import { commandGroup, scopedIdIn } from './message.ts'
 import { HeldBack } from './held-back.ts'
 import { Progress } from './progress.ts'
 
@@ -138,12 +138,17 @@ export class CommandPartition {
     return this.#turn?.progress.span ?? 0
   }
 
+  /** Whether this partition may have a command under this id that was accepted before its lease, or that is held back. */
+  mayHide(id: string): boolean {
+    return this.#turn === null || !this.#settled || this.#turn.heldBack.has(id)
+  }
+
   /**
    * Since when, on the monotonic clock, everything that was done before is
    * acknowledged; null while messages of an earlier lease may still come again.
    */
   settledSince(now: number): number | null {
-    // What is held back is known to nobody else.
+    // A message that is held back may repeat a command whose outcome is old.
     if (this.#turn === null || !this.#settled || this.#turn.heldBack.bytes > 0) return null
     return this.#turn.doneSince ?? now
   }
@@ -193,7 +198,13 @@ export class CommandPartition {
       lease,
       progress: new Progress(),
       life,
-      heldBack: new HeldBack({ retryBaseMs, retryMaxMs, probe, admit: async (message) => void (await this.#admit(turn, message)) }),
+      heldBack: new HeldBack<QueueMessage>({
+        retryBaseMs,
+        retryMaxMs,
+        probe,
+        idOf: scopedIdIn,
+        admit: async (message) => void (await this.#admit(turn, message)),
+      }),
       since: performance.now(),
       open: 0,
       delivered: 0,
