@@ -52,3 +52,27 @@ it('takes a partition again whose lease it has lost, although the queue still kn
   await topic.append([message('after')])
   await expect.poll(() => admitted).toContain('after')
 })
+
+it('settles without room for a message, once the queue says that none waits', async () => {
+  const engine = sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') })
+  afterTest(() => engine.close())
+  const topic = await engine.declare({ name: 'notes.commands', partitions: 1, groups: ['apply'], messagesMax: 100 })
+  let [depth, looks] = [1, 0]
+  const partition = new CommandPartition({
+    ...{ app: 'notes', topic, partition: 0, ttlMs: 60_000, retryBaseMs: 1, retryMaxMs: 10 },
+    room: () => 0,
+    mayHold: () => true,
+    admit: () => null,
+    probe: async () => {},
+    onHeld: () => {},
+    looked() {
+      looks += 1
+      return { askedAt: performance.now(), depth }
+    },
+  })
+  afterTest(() => partition.close())
+  await expect.poll(() => looks).toBeGreaterThan(2)
+  expect(partition.settledSince(0)).toBeNull()
+  depth = 0
+  await expect.poll(() => partition.settledSince(0)).toBe(0)
+})

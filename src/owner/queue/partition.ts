@@ -239,9 +239,12 @@ export class CommandPartition {
 
   async #take(turn: Turn, ended: AbortSignal): Promise<void> {
     const { room, retryBaseMs, retryMaxMs } = this.#context
+    let takenAt = turn.since
     for (let failures = 0; !ended.aborted; ) {
       const free = turn.heldBack.bytes > heldBackBytesMax ? 0 : Math.min(room(), takeMessagesMax, undoneMax - turn.progress.span)
       if (free <= 0) {
+        // A full home may leave no room for hours. The wait lets an engine count the messages that it was sending.
+        if (performance.now() - takenAt >= settlingWaitMs) this.#judge(turn, 0)
         await pause(roomLookMs, ended)
         continue
       }
@@ -250,6 +253,7 @@ export class CommandPartition {
         const messages = await turn.lease.take({ messagesMax: free, bytesMax: takeBytesMax, waitMs, signal: ended })
         failures = 0
         if (ended.aborted) return
+        takenAt = performance.now()
         this.#judge(turn, messages.length)
         for (const message of messages) {
           // What is left comes again.
