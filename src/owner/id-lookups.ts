@@ -77,14 +77,14 @@ export class IdLookups {
     return this.#poll
   }
 
-  /** Whether home has this command or its outcome, under the same id and with the same input. False after the stop. */
+  /** Whether home has this command or its outcome, under the same id and with the same input. Waits while home cannot be read. False after the stop. */
   async isInHome(message: CommandMessage): Promise<boolean> {
     const id = possibleId(message)
     while (id !== null && !this.#parts.stopped.aborted) {
-      const found = await this.find(id)
-      if (found.state === 'done') return new RefusedInput(message).matches(found.outcome.digest)
-      if (found.state === 'kept') return new RefusedInput(message).matches(found.digest)
-      if (found.state === 'unknown') return false
+      const found = await this.find(id).catch(() => null)
+      if (found?.state === 'done') return new RefusedInput(message).matches(found.outcome.digest)
+      if (found?.state === 'kept') return new RefusedInput(message).matches(found.digest)
+      if (found?.state === 'unknown') return false
       await this.nextPoll()
     }
     return false

@@ -17,6 +17,7 @@ import {
 import { sqliteQueue } from '../entries/sqlite.ts'
 import { SqliteHome } from '../home/sqlite/home.ts'
 import { type AppOptions, accept, command, defineApp, HeadraceError } from '../index.ts'
+import { deferred } from '../std/deferred.ts'
 
 type Check = 'input' | 'slow input' | 'throwing input' | 'caller' | 'key'
 
@@ -204,6 +205,17 @@ describe('with a queue in front', () => {
     })
     return { ...fickleApp, topic, message }
   }
+
+  it('invalid messages share their lookups, and hold up no valid message', async () => {
+    const { state, topic, message } = await queued('input')
+    const home = deferred<Map<string, never>>()
+    const reads = spyOnReads().mockReturnValueOnce(home.promise)
+    await topic.append([...Array.from({ length: 20 }, (_, index) => message(`invalid-${index}`, 'text')), message('valid', 1)])
+    await expect.poll(() => state.applied).toBe(1)
+    home.reject(new HeadraceError('engine-unavailable'))
+    await expect.poll(() => topic.deadLetters({ group: 'apply', limit: 100 })).toHaveLength(20)
+    expect(reads.mock.calls.length).toBeLessThanOrEqual(3)
+  })
 
   it('a message that is held back hides only its own id', async () => {
     const { app, send, state, topic, message } = await queued('throwing input', { retryBaseMs: 20, retryMaxMs: 20 })

@@ -1,11 +1,12 @@
 /** Commands from Kafka, as other programs send them. */
 import { once } from 'node:events'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { kafkaLog } from '../../src/entries/kafka.ts'
+import { SqliteHome } from '../../src/home/sqlite/home.ts'
 import { pause } from '../../src/std/backoff.ts'
 import { serverMissing } from '../../src/testing/servers/index.ts'
 import { type CompiledPage, compile, run } from '../docs/run.ts'
-import { errorOf, Gates, heard, stateOf, take } from '../support/apps.ts'
+import { afterTest, errorOf, Gates, heard, stateOf, take } from '../support/apps.ts'
 import { nowhere } from '../support/nowhere.ts'
 import { expectOnceInOrder, kcat, logVitals, Scene, setAside, skipped, spawnKcat, steps, useKafka } from './harness.ts'
 
@@ -160,6 +161,17 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     await scene.send(steps(0, 2))
     await scene.reaches(2)
     expect(await setAside(app)).toEqual([])
+  })
+
+  it('that are invalid share the lookups of their ids', async () => {
+    const scene = await Scene.open(kafka, { partitions: 1 })
+    const reads = vi.spyOn(SqliteHome.prototype, 'waitingAmong')
+    afterTest(() => reads.mockRestore())
+    await scene.send([...steps(1, 51).map((step) => ({ ...step, body: '{}' })), ...steps(0, 1)])
+    const app = await scene.start()
+    await scene.reaches(1)
+    await expect.poll(async () => (await app.status()).counts.deadEvents).toBe(50)
+    expect(reads.mock.calls.length).toBeLessThan(10)
   })
 
   it('that were set aside are read again under their id when they are redriven', async () => {

@@ -98,9 +98,11 @@ export class LogIntake {
   readonly #heldBack: HeldBack<Arrival>
   readonly #room = new Wakeup()
   readonly #commandsMax: number
-  /** Commands that were put among what waits, and have not ended. */
+  /** Messages that were put among what waits or are being looked up, and have not ended. */
   #open = 0
   #openBytes = 0
+  /** Of those, invalid messages whose ids are being looked up. Each may become a dead event. */
+  #lookingUp = 0
   #whyHeld = ''
   #warnedAt = Number.NEGATIVE_INFINITY
 
@@ -163,7 +165,8 @@ export class LogIntake {
     const { waiting, lanes, definition } = this.#parts
     const fits =
       this.#open + lanes.letters < this.#commandsMax && (this.#openBytes + lanes.letterBytes) * 2 < definition.options.memoryBytesMax
-    return fits && waiting.room > 0 && this.#obstacle === null
+    const mayBeSetAside = waiting.load.deadEvents + lanes.letters + this.#lookingUp
+    return fits && mayBeSetAside * 2 < waiting.load.deadEventsMax && waiting.room > 0 && this.#obstacle === null
   }
 
   #rest(): Promise<void> {
@@ -230,13 +233,20 @@ export class LogIntake {
       if (this.#checks.failed(command.command, id, performance.now()) <= retries) return Promise.reject(why)
     }
     this.#checks.forget(id)
-    return command === null ? this.#done(arrival, why) : this.#setAsideUnlessRepeat(arrival, command, why)
+    if (command === null) return this.#done(arrival, why)
+    // The messages behind it go on meanwhile, so that many invalid ones share a lookup.
+    detach(this.#setAsideUnlessRepeat(arrival, command, why))
+    return null
   }
 
-  /** Rejects while home cannot be read: the message is then tried again. */
+  /** The message takes the room of a command during the lookup. Never rejects. */
   async #setAsideUnlessRepeat(arrival: Arrival, command: CommandMessage, why: HeadraceError): Promise<void> {
+    this.#open += 1
+    this.#openBytes += arrival.body.length
+    this.#lookingUp += 1
     const isRepeat = await this.#parts.lookups.isInHome(command)
-    if (!this.#parts.stopped.aborted) this.#done(arrival, isRepeat ? undefined : why)
+    this.#lookingUp -= 1
+    if (!this.#parts.stopped.aborted) this.#ended(arrival, isRepeat ? undefined : why)
   }
 
   readonly #ended = (arrival: Arrival, refusal?: HeadraceError): void => {

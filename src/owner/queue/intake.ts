@@ -14,6 +14,7 @@ import { checkQueueLimits } from '../../queue/options.ts'
 import { partitionIn } from '../../queue/partition.ts'
 import { TopicProducer } from '../../queue/producer.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
+import { detach } from '../../std/detach.ts'
 import { tell } from '../../std/diagnostics.ts'
 import { HeadraceError, headraceErrorOf } from '../../std/errors.ts'
 import type { Lifetime } from '../../std/lifetime.ts'
@@ -32,6 +33,8 @@ import { nameOf, type QueueWatch } from './watch.ts'
 const forwardMsMax = 3_600_000
 /** Messages on their way to the partition of their key; past it each is waited for. */
 const forwardingMax = 2_000
+/** Bytes of invalid messages whose ids are being looked up; past it each lookup is waited for. */
+const lookupBytesMax = 4 * 1024 ** 2
 
 export interface IntakeParts {
   readonly definition: Definition
@@ -57,6 +60,7 @@ export class Intake {
   /** Moves messages without a key to the partition of their key. One that is full is waited for, in order. */
   readonly #forwarder: TopicProducer
   #forwarding = 0
+  #lookupBytes = 0
 
   constructor({ definition, waiting, topic, underWay, lookups, watch, life }: IntakeParts) {
     this.#definition = definition
@@ -171,11 +175,24 @@ export class Intake {
     }
     this.#checks.forget(message.id)
     const accepted = acceptedIn(message, command)
-    const isRepeat = accepted === null && (await this.#lookups.isInHome(command))
     if (this.#life.isOver) return delivery.leave()
-    if (accepted === null) return isRepeat ? delivery.end() : this.#bury(message, known, delivery)
+    if (accepted === null) {
+      // The messages behind it go on meanwhile, so that many invalid ones share a lookup.
+      const burying = this.#buryUnlessRepeat(message, command, known, delivery)
+      return this.#lookupBytes < lookupBytesMax ? detach(burying) : burying
+    }
     this.#underWay.begin(accepted.id)
     this.#apply(message, command, { ...accepted, command: definition }, delivery)
+  }
+
+  /** Never rejects. */
+  async #buryUnlessRepeat(message: QueueMessage, command: CommandMessage, refusal: HeadraceError, delivery: Delivery): Promise<void> {
+    this.#lookupBytes += message.body.length
+    const isRepeat = await this.#lookups.isInHome(command)
+    this.#lookupBytes -= message.body.length
+    if (this.#life.isOver) delivery.leave()
+    else if (isRepeat) delivery.end()
+    else this.#bury(message, refusal, delivery)
   }
 
   #bury(message: QueueMessage, refusal: HeadraceError, delivery: Delivery): void {
