@@ -36,6 +36,8 @@ const creditsMax = 10_000
 
 /** Refusals that speak of more than one command. */
 const speakOfMore: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['overloaded', 'queue-full', 'queue-slow', 'rate-limited'])
+/** Values of `details.of` for limits that say nothing about other commands: that of one key, and that of the lookups for invalid commands. */
+const narrowLimits: ReadonlySet<unknown> = new Set(['key', 'lookups'])
 
 /** A refusal that is sent again and again. */
 export interface Refusal {
@@ -84,7 +86,7 @@ export class Throttle {
 
   /** What the owner has answered to a command: null when it has taken it. */
   heard(command: string, tenant: string, error: HeadraceError | null): void {
-    if (error === null || !speakOfMore.has(error.code) || error.details?.['of'] === 'key') {
+    if (error === null || !speakOfMore.has(error.code) || narrowLimits.has(error.details?.['of'])) {
       if (this.#credits.size === 0) return
       for (const name of namesOf(command, tenant)) {
         const credit = this.#credits.get(name)

@@ -70,6 +70,8 @@ export class Arrivals {
   readonly #here = new Set<Arrival>()
   /** The commands whose refusal waits for a lookup. */
   readonly #refusing = new Set<Arrival>()
+  /** Of those, the single requests. */
+  #singlesRefusing = 0
   /** Resolves when the last command of this name has gone that takes time to check. */
   readonly #checking = new Map<string, Promise<void>>()
 
@@ -166,13 +168,15 @@ export class Arrivals {
   #withoutLookup({ again, patient }: CommandMessage, error: HeadraceError): HeadraceError | null {
     if (again) return null
     if (ofOverload.has(error.code)) return error
-    if (patient || this.#refusing.size < Math.max(lookupsMin, this.#parts.inFlightMax)) return null
+    if (patient || this.#singlesRefusing < Math.max(lookupsMin, this.#parts.inFlightMax)) return null
     return error.retryable ? error : tooManyLookups
   }
 
   /** Never rejects. */
   async #lookUp(arrival: Arrival, error: HeadraceError, before: Promise<void> | undefined): Promise<Told> {
+    const singles = arrival.message.patient || arrival.message.again ? 0 : 1
     this.#refusing.add(arrival)
+    this.#singlesRefusing += singles
     try {
       if (before !== undefined && !error.retryable) await before
       return (await this.#parts.past(arrival, error)) ?? error
@@ -182,12 +186,14 @@ export class Arrivals {
       return error.retryable && !arrival.message.again ? error : new HeadraceError('outcome-unknown', undefined, { cause })
     } finally {
       this.#refusing.delete(arrival)
+      this.#singlesRefusing -= singles
     }
   }
 }
 
+/** Its details tell an edge that valid commands are not affected. */
 const tooManyLookups = new HeadraceError(
   'overloaded',
   'Too many refused commands are waiting for a lookup of their ids (inFlightMax). Send the command again after the pause.',
-  { retryAfterMs: 1_000 },
+  { retryAfterMs: 1_000, details: { of: 'lookups' } },
 )

@@ -1,5 +1,6 @@
 /** A resent command gets the response of its first copy, whatever would refuse it now. */
 import { join } from 'node:path'
+import { Registry } from 'prom-client'
 import { describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
 import {
@@ -14,6 +15,7 @@ import {
   take,
   temporaryFolder,
 } from '../../test/support/apps.ts'
+import { Throttle } from '../edge/throttle.ts'
 import { sqliteQueue } from '../entries/sqlite.ts'
 import { SqliteHome } from '../home/sqlite/home.ts'
 import { type AppOptions, accept, command, defineApp, HeadraceError } from '../index.ts'
@@ -228,4 +230,20 @@ describe('with a queue in front', () => {
     state.fails = false
     await expect.poll(() => stateOf(app, 'thing.put', 'behind')).toMatchObject({ state: 'done' })
   })
+})
+
+it('invalid bulk lines do not count toward the limit of lookups, and that limit makes no edge throttle valid commands', async () => {
+  const n = notes({ inFlightMax: 1_000 })
+  await started(n.app)
+  const throttle = new Throttle(new Registry())
+  const codes: string[] = []
+  const refused = (error: HeadraceError): void => {
+    codes.push(error.code)
+    throttle.heard('note.run', 'default', error)
+  }
+  const message = { command: 'note.run', tenant: 'default', caller: '', input: '{}', prompt: false, again: false, suspect: false }
+  for (let id = 0; id <= 2_000; id++)
+    n.app.link.take({ ...message, id: String(id), patient: id < 1_000 }, { settled: () => {}, kept: () => {}, refused })
+  expect(codes).toEqual(['overloaded'])
+  expect(Array.from({ length: 200 }, () => throttle.refusal('note.run', 'default')).filter(Boolean)).toEqual([])
 })
