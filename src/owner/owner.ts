@@ -108,8 +108,10 @@ export class Owner implements Link {
   readonly #life = new Lifetime(stoppingError)
   readonly #recovered: AppDescription['recovered']
   readonly #rates: RateCounts
-  /** The last number of each client that was let in: up to there, rates have counted what is sent again. */
-  readonly #letInLast = new Map<number, number>()
+  /** The last number that has arrived from each client: up to there, rates have seen what is sent again. */
+  readonly #arrivedLast = new Map<number, number>()
+  /** The callers of commands that were sent to an earlier owner, and have reached this owner for the first time. */
+  readonly #backlog = new WeakSet<Caller>()
   readonly #arrivals: Arrivals
   readonly #ids: KnownIds
   /** Null without a queue in front. */
@@ -226,6 +228,8 @@ export class Owner implements Link {
       caller.refused(closed)
       return { keep: () => {} }
     }
+    // Before the check, because a slow schema lets later commands of the client pass.
+    if (this.#arrivesFirst(caller) && message.again) this.#backlog.add(caller)
     try {
       const refusal = this.#impairment.refusalOf(message.command) ?? this.#waiting.load.refusalOf(message.command)
       if (refusal !== null) throw refusal
@@ -241,12 +245,12 @@ export class Owner implements Link {
 
   #letIn(checked: Checked, message: CommandMessage, caller: Caller): Taken {
     const names = { tenant: message.tenant, key: checked.key }
-    if (message.again && !this.#wasLetIn(caller)) this.#rates.checkBacklog(message.command, names)
+    const isBacklog = message.again && this.#backlog.delete(caller)
+    if (isBacklog) this.#rates.checkBacklog(message.command, names)
     else this.#rates.check(message.command, names)
     const taken = (this.#lines ?? this.#waiting).add(checked, message, caller)
     // A client that has lost its connection sends again what was counted.
-    if (!message.again || !this.#wasLetIn(caller)) this.#rates.count(message.command, names)
-    this.#noteLetIn(caller)
+    if (!message.again || isBacklog) this.#rates.count(message.command, names)
     if (!message.patient && !message.again) this.#fullLimits.admitted()
     this.#reportTaken(message)
     return taken
@@ -257,15 +261,13 @@ export class Owner implements Link {
     tell('headrace:admission', () => ({ app: this.#parts.definition.name, command, answer: 'taken' }))
   }
 
-  /** Whether this owner has let in this command of a client, or a later one. */
-  #wasLetIn({ sent }: Caller): boolean {
-    return sent !== undefined && sent[1] <= (this.#letInLast.get(sent[0]) ?? Number.NEGATIVE_INFINITY)
-  }
-
-  #noteLetIn(caller: Caller): void {
-    if (caller.sent === undefined || this.#wasLetIn(caller)) return
-    this.#letInLast.set(caller.sent[0], caller.sent[1])
-    dropOldest(this.#letInLast, clientsMax)
+  /** Notes the arrival of a command. False if this command of the client, or a later one, has arrived before. */
+  #arrivesFirst({ sent }: Caller): boolean {
+    if (sent === undefined) return true
+    if (sent[1] <= (this.#arrivedLast.get(sent[0]) ?? Number.NEGATIVE_INFINITY)) return false
+    this.#arrivedLast.set(sent[0], sent[1])
+    dropOldest(this.#arrivedLast, clientsMax)
+    return true
   }
 
   async outcome(address: CommandAddress): Promise<OutcomeState> {

@@ -107,6 +107,25 @@ describe('an app with rates', () => {
     expect(refused.retryAfterMs).toBeLessThanOrEqual(60_000)
   })
 
+  it('takes the backlog of an earlier owner although a slow schema changes its order', async () => {
+    const parts = { key: () => 'k', run: () => accept() }
+    const commands = [
+      command('slow', { ...parts, input: z.object({}).refine(async () => true) }),
+      command('fast', { ...parts, input: z.object({}) }),
+    ]
+    const rates = { tenant: { commands: 1, seconds: 10 } }
+    const app = await started(defineApp({ name: 'sms', commands, rates, dataDir: temporaryFolder() }))
+    const backlog = ['slow', 'slow', 'fast'].map(
+      (name, number) =>
+        new Promise((resolve) => {
+          const message = { command: name, id: `${number}`, tenant: 'default', caller: '', input: '{}' }
+          const caller = { sent: [1, number] as const, settled: resolve, kept: () => {}, refused: resolve }
+          app.link.take({ ...message, patient: false, prompt: false, again: true, suspect: false }, caller)
+        }),
+    )
+    expect(await Promise.all(backlog)).toMatchObject(Array(3).fill({ status: 'committed' }))
+  })
+
   it.each([
     [
       { tenant: { commands: 0, seconds: 1 } },
