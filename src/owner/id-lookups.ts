@@ -31,7 +31,7 @@ const restMsMax = 250
 /** The pause before a command in progress is looked up again, in milliseconds. */
 const pollMs = 50
 
-/** `kept`: home stores the command. `running`: it is only in memory, or its outcome must not be reported yet. */
+/** `kept`: the command would survive a crash. `running`: it is only in memory, or its outcome must not be reported yet. */
 export type Found =
   | { readonly state: 'done'; readonly outcome: StoredOutcome }
   | { readonly state: 'kept'; readonly digest: string }

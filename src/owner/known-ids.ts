@@ -26,6 +26,7 @@ import { checkAddress, knownCommand } from './accept.ts'
 import type { Arrival, Arrivals } from './arrivals.ts'
 import { type Found, IdLookups, possibleId, RefusedInput } from './id-lookups.ts'
 import { idReused, scopedId } from './outcome.ts'
+import type { CommandQueue } from './queue/command-queue.ts'
 import type { Told } from './waiter.ts'
 import type { Waiting } from './waiting.ts'
 
@@ -36,6 +37,7 @@ export interface KnownIdsParts {
   readonly arrivals: Pick<Arrivals, 'has'>
   /** Whether the queue in front may have a command under this id. */
   readonly mayBeQueued: (id: string) => boolean
+  readonly queue?: Pick<CommandQueue, 'holds'> | null
   /** For how long commands may still come that were sent to the owner before this one, in milliseconds. */
   readonly lateMs: number
   /** As `OwnerParts` has it. */
@@ -106,8 +108,8 @@ export class KnownIds {
     const ofOtherInput = (): Told | null => (refusal.retryable ? idReused({ id }) : null)
     const queueWaitEndsAt = performance.now() + queueWaitMsMax
     if (!mustKnow && this.#lookups.isBehind) return null
-    let found = await (mustKnow ? this.#find(id) : within(this.#find(id), optionalLookupMsMax))
-    for (; found !== late; found = await this.#find(id)) {
+    let found = await (mustKnow ? this.#find(id, input) : within(this.#find(id, input), optionalLookupMsMax))
+    for (; found !== late; found = await this.#find(id, input)) {
       if (found.state === 'done') return input.matches(found.outcome.digest) ? found.outcome : ofOtherInput()
       if (found.state === 'kept' && !input.matches(found.digest)) return ofOtherInput()
       if (found.state === 'kept' && arrival.keepAsked) return 'kept'
@@ -125,18 +127,21 @@ export class KnownIds {
   }
 
   /** As `#taken`, in rounds that are shared. */
-  async #find(id: string): Promise<Found | { readonly state: 'perhaps-queued' }> {
-    const { waiting, mayBeQueued } = this.#parts
+  async #find(id: string, input: RefusedInput): Promise<Found | { readonly state: 'perhaps-queued' }> {
+    const { waiting, mayBeQueued, queue } = this.#parts
     const { ended } = this.#redrives
     const isPerhapsQueued = mayBeQueued(id)
+    const digest = isPerhapsQueued ? input.digest : null
+    const isQueued = digest !== null && queue?.holds(id, digest) === true
     const isAwaited = waiting.isAwaited(id)
     const found = await this.#lookups.find(id)
+    if (isQueued && (found.state === 'unknown' || found.state === 'running')) return { state: 'kept', digest }
     if (found.state !== 'unknown') return found
     if (isAwaited) return { state: 'running' }
     if (isPerhapsQueued) return { state: 'perhaps-queued' }
     if (this.#redrives.begun === ended) return found
     await this.#redriving
-    return this.#find(id)
+    return this.#find(id, input)
   }
 
   /** A command under this id was refused: whoever waits by the id alone looks again. */

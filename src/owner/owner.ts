@@ -164,6 +164,7 @@ export class Owner implements Link {
       waiting,
       arrivals: this.#arrivals,
       mayBeQueued: (id) => this.#lines?.has(id) === true || queue?.mayHold(id) === true,
+      queue,
       lateMs: parts.lateMs,
       lookForNext: parts.lookForNext,
       stopped: this.#life.signal,

@@ -18,13 +18,13 @@ import {
 import { Throttle } from '../edge/throttle.ts'
 import { sqliteQueue } from '../entries/sqlite.ts'
 import { SqliteHome } from '../home/sqlite/home.ts'
-import { type AppOptions, accept, command, defineApp, HeadraceError } from '../index.ts'
+import { type AppOptions, accept, command, defineApp, HeadraceError, type Rates } from '../index.ts'
 import { deferred } from '../std/deferred.ts'
 
 type Check = 'input' | 'slow input' | 'throwing input' | 'caller' | 'key'
 
 /** An app whose checks pass until the test makes one of them fail. */
-function fickle(check: Check, options: AppOptions = {}) {
+function fickle(check: Check, options: AppOptions & { rates?: Rates } = {}) {
   const gates = new Gates()
   const state = { fails: false, applied: 0 }
   const passes = (name: Check): boolean => !state.fails || check !== name
@@ -191,7 +191,7 @@ it('a flood of invalid commands shares its reads of home, and is refused as over
 
 describe('with a queue in front', () => {
   /** Resolves when the queue has delivered what it had at the start. */
-  async function queued(check: Check, options: AppOptions = {}) {
+  async function queued(check: Check, options: Parameters<typeof fickle>[1] = {}) {
     const file = join(temporaryFolder(), 'queue.sqlite')
     const fickleApp = fickle(check, { queuePartitions: 1, ...options })
     const { app } = fickleApp
@@ -217,6 +217,25 @@ describe('with a queue in front', () => {
     home.reject(new HeadraceError('engine-unavailable'))
     await expect.poll(() => topic.deadLetters({ group: 'apply', limit: 100 })).toHaveLength(20)
     expect(reads.mock.calls.length).toBeLessThanOrEqual(3)
+  })
+
+  it('a resend of a command that the queue still has hears that it is kept', async () => {
+    const rates = { key: { commands: 21, seconds: 3_600 } }
+    const { app, put, state, gates } = await queued('input', { rates, memoryCommandsMax: 16, batchCommandsMax: 2 })
+    await app.enqueue(put, { value: 0, gate: 'g' })
+    await gates.reached('g')
+    afterTest(() => gates.open('g'))
+    const enqueue = (id: number, value = id) => codeOf(app.enqueue(put, { value }, { id: `${id}` }))
+    await Promise.all(Array.from({ length: 20 }, (_, id) => enqueue(id)))
+    // Command 0 is in memory, and there is no room for command 19.
+    expect(await Promise.all([enqueue(19), enqueue(19, 1), enqueue(20)])).toEqual(['nothing', 'rate-limited', 'rate-limited'])
+    expect(await enqueue(0)).toBe('nothing')
+    state.fails = true
+    expect(await Promise.all([enqueue(0), enqueue(19)])).toEqual(['nothing', 'nothing'])
+    const waiting = app.submit(put, { value: 19 }, { id: '19' })
+    state.fails = false
+    gates.open('g')
+    expect(await waiting).toMatchObject({ status: 'committed' })
   })
 
   it('a message that is held back hides only its own id', async () => {

@@ -329,7 +329,7 @@ describe('a command in a queue', () => {
     const stopped = new AbortController().signal
     const underWay = new UnderWay({ home: {} as Home, callers: {} as Callers, retryBaseMs: 1, retryMaxMs: 1, stopped })
     const look = (): void => underWay.look()(() => 0)
-    underWay.begin('sent')
+    underWay.begin('sent', 'digest')
     underWay.unconfirmed('sent', 1)
     look()
     underWay.confirmed(0)

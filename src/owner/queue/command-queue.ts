@@ -156,7 +156,7 @@ export class CommandQueue {
     const keep = (): void => {
       if (state.kept && state.keepAsked && this.#waiting.callers.unawait(id, caller)) caller.kept()
     }
-    const isNew = this.#underWay.begin(id)
+    const isNew = this.#underWay.begin(id, digest)
     if (isBlocked) this.#underWay.willPark(id, key)
     this.#waiting.callers.await({ id, digest, input: message.input }, caller)
     const published = messageOf(checked, message, this.#topic)
@@ -196,6 +196,11 @@ export class CommandQueue {
    */
   mayHold(id: string): boolean {
     return this.#underWay.has(id) || this.#partitions.some((partition) => partition.mayHide(id))
+  }
+
+  /** Whether the queue is known to have a command with this id and the input of this digest. */
+  holds(id: string, digest: string): boolean {
+    return this.#underWay.isStored(id, digest)
   }
 
   /** Whether no message can come again whose outcome is older than `retentionMs`: then outcomes may be forgotten. */

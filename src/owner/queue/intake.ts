@@ -121,7 +121,7 @@ export class Intake {
       return null
     }
     const { id, key } = checked
-    this.#underWay.begin(id)
+    this.#underWay.begin(id, checked.digest)
     // One that somebody has sent to the wrong partition is applied from there: to wait for room in another one would keep it from getting any.
     if (message.partition < 0) {
       const forwarded = this.#forward(message, checked, partitionIn(key, this.#topic), delivery)
@@ -181,7 +181,7 @@ export class Intake {
       const burying = this.#buryUnlessRepeat(message, command, known, delivery)
       return this.#lookupBytes < lookupBytesMax ? detach(burying) : burying
     }
-    this.#underWay.begin(accepted.id)
+    this.#underWay.begin(accepted.id, accepted.digest)
     this.#apply(message, command, { ...accepted, command: definition }, delivery)
   }
 

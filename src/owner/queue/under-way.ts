@@ -31,8 +31,8 @@ export interface UnderWayContext {
 
 export class UnderWay {
   readonly #context: UnderWayContext
-  /** Hashes of their ids: a few bytes each. */
-  readonly #hashes = new Set<number>()
+  /** Hashes of their ids, each with the fingerprint of the input that came last under it: a few bytes each. */
+  readonly #hashes = new Map<number, number>()
   /** Of those, the ones that the queue did not confirm, and what it had confirmed of their partition by then. */
   readonly #unconfirmed = new Map<number, { readonly partition: number; readonly confirmed: number }>()
   /** How many messages the queue has confirmed, by partition. */
@@ -51,11 +51,17 @@ export class UnderWay {
     return this.#hashes.has(hash53(id))
   }
 
+  /** Whether the queue is known to have this command. Until the queue has confirmed a command or failed to, its caller waits. */
+  isStored(id: string, digest: string): boolean {
+    const hash = hash53(id)
+    return this.#hashes.get(hash) === fingerprintOf(digest) && !this.#unconfirmed.has(hash) && !this.#context.callers.has(id)
+  }
+
   /** A command is given to the queue, or was delivered. False when it was under way already. */
-  begin(id: string): boolean {
+  begin(id: string, digest: string): boolean {
     const hash = hash53(id)
     const { size } = this.#hashes
-    this.#hashes.add(hash)
+    this.#hashes.set(hash, fingerprintOf(digest))
     if (this.#unconfirmed.size > 0) this.#unconfirmed.delete(hash)
     return this.#hashes.size > size
   }
@@ -140,3 +146,6 @@ export class UnderWay {
     }
   }
 }
+
+/** An integer that is small enough to need no allocation. */
+const fingerprintOf = (digest: string): number => hash53(digest) & 0x3fffffff
