@@ -52,6 +52,8 @@ type Look = () => Promise<OutcomeState>
 const queueLookMs = 250
 /** The longest delay of a retryable refusal by the lookup of its id, in milliseconds. */
 const optionalLookupMsMax = 500
+/** The same for a final refusal. The caller then gets 'outcome-unknown'. */
+const requiredLookupMsMax = 3_000
 /** The longest wait of a final refusal until the queue in front has delivered what it had before this owner, in milliseconds. */
 const queueWaitMsMax = 5_000
 
@@ -108,12 +110,15 @@ export class KnownIds {
     const ofOtherInput = (): Told | null => (refusal.retryable ? idReused({ id }) : null)
     const queueWaitEndsAt = performance.now() + queueWaitMsMax
     if (!mustKnow && this.#lookups.isBehind) return null
-    let found = await (mustKnow ? this.#find(id, input) : within(this.#find(id, input), optionalLookupMsMax))
+    // Bulk lines may be many, and what is sent again waits for the next owner.
+    const inTime = <T>(work: Promise<T>): Promise<T> =>
+      message.again || message.patient ? work : within(work, requiredLookupMsMax, tooLate)
+    let found = await (mustKnow ? inTime(this.#find(id, input)) : within(this.#find(id, input), optionalLookupMsMax))
     for (; found !== late; found = await this.#find(id, input)) {
       if (found.state === 'done') return input.matches(found.outcome.digest) ? found.outcome : ofOtherInput()
       if (found.state === 'kept' && !input.matches(found.digest)) return ofOtherInput()
       if (found.state === 'kept' && arrival.keepAsked) return 'kept'
-      if (found.state === 'unknown') return mustBeOwner ? this.#ownerChecks.next().then(() => null) : null
+      if (found.state === 'unknown') return mustBeOwner ? inTime(this.#ownerChecks.next()).then(() => null) : null
       if (found.state === 'perhaps-queued' && !message.again) {
         // Only a final 4xx tells the caller that the command will never be applied.
         if (refusal.retryable || refusal.status >= 500) return null
@@ -237,4 +242,8 @@ export class KnownIds {
 
 function idOf({ command, tenant, id }: CommandAddress): string {
   return scopedId(command, tenant, id)
+}
+
+function tooLate(): never {
+  throw new HeadraceError('engine-unavailable', `Home did not respond to the lookup of an id within ${requiredLookupMsMax} ms.`)
 }

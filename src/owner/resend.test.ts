@@ -91,6 +91,21 @@ describe('a command that a check would refuse by now', () => {
     expect(await codeOf(send('x'))).toBe('outcome-unknown')
   })
 
+  it('is refused as outcome-unknown after three seconds when home does not respond', async () => {
+    const { app, send, state } = fickle('input')
+    await started(app)
+    state.fails = true
+    spyOnReads().mockReturnValue(new Promise(() => {}))
+    vi.useFakeTimers({ toFake: ['performance', 'setTimeout', 'clearTimeout'] })
+    afterTest(() => void vi.useRealTimers())
+    let code = ''
+    const sent = codeOf(send('x')).then((heardCode) => (code = heardCode))
+    await vi.advanceTimersByTimeAsync(2_900)
+    expect(code).toBe('')
+    await vi.advanceTimersByTimeAsync(200)
+    expect(await sent).toBe('outcome-unknown')
+  })
+
   it('is no dead letter of the queue that another program has sent it to', async () => {
     const file = join(temporaryFolder(), 'queue.sqlite')
     const { app, send, state } = fickle('input', { queuePartitions: 1 })
