@@ -26,6 +26,11 @@ export abstract class Awaiting extends Waiter {
   /** What the caller sent; `digest` is null when it gave only the id. */
   abstract readonly entry: Pick<Entry, 'id' | 'digest' | 'input'> | { readonly id: string; readonly digest: null }
 
+  /** Whether the caller counts toward inFlightMax. */
+  get isCounted(): boolean {
+    return true
+  }
+
   /** What the caller is to hear of an outcome under its id. */
   answer(outcome: StoredOutcome): Answer {
     const { entry } = this
@@ -39,6 +44,13 @@ class AwaitingId extends Awaiting {
   constructor(entry: Awaiting['entry'], caller: Caller) {
     super(caller)
     this.entry = entry
+  }
+}
+
+/** A resend that a check or a limit has refused. `arrivals.ts` counts it against a limit of its own. */
+class AwaitingUncounted extends AwaitingId {
+  override get isCounted(): boolean {
+    return false
   }
 }
 
@@ -93,9 +105,9 @@ export class Callers {
   }
 
   /** Lets a caller wait for the outcome of a command by its id, and by its input where that is known. */
-  await(entry: Awaiting['entry'], caller: Caller): void {
-    this.#load.callers += 1
-    this.follow(new AwaitingId(entry, caller))
+  await(entry: Awaiting['entry'], caller: Caller, isCounted = true): void {
+    if (isCounted) this.#load.callers += 1
+    this.follow(isCounted ? new AwaitingId(entry, caller) : new AwaitingUncounted(entry, caller))
   }
 
   /** The same for a caller who is counted already. */
@@ -149,7 +161,7 @@ export class Callers {
   }
 
   #forget(awaiting: Awaiting): void {
-    this.#load.callers -= 1
+    if (awaiting.isCounted) this.#load.callers -= 1
     const { id } = awaiting.entry
     const known = this.#awaiting(id)
     const index = known.indexOf(awaiting)

@@ -98,7 +98,7 @@ export class KnownIds {
    *
    * The caller schema hides nothing here, because every caller of a tenant can request the outcome by its id.
    */
-  async past(arrival: Pick<Arrival, 'message' | 'caller' | 'keepAsked'>, refusal: HeadraceError): Promise<Told | null> {
+  async past(arrival: Pick<Arrival, 'message' | 'caller' | 'keepAsked' | 'goesOn'>, refusal: HeadraceError): Promise<Told | null> {
     const { message } = arrival
     const id = possibleId(message)
     if (id === null) return null
@@ -118,6 +118,7 @@ export class KnownIds {
       if (found.state === 'done') return input.matches(found.outcome.digest) ? found.outcome : ofOtherInput()
       if (found.state === 'kept' && !input.matches(found.digest)) return ofOtherInput()
       if (found.state === 'kept' && arrival.keepAsked) return 'kept'
+      if (found.state === 'kept') await this.#whileKept(id, input, arrival)
       if (found.state === 'unknown') return mustBeOwner ? inTime(this.#ownerChecks.next()).then(() => null) : null
       if (found.state === 'perhaps-queued' && !message.again) {
         // Only a final 4xx tells the caller that the command will never be applied.
@@ -129,6 +130,15 @@ export class KnownIds {
       if (arrival.caller === null) break
     }
     return null
+  }
+
+  /** A command may be kept for hours, so its resend waits without polling. Ends early when the caller asks for no more than 'kept'. */
+  async #whileKept(id: string, input: RefusedInput, arrival: Pick<Arrival, 'goesOn'>): Promise<void> {
+    const keepAsked = new AbortController()
+    arrival.goesOn({ keep: () => keepAsked.abort() })
+    const look: Look = async () => ({ state: (await this.#find(id, input)).state === 'kept' ? 'pending' : 'unknown' })
+    // The next lookup tells what has happened.
+    await this.#hear(id, look, keepAsked.signal, { isCounted: false }).catch(() => undefined)
   }
 
   /** As `#taken`, in rounds that are shared. */
@@ -212,7 +222,7 @@ export class KnownIds {
   }
 
   /** Waits to be told; null when it is time to look again. */
-  async #hear(id: string, look: Look, signal: AbortSignal): Promise<Settled | null> {
+  async #hear(id: string, look: Look, signal: AbortSignal, { isCounted = true } = {}): Promise<Settled | null> {
     const { callers } = this.#parts.waiting
     const { promise, resolve, reject } = deferred<Settled | null>()
     // It may be refused before anybody listens.
@@ -223,7 +233,7 @@ export class KnownIds {
       // The command was: another one may wait under its id.
       refused: (error) => (callers.closed === null ? resolve(null) : reject(error)),
     }
-    callers.await({ id, digest: null }, caller)
+    callers.await({ id, digest: null }, caller, isCounted)
     const over = new AbortController()
     try {
       const mayCome = this.#mayCome(id)

@@ -19,6 +19,7 @@ import { Throttle } from '../edge/throttle.ts'
 import { sqliteQueue } from '../entries/sqlite.ts'
 import { SqliteHome } from '../home/sqlite/home.ts'
 import { type AppOptions, accept, command, defineApp, HeadraceError, type Rates } from '../index.ts'
+import { pause } from '../std/backoff.ts'
 import { deferred } from '../std/deferred.ts'
 
 type Check = 'input' | 'slow input' | 'throwing input' | 'caller' | 'key'
@@ -154,18 +155,21 @@ describe('a command that a limit would refuse by now', () => {
     expect(n.effects().map(({ id }) => id)).toEqual(['done', 'parked'])
   })
 
-  it('parses its input once, however long it waits', async () => {
+  it('parses its input once, and reads nothing while it waits for a parked command', async () => {
     const n = notes({ ...failing, onDeadLetter: 'block', keyParkedMax: 1 })
     await started(n.app)
     const { position } = await n.app.submit(n.run, { key: 'a', value: -1 })
-    const send = () => take(n.app, 'note.run', { key: 'a', value: 2 }, { id: 'x' })
-    await send().kept()
+    await n.app.enqueue(n.run, { key: 'a', value: 2 }, { id: 'x' })
     await expect.poll(async () => (await n.app.status()).counts.parked).toBe(1)
     const reads = spyOnReads()
-    const resend = send().outcome
+    const resend = take(n.app, 'note.run', { key: 'a', value: 2 }, { id: 'x' }).outcome
     const parses = vi.spyOn(JSON, 'parse')
     afterTest(() => parses.mockRestore())
-    await expect.poll(() => reads.mock.calls.length).toBeGreaterThan(3)
+    await expect.poll(() => reads.mock.calls.length).toBeGreaterThan(1)
+    // No event tells that nothing more is read. This is the time of four polls.
+    await pause(200)
+    expect(reads).toHaveBeenCalledTimes(2)
+    expect((await n.app.status()).inFlight).toBe(1)
     expect(parses.mock.calls.filter(([text]) => text === '{"key":"a","value":2}')).toHaveLength(1)
     await n.app.deadLetters.drop(position)
     expect(await resend).toMatchObject({ status: 'committed' })
