@@ -69,7 +69,7 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
   'A command can never succeed.': [
     {
       file: 'src/owner/failures.test.ts',
-      name: 'a command whose save fails > is found by halving the batch, though nobody names it, and the others commit once',
+      name: "a command whose save 'throws' > is found by halving the batch, though nobody names it, and the others commit once",
     },
   ],
   'A dead letter is redriven days later, and its client has resent the command in the meantime.': [
