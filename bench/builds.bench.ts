@@ -1,0 +1,64 @@
+/**
+ * The order rates of this build against those of another built checkout, to show that a change has cost nothing:
+ * `BENCH_AGAINST=../before npm run bench -- builds --rounds 11`. It needs the same programs as the distance benchmark.
+ */
+import { randomUUID } from 'node:crypto'
+import path from 'node:path'
+import { fileURLToPath, pathToFileURL } from 'node:url'
+import { load } from './embedded/load.ts'
+import { bench, type Comparison, comparison, type Opening } from './harness.ts'
+
+const against = process.env['BENCH_AGAINST']
+if (against === undefined) throw new Error('Set BENCH_AGAINST to another checkout of Headrace, and run npm run build in it first.')
+
+/** The files of a checkout's own benchmarks start that checkout's build. */
+async function benchOf(root: string) {
+  const fileOf = (name: string): Promise<unknown> => import(pathToFileURL(path.resolve(root, 'bench', name)).href)
+  return {
+    contenders: (await fileOf('distance/contenders.ts')) as typeof import('./distance/contenders.ts'),
+    workloads: (await fileOf('distance/workloads.ts')) as typeof import('./distance/workloads.ts'),
+    child: (await fileOf('embedded/child.ts')) as typeof import('./embedded/child.ts'),
+  }
+}
+
+type Checkout = Awaited<ReturnType<typeof benchOf>>
+
+const thisCheckout = await benchOf(fileURLToPath(new URL('..', import.meta.url)))
+const otherCheckout = await benchOf(against)
+
+function compared(title: string, openingOf: (checkout: Checkout) => Opening): Comparison {
+  return comparison({
+    unit: 'orders/s',
+    contenders: { this: openingOf(thisCheckout), other: openingOf(otherCheckout) },
+    figures: [
+      { name: `${title}: this build`, of: 'this' },
+      { name: '… the other build', of: 'other' },
+      { name: '… this build over the other', ratio: ['this', 'other'] },
+    ],
+  })
+}
+
+function withTables(engine: 'headraceOnSqlite' | 'headraceOnPostgres', connections: number): (checkout: Checkout) => Opening {
+  return ({ contenders, workloads }) => contenders[engine](workloads.shop(1))('/commands/order.tables', connections, 3)
+}
+
+function onThreeFiles({ child: { startNode, endChild } }: Checkout): Opening {
+  return async ({ directory, quick }) => {
+    const { child, url } = await startNode(directory, { BENCH_FILES: '3' })
+    const headers = { 'content-type': 'application/json', 'idempotency-key': randomUUID() }
+    await (await fetch(`${url}/commands/shop.fill`, { method: 'POST', body: '{}', headers })).text()
+    return {
+      run: () => load({ url, route: '/commands/order.buy', connections: 64, seconds: quick ? 1 : 2, pid: child.pid as number }),
+      close: () => endChild(child),
+    }
+  }
+}
+
+export default bench('builds', {
+  comparisons: [
+    compared('SQLite, 64 connections', withTables('headraceOnSqlite', 64)),
+    compared('PostgreSQL, 64 connections', withTables('headraceOnPostgres', 64)),
+    compared('PostgreSQL, 256 connections', withTables('headraceOnPostgres', 256)),
+    compared('three SQLite files, 64 connections', onThreeFiles),
+  ],
+})
