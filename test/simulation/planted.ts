@@ -131,6 +131,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
 /** Where other trouble would only make the search long. */
 const troubleFor: Readonly<Record<string, readonly string[]>> = {
   'fresh/clocks': ['--faults', 'cutFromHome'],
+  'fresh/failover': ['--faults', 'failover'],
   'patience': ['--lasting'],
 }
 
