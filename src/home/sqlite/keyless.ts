@@ -12,7 +12,7 @@
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../std/errors.ts'
 import type { AppFile } from './file.ts'
-import { literal, quoted, RowsAside, statementCache, storedTable } from './stored-table.ts'
+import { literal, type Prepare, quoted, RowsAside, storedTable } from './stored-table.ts'
 
 interface Note {
   readonly name: string
@@ -67,9 +67,8 @@ export class KeylessRows {
    * A row that its batch has replaced may be in the way: all rows with null in
    * their key are taken out, and those that have room beside the redo put back.
    */
-  giveWay(apply: () => boolean): boolean {
+  giveWay(prepare: Prepare, apply: () => boolean): boolean {
     const { database } = this.#file
-    const prepare = statementCache(database)
     const asides = [...tablesIn(database)].map(([name, columns], index) => {
       const table = storedTable(prepare, name)
       const rows = `${table.target} as t where ${hasNull(columns)}`

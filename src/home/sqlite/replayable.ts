@@ -29,7 +29,6 @@ export function refuseUnreplayable(file: AppFile): void {
       { details: { database: file.name, table: keyless.name } },
     )
   refuseLooseKeys(file)
-  refuseAutomerge(file, statTables(file), 'database-unfit')
 }
 
 const keyColumns = `

@@ -5,7 +5,7 @@
  * end of the batch, each table gets a JSONB list of `[rowid, ...key]` for these rows.
  */
 import type { AppFile } from './file.ts'
-import { type Prepare, RowsAside, rowidNames, type StoredTable, statementCache, storedTable } from './stored-table.ts'
+import { type Prepare, RowsAside, rowidNames, type StoredTable, storedTable } from './stored-table.ts'
 
 export class RowidRecorder {
   readonly #file: AppFile
@@ -17,14 +17,13 @@ export class RowidRecorder {
   }
 
   /** Creates the triggers for the current tables. The caller has dropped the old triggers, and has no transaction open. */
-  watch(): void {
+  watch(prepare: Prepare): void {
     const { database } = this.#file
-    const prepare = statementCache(database)
     const names = prepare("select name from pragma_table_list where schema = 'main' and type = 'table'").all() as {
       name: string
     }[]
     const tables = names.map(({ name }) => storedTable(prepare, name)).filter(({ rowid }) => rowid !== null)
-    database.exec('create temp table if not exists headrace_rowid (owner integer, row integer)')
+    database.exec('create temp table if not exists headrace_rowid (table_index integer, row integer)')
     for (const [index, table] of tables.entries()) database.exec(triggersOf(table, index))
     this.#tables = tables.map((table, index) => ({ name: table.name, query: listQuery(table, index) }))
   }
@@ -33,8 +32,8 @@ export class RowidRecorder {
   take(): Map<string, Uint8Array> {
     const lists = new Map<string, Uint8Array>()
     if (this.#tables.length === 0) return lists
-    const noted = this.#file.run('select distinct owner from temp.headrace_rowid').all() as { owner: number }[]
-    for (const { name, query } of noted.flatMap(({ owner }) => this.#tables[owner] ?? []))
+    const noted = this.#file.run('select distinct table_index as tableIndex from temp.headrace_rowid').all() as { tableIndex: number }[]
+    for (const { name, query } of noted.flatMap(({ tableIndex }) => this.#tables[tableIndex] ?? []))
       lists.set(name, (this.#file.run(query).get() as { list: Uint8Array }).list)
     if (noted.length > 0) this.#file.run('delete from temp.headrace_rowid').run()
     return lists
@@ -54,7 +53,7 @@ function listQuery({ target, keys, rowid }: StoredTable, index: number): string 
     (key) => `case typeof(${key}) when 'blob' then json_array(hex(${key})) when 'real' then json(quote(${key})) else ${key} end`,
   )
   return `select jsonb_group_array(json_array(${rowid}, ${values})) as list from ${target}
-    where ${rowid} in (select row from temp.headrace_rowid where owner = ${index})`
+    where ${rowid} in (select row from temp.headrace_rowid where table_index = ${index})`
 }
 
 /** Applies the list of a table whose rows have been replayed. Rows may swap their rowids, so all are taken out before any is put back. */

@@ -20,7 +20,7 @@ import type { Redo } from './redo.ts'
 import { replay } from './replay.ts'
 import { refuseAutomerge, refuseForeignIndexes, refuseUnreplayable, schemaChanged, statTables } from './replayable.ts'
 import { RowidRecorder, restoreRowids } from './rowids.ts'
-import { type Prepare, quoted, statementCache } from './stored-table.ts'
+import { type Prepare, quoted } from './stored-table.ts'
 
 /**
  * The changeset carries the rowids and the counters as rows of this table, which no file has.
@@ -94,15 +94,14 @@ export class SideFile {
     const last = batches.at(-1)
     if (last === undefined) return
     const { database, name } = this.file
-    const prepare = statementCache(database)
     try {
       this.#stopWatching()
       database.exec('pragma foreign_keys = off; pragma ignore_check_constraints = on')
       database.enableDefensive(false)
       await this.file.begin()
-      const triggers = prepare("select name, sql from sqlite_master where type = 'trigger'").all() as { name: string; sql: string }[]
+      const triggers = this.#prepare("select name, sql from sqlite_master where type = 'trigger'").all() as { name: string; sql: string }[]
       for (const trigger of triggers) database.exec(`drop trigger ${quoted(trigger.name)}`)
-      for (const each of batches) this.#replay(prepare, each, mark)
+      for (const each of batches) this.#replay(each, mark)
       if (mark === undefined) moveMark(this.file, { batch: last.batch })
       else mark.move(last.batch)
       for (const { sql } of triggers) database.exec(sql)
@@ -117,7 +116,8 @@ export class SideFile {
     }
   }
 
-  #replay(prepare: Prepare, { changes, batch }: Omit<Redo, 'name'>, mark?: OtherMark): void {
+  #replay({ changes, batch }: Omit<Redo, 'name'>, mark?: OtherMark): void {
+    const prepare = this.#prepare
     const sections = readChangeset(changes)
     // A session also records the planner's statistics, in a form of their own.
     const tables = sections.filter(({ table }) => ![numbersTable, 'sqlite_stat1', mark?.table].includes(table))
@@ -131,7 +131,7 @@ export class SideFile {
       }
       return true
     }
-    if (apply() || this.#keyless.giveWay(apply)) return
+    if (apply() || this.#keyless.giveWay(prepare, apply)) return
     const { name, path } = this.file
     throw new HeadraceError(
       'data-diverged',
@@ -147,12 +147,13 @@ export class SideFile {
   checkTables(): void {
     const version = this.#schemaNow
     refuseUnreplayable(this.file)
-    this.#stopWatching()
     this.#statTables = statTables(this.file)
+    refuseAutomerge(this.file, this.#statTables, 'database-unfit')
+    this.#stopWatching()
     this.#hasCounters = this.file.run('select 1 from sqlite_master where name = ?').get(counterTable) !== undefined
     refuseForeignIndexes(this.file)
     this.#keyless.watch()
-    this.#rowids.watch()
+    this.#rowids.watch(this.#prepare)
     this.#schemaVersion = version
   }
 

@@ -1,17 +1,8 @@
 /** A table of a SQLite file as redo sees it, and a way to take its rows out and put them back with their rowids. */
-import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
+import type { StatementSyncInstance } from '@photostructure/sqlite'
 
+/** Returns the prepared statement for a text, from the file's cache. */
 export type Prepare = (text: string) => StatementSyncInstance
-
-/** Prepares each text once. The statements are freed together with the returned function. */
-export function statementCache(database: DatabaseSyncInstance): Prepare {
-  const statements = new Map<string, StatementSyncInstance>()
-  return (text) => {
-    const statement = statements.get(text) ?? database.prepare(text)
-    statements.set(text, statement)
-    return statement
-  }
-}
 
 /** The three names of the rowid. A column with such a name hides it. */
 export const rowidNames = ['_rowid_', 'rowid', 'oid']
