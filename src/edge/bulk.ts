@@ -93,7 +93,7 @@ class Line implements Caller {
   bytes: number
   /** When its wait was over: since then it is asked for no more than that it is kept. */
   expiredAt: number | null = null
-  /** Its client went before it had an answer, so it counts in `abandoned` of the edge. */
+  /** The client disconnected before this line had a response, so the line counts in the edge's `abandoned`. */
   isAbandoned = false
 
   constructor(answer: BulkAnswer, number: number, id: string | undefined, bytes: number) {

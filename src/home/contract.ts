@@ -307,7 +307,7 @@ export interface Home {
   outcomes(ids: readonly string[]): Promise<Map<string, StoredOutcome>>
   /** The command that home keeps under this id. */
   waiting(id: string): Promise<KnownId | null>
-  /** As `waiting`, for many ids in one read. */
+  /** The commands that home keeps under these ids, found in one read. */
   waitingAmong(ids: readonly string[]): Promise<Map<string, KnownId>>
   /** Costs the same however much waits. */
   counts(): Promise<HomeCounts>

@@ -30,7 +30,7 @@ export interface ArrivalsParts {
   readonly inFlightMax: number
   /** Throws what refuses the command. */
   readonly letIn: (checked: Checked, message: CommandMessage, caller: Caller) => Taken
-  /** As `past` of known-ids.ts. */
+  /** Resolves with the response to a resend of an accepted command, or with null if the refusal stands. */
   readonly past: (arrival: Arrival, refusal: HeadraceError) => Promise<Told | null>
   /** A command is not let in. Others may wait for its id. */
   readonly gone: (address: CommandAddress, error: HeadraceError) => void
@@ -70,7 +70,7 @@ export class Arrivals {
   readonly #here = new Set<Arrival>()
   /** The commands whose refusal waits for a lookup. */
   readonly #refusing = new Set<Arrival>()
-  /** Of those, the single requests. */
+  /** How many of the commands that wait for a lookup came as single requests. */
   #singlesRefusing = 0
   /** Resolves when the last command of this name has gone that takes time to check. */
   readonly #checking = new Map<string, Promise<void>>()

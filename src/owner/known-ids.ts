@@ -52,7 +52,7 @@ type Look = () => Promise<OutcomeState>
 const queueLookMs = 250
 /** The longest delay of a retryable refusal by the lookup of its id, in milliseconds. */
 const optionalLookupMsMax = 500
-/** The same for a final refusal. The caller then gets 'outcome-unknown'. */
+/** The longest delay of a final refusal by the lookup of its id, in milliseconds. The caller then gets 'outcome-unknown'. */
 const requiredLookupMsMax = 3_000
 /** The longest wait of a final refusal until the queue in front has delivered what it had before this owner, in milliseconds. */
 const queueWaitMsMax = 5_000
@@ -141,7 +141,7 @@ export class KnownIds {
     await this.#hear(id, look, keepAsked.signal, { isCounted: false }).catch(() => undefined)
   }
 
-  /** As `#taken`, in rounds that are shared. */
+  /** Finds the state of an id for a refused command. Unlike `#taken`, it shares its reads of home with other lookups. */
   async #find(id: string, input: RefusedInput): Promise<Found | { readonly state: 'perhaps-queued' }> {
     const { waiting, mayBeQueued, queue } = this.#parts
     const { ended } = this.#redrives

@@ -117,7 +117,7 @@ export class Waiting {
     return this.#keys.has(key)
   }
 
-  /** As `refusal` of the blocked keys. */
+  /** Returns 'key-blocked' if the key's parked commands and `queued` more have reached keyParkedMax, and otherwise null. */
   keyRefusal(key: string, queued: number): HeadraceError | null {
     return this.#keys.refusal(key, queued)
   }

@@ -11,7 +11,7 @@ import type { Row } from '../contract.ts'
 
 export type Bound = string | number | bigint | null | Uint8Array
 
-/** What may hold a semicolon that ends nothing, and the semicolon that ends a statement. */
+/** Matches a semicolon that ends a statement. It also matches quoted text and comments, so that semicolons inside them are skipped. */
 export const semicolons = /'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|\[[^\]]*\]|--[^\n]*|\/\*[\s\S]*?\*\/|;/g
 
 /**

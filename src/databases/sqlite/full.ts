@@ -11,7 +11,7 @@ const freeBytesMin = 64 * 1024 ** 2
 /** The lowest default of `max_page_count` in any version of SQLite. */
 const defaultPagesMax = 2 ** 30 - 1
 
-/** False when that cannot be told. SQLite does not shrink the log at a rollback, so a disk that the log has filled is still full. */
+/** Whether the file has room to grow; false if that cannot be found out. SQLite does not shrink the log at a rollback, so a disk that the log has filled is still full. */
 export function canGrow(database: DatabaseSyncInstance): boolean {
   try {
     const path = database.location()
@@ -22,8 +22,8 @@ export function canGrow(database: DatabaseSyncInstance): boolean {
   }
 }
 
-/** Without a cause, because a 'disk-full' among the causes of an error counts as a full disk. */
-export const fullOfItsOwn = ({ message, details = {} }: HeadraceError): HeadraceError =>
+/** Turns SQLITE_FULL into the failure of one statement. The result has no `cause`, because a 'disk-full' cause would count as a full disk. */
+export const asStatementFailure = ({ message, details = {} }: HeadraceError): HeadraceError =>
   new HeadraceError(
     'sql-failed',
     `${message}. The disk has free space, so either an AUTOINCREMENT column has reached its highest value (see sqlite_sequence), or the statement's temporary files did not fit.`,

@@ -24,7 +24,7 @@ import { type Spreading, spreadLists } from '../sql/lists.ts'
 import { notReturned, placesColumn } from '../sql/returning.ts'
 import { changedColumns, columnsBeside, Names, refuseOwnTables, statementRefused, valueRefused } from '../sql/rules.ts'
 import { allRows, type Bound, isTooLarge, semicolons } from './all-rows.ts'
-import { canGrow, fullOfItsOwn } from './full.ts'
+import { canGrow, asStatementFailure } from './full.ts'
 import { isLarge, OldKeys, operandsOf } from './large-numbers.ts'
 import { type RowSet, rowSetOf } from './rows.ts'
 import { predicatesOf, TableKeys } from './table-keys.ts'
@@ -315,7 +315,7 @@ export class Verbs {
         throw new HeadraceError('statement-refused', `A query may only read, but this statement writes to '${this.#name}': ${text}`, {
           cause: error,
         })
-      throw known.code === 'disk-full' && canGrow(this.#database) ? fullOfItsOwn(known) : known
+      throw known.code === 'disk-full' && canGrow(this.#database) ? asStatementFailure(known) : known
     }
   }
 

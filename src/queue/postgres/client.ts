@@ -96,7 +96,7 @@ export class QueueClient {
     return this.#calls
   }
 
-  /** Of the database, once `setUp` has resolved. */
+  /** The encoding of the database. It is known once `setUp` has resolved. */
   get encoding(): ServerEncoding {
     return this.#encoding ?? completeEncoding
   }
