@@ -1,4 +1,4 @@
-/** `docs/engines.md`: what each entry of the package exports, and the capabilities that its engines name. */
+/** `docs/engines/engines.md`: what each entry of the package exports, and the capabilities that its engines name. */
 import type { OldCapabilities } from '../src/deprecated/queue/capabilities.ts'
 import * as etcd from '../src/entries/etcd.ts'
 import * as kafka from '../src/entries/kafka.ts'
@@ -44,15 +44,15 @@ const engines: Readonly<Record<string, Engine>> = {
 
 /** By what follows the name of the engine in the name of a function. */
 const roles: readonly (readonly [ending: string, role: string])[] = [
-  ['', '[database](databases.md)'],
+  ['', '[database](../start/databases.md)'],
   ['Decisions', '[transaction decisions](etcd.md#decisions-of-transactions)'],
-  ['SagaLog', '[saga log](saga.md)'],
-  ['Queue', '[queue](queue.md)'],
-  ['Log', '[log](logs.md)'],
-  ['Locks', '[locks](lock.md)'],
-  ['Fence', '[fence](lock.md)'],
-  ['Cache', '[cache](cache.md)'],
-  ['CacheBus', '[cache bus](cache.md)'],
+  ['SagaLog', '[saga log](../components/saga.md)'],
+  ['Queue', '[queue](../components/queue.md)'],
+  ['Log', '[log](../integrate/command-log.md)'],
+  ['Locks', '[locks](../components/lock.md)'],
+  ['Fence', '[fence](../components/lock.md)'],
+  ['Cache', '[cache](../components/cache.md)'],
+  ['CacheBus', '[cache bus](../components/cache.md)'],
 ]
 
 const flags: Readonly<Record<Flag, readonly [withIt: string, without: string]>> = {
@@ -89,7 +89,7 @@ export function enginesPage(table: (header: readonly string[], rows: readonly (r
   ])
   return `# Engines
 
-An engine is the program that a database, lock, cache, queue or log runs on. Import an engine from its entry point, and install its client package alongside Headrace. An app loads only the clients that it uses. The [glossary](glossary.md) explains terms such as home, lease and fence.
+An engine is the program that a database, lock, cache, queue or log runs on. Import an engine from its entry point, and install its client package alongside Headrace. An app loads only the clients that it uses. The [glossary](../concepts/glossary.md) explains terms such as home, lease and fence.
 
 ${table(['Engine', 'Entry point', 'Client package', 'Roles and their functions', 'Capabilities'], rows)}
 

@@ -17,9 +17,9 @@ export interface Page {
 /** Every page, as it should stand on disk. */
 export function pages(): Page[] {
   return [
-    { file: 'docs/errors.md', text: errorsPage() },
-    { file: 'docs/engines.md', text: `${notice('src/entries and the capabilities of the engines')}\n\n${enginesPage(table)}` },
-    { file: 'docs/options.md', text: optionsPage() },
+    { file: 'docs/reference/errors.md', text: errorsPage() },
+    { file: 'docs/engines/engines.md', text: `${notice('src/entries and the capabilities of the engines')}\n\n${enginesPage(table)}` },
+    { file: 'docs/reference/options.md', text: optionsPage() },
   ]
 }
 
@@ -37,7 +37,7 @@ function errorsPage(): string {
 
 # Errors
 
-Every Headrace error has one of the codes in this table. Codes are stable. An error's message gives the specifics and says what to do, but its wording may change. The [glossary](glossary.md) explains terms such as home, owner and dead letter.
+Every Headrace error has one of the codes in this table. Codes are stable. An error's message gives the specifics and says what to do, but its wording may change. The [glossary](../concepts/glossary.md) explains terms such as home, owner and dead letter.
 
 - In code, an error is a \`HeadraceError\` with \`code\`, \`message\`, \`status\`, \`retryable\`, \`details\` and, if known, \`retryAfterMs\`.
 - Over HTTP, an error is a problem document (RFC 9457) with the same \`code\` and the HTTP status shown in the table. The \`Retry-After\` header says how long to wait before you retry.
@@ -61,7 +61,7 @@ Every limit has a default, and bounds that are checked at startup. Its name incl
 
 An unknown option causes an error that suggests the closest known name.
 
-The [glossary](glossary.md) explains terms such as home, owner and edge. [Errors](errors.md) lists the error codes, such as \`queue-full\`.
+The [glossary](../concepts/glossary.md) explains terms such as home, owner and edge. [Errors](errors.md) lists the error codes, such as \`queue-full\`.
 
 ## The app
 
@@ -72,7 +72,7 @@ ${optionsOf(limitTable)}
 The app also has these options:
 
 - \`dataDir\` (\`${environmentName('dataDir')}\`, default \`data\`) is the directory for SQLite databases that do not specify their own file.
-- \`nodeName\` (\`${environmentName('nodeName')}\`) is this node's name when you run [several nodes](nodes.md).
+- \`nodeName\` (\`${environmentName('nodeName')}\`) is this node's name when you run [several nodes](../operate/nodes.md).
 - \`linkHost\` (\`${environmentName('linkHost')}\`) is the address at which the other nodes reach this node.
 
 ## The routes

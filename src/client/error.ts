@@ -24,7 +24,7 @@ export interface ClientErrorOptions {
  * (The class is its own: the table of HeadraceError is longer than this client.)
  */
 export class ClientError extends Error {
-  /** A code of docs/errors.md, or 'refused' where something else than Headrace answered. */
+  /** A code of docs/reference/errors.md, or 'refused' where something else than Headrace answered. */
   readonly code: ErrorCode | 'refused'
   /** The id of the command; undefined for a query. */
   readonly id: string | undefined

@@ -1,4 +1,4 @@
-/** What docs/postgres.md says of backups, with pg_dump and pg_restore. */
+/** What docs/engines/postgres.md says of backups, with pg_dump and pg_restore. */
 import { execFile } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { cpSync } from 'node:fs'

@@ -17,7 +17,7 @@ export interface Advice {
   readonly remedy: string
 }
 
-const guide = 'docs/commands.md#tables'
+const guide = 'docs/start/commands.md#tables'
 const moveOut = 'Call outside services before you submit the command, or emit an event and call them from its consumer.'
 
 /** Returns nothing while no command has run. */

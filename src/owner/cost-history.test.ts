@@ -89,7 +89,7 @@ describe('the doctor', () => {
   })
 
   test.each<[string, Partial<CommandCost>, RegExp]>([
-    ['sql', { roundTrips: 3_000 }, /^Declare `tables`.*round trips \(docs\/commands.md#tables\)/],
+    ['sql', { roundTrips: 3_000 }, /^Declare `tables`.*round trips \(docs\/start\/commands.md#tables\)/],
     ['sql', {}, /^Declare `tables`.*statements/],
     ['bare', {}, /Call outside services before/],
     ['table', { outsideMs: 40_000 }, /^Call outside services before/],

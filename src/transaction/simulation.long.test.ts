@@ -159,7 +159,7 @@ class History {
       const share = this.#faulty * (call === 'commit' || call === 'prepare' ? 5 : 1)
       if (!this.#troubled || !random.chance(share)) return null
       const kind = random.pick<MemoryFault>(['refused', 'lost-before', 'lost-after', 'late'])
-      // A question that arrives when its transaction is over and forgotten leaves a false alarm (docs/transactions.md), and no harm.
+      // A question that arrives when its transaction is over and forgotten leaves a false alarm (docs/components/transactions.md), and no harm.
       return call === 'decideAbort' && kind === 'late' ? 'lost-before' : kind
     }
     const participants = this.#stores.map(

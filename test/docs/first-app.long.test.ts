@@ -70,7 +70,7 @@ describe('the first app of the README', () => {
   test('has a place in a server that is as old as Fastify 5', async () => {
     await installed.shell('npm install fastify@5.0.0')
     symlinkSync(path.join(root, 'node_modules/@types'), path.join(installed.folder, 'node_modules/@types'))
-    const page = programsOf(readFileSync(path.join(root, 'docs/fastify.md'), 'utf8'))
+    const page = programsOf(readFileSync(path.join(root, 'docs/integrate/fastify.md'), 'utf8'))
     for (const { file, text } of page) installed.write(file, text)
     const options = ['--ignoreConfig', '--strict', '--skipLibCheck', '--module', 'nodenext', '--types', 'node']
     expect(await installed.tsc(...options, ...page.map(({ file }) => file))).toBe('')

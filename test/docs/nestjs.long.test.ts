@@ -1,4 +1,4 @@
-/** Does what docs/nestjs.md says, in a project that the real Nest CLI makes, with the package as it would be published. */
+/** Does what docs/integrate/nestjs.md says, in a project that the real Nest CLI makes, with the package as it would be published. */
 import { execFile } from 'node:child_process'
 import { copyFileSync, mkdirSync, readFileSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
@@ -13,7 +13,7 @@ const cliVersion = '11.0.24'
 /** Longest time of one step, in milliseconds. It ends what hangs; a busy machine stays far below it. */
 const stepMsMax = 600_000
 
-const page = readFileSync(path.join(root, 'docs/nestjs.md'), 'utf8')
+const page = readFileSync(path.join(root, 'docs/integrate/nestjs.md'), 'utf8')
 const [onExpress = '', onFastify = ''] = page.split(/^## On Fastify$/m)
 const blocksOf = (text: string, language: string): string[] =>
   [...text.matchAll(new RegExp(`^\`\`\`${language}\n(.*?)\n\`\`\``, 'gms'))].map(([, block = '']) => block)

@@ -64,7 +64,7 @@ describe.skipIf(skipped)(`a user of Kafka${skipped}`, () => {
   }
 
   type Right = readonly [keyof typeof operations, keyof typeof types, string]
-  /** As docs/kafka.md lists them. */
+  /** As docs/engines/kafka.md lists them. */
   const rightsOf = ({ name, commands, events }: Scene): Right[] => [
     ['Write', 'topic', events],
     ['Read', 'topic', `${name}.receipts`],

@@ -42,7 +42,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
 
   it('have a page whose program compiles, runs, and prints what the page says', async () => {
     for (const topic of ['shop.commands', 'order.placed']) await kafka.producer.makeTopic(topic, 1)
-    const { folder, programs, errors } = compile(['docs/kafka.md']).get('docs/kafka.md') as CompiledPage
+    const { folder, programs, errors } = compile(['docs/engines/kafka.md']).get('docs/engines/kafka.md') as CompiledPage
     expect([programs.length, errors]).toEqual([1, []])
     for (const program of programs) expect(await run(folder, program, { KAFKA_URL: kafka.server.url })).toEqual(program.prints)
   })

@@ -1,5 +1,5 @@
 /**
- * The tests that prove each row of docs/promises.md on every commit. A test in this table must not be sampled.
+ * The tests that prove each row of docs/concepts/guarantees.md on every commit. A test in this table must not be sampled.
  * `page.test.ts` compares the table with the page, and `cases.long.test.ts` checks that each test exists and runs.
  */
 
@@ -265,7 +265,7 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
       needs: ['postgres'],
     },
   ],
-  'The node or a broker dies while commands are consumed from [Kafka or RocketMQ](logs.md).': [
+  'The node or a broker dies while commands are consumed from [Kafka or RocketMQ](../integrate/command-log.md).': [
     {
       file: 'test/kafka/kills.long.test.ts',
       name: 'a node beside Kafka > applies and publishes each of very many commands once, while broker and node are killed',

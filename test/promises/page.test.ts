@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest'
 import { root } from '../structure/tree.ts'
 import { fixedCases } from './cases.ts'
 
-const rows = readFileSync(path.join(root, 'docs/promises.md'), 'utf8')
+const rows = readFileSync(path.join(root, 'docs/concepts/guarantees.md'), 'utf8')
   .split('\n')
   .filter((line) => line.startsWith('| '))
   .slice(1)
@@ -13,7 +13,7 @@ const rows = readFileSync(path.join(root, 'docs/promises.md'), 'utf8')
     return { failure: cells[0] ?? '', tests: [...(cells.at(-1) ?? '').matchAll(/`([^`]+)`/g)].map(([, name = '']) => name) }
   })
 
-describe('each row of docs/promises.md', () => {
+describe('each row of docs/concepts/guarantees.md', () => {
   test('has a fixed case', () => {
     const covered = Object.entries(fixedCases).flatMap(([failure, cases]) => (cases.length > 0 ? [failure] : []))
     expect(covered).toEqual(rows.map(({ failure }) => failure))

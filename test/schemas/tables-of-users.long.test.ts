@@ -1,4 +1,4 @@
-/** The tables that users make for inbox, outbox, fence, barrier and saga log, away from their own as docs/postgres.md and docs/mysql.md tell. */
+/** The tables that users make for inbox, outbox, fence, barrier and saga log, away from their own as docs/engines/postgres.md and docs/engines/mysql.md tell. */
 import mysql2 from 'mysql2/promise'
 import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'

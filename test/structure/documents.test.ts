@@ -24,12 +24,12 @@ describe('the pages that the code writes', () => {
   })
 
   test('name every error code, once', () => {
-    const documented = [...read('docs/errors.md').matchAll(/^\| `([^`]+)` \|/gm)].map((match) => match[1])
+    const documented = [...read('docs/reference/errors.md').matchAll(/^\| `([^`]+)` \|/gm)].map((match) => match[1])
     expect(documented).toEqual(Object.keys(errorTable))
   })
 
   test('name every option, once', () => {
-    const documented = [...read('docs/options.md').matchAll(/^\| `([^`]+)` \|/gm)].map((match) => match[1])
+    const documented = [...read('docs/reference/options.md').matchAll(/^\| `([^`]+)` \|/gm)].map((match) => match[1])
     expect(documented).toEqual([limitTable, edgeTable, serverTable].flatMap((table) => Object.keys(table)))
   })
 })
@@ -44,13 +44,13 @@ describe('the files that the documents name', () => {
   })
 })
 
-test('each statement of docs/security.md links to the test or the code that holds it', () => {
-  const statements = read('docs/security.md')
+test('each statement of docs/operate/security.md links to the test or the code that holds it', () => {
+  const statements = read('docs/operate/security.md')
     .replace(/^\|.*\n\|---.*\n/gm, '')
     .split('\n')
     .filter((line) => /^(?:\||-|\d+\.) /.test(line))
   expect(statements.length).toBeGreaterThan(30)
-  expect(statements.filter((line) => !/\]\(\.\.\/(?:src|test)\//.test(line))).toEqual([])
+  expect(statements.filter((line) => !/\]\(\.\.\/\.\.\/(?:src|test)\//.test(line))).toEqual([])
 })
 
 test('CHANGELOG.md has a heading for each release, and calls the version of package.json unreleased until it is one', () => {
@@ -58,9 +58,11 @@ test('CHANGELOG.md has a heading for each release, and calls the version of pack
   expect(headings).toEqual([...(packageJson.version === releases.at(-1) ? [] : ['Unreleased']), ...releases.toReversed()])
 })
 
-test('the metrics that docs/production.md names are there', () => {
+test('the metrics that docs/operate/production.md names are there', () => {
   const code = sources().flatMap(({ name, text }) => (/^src\/(observe|edge)\//.test(name) ? [text] : []))
-  const named = [...read('docs/production.md').matchAll(/\bheadrace_[a-z_]+/g)].map(([name]) => name.replace(/_(?:bucket|sum|count)$/, ''))
+  const named = [...read('docs/operate/production.md').matchAll(/\bheadrace_[a-z_]+/g)].map(([name]) =>
+    name.replace(/_(?:bucket|sum|count)$/, ''),
+  )
   expect(named.length).toBeGreaterThan(9)
   expect(named.filter((name) => !code.some((text) => text.includes(`'${name}'`)))).toEqual([])
 })
@@ -105,11 +107,11 @@ describe('the commands of the manual', () => {
   })
 
   test.each(['app.ts', 'order-new.ts'])('show %s of examples/beside as it is', (file) => {
-    expect(read('docs/beside.md')).toContain(read(`examples/beside/${file}`).replace(/^.*/, `// ${file}`))
+    expect(read('docs/integrate/existing-app.md')).toContain(read(`examples/beside/${file}`).replace(/^.*/, `// ${file}`))
   })
 
   test('give the Fastify plugin a file that its page has', () => {
-    const page = read('docs/fastify.md')
+    const page = read('docs/integrate/fastify.md')
     expect([...page.matchAll(/app: '\.\/(.+?)'/g)].filter(([, file]) => !page.includes(`\n// ${file}\n`))).toEqual([])
   })
 })

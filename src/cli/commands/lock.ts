@@ -12,7 +12,7 @@ etcd://…, or the path of the SQLite file. ls and show change nothing.
 Breaking a lock grants it to the next waiter, with a higher token. The old
 holder is notified immediately if it is reachable, and otherwise when it next
 extends its lease. Until then, only the guard in the database stops the old
-holder's writes (docs/lock.md).
+holder's writes (docs/components/lock.md).
 
 Other users of the machine can see a password on the command line. To hide it,
 put the URL in the environment variable HEADRACE_LOCK_URL.

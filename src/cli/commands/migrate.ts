@@ -22,8 +22,9 @@ tables. Stop the nodes first. In MySQL, --schema moves the tables to the
 database set by headraceSchema.
 
 Migration needs an account that can create tables. The app needs far fewer
-privileges (see docs/postgres.md and docs/mysql.md). Migrate with the privileged
-account, then run --check, which changes nothing, with the app's account.
+privileges (see docs/engines/postgres.md and docs/engines/mysql.md). Migrate
+with the privileged account, then run --check, which changes nothing, with the
+app's account.
 
 Other users of the machine can see a password on the command line, but not in
 the environment. --url stock=env:ADMIN_URL reads the URL from that variable.

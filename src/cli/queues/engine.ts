@@ -47,7 +47,7 @@ export async function queueEngineFromUrl(given: string | undefined, options: Que
   if (!make && (await import('../../queue/sqlite/file.ts')).needsUpgrade(file))
     throw new HeadraceError(
       'tables-outdated',
-      `The queue in ${file} was created by an earlier release, which could no longer open the file if this command upgraded it. Open the queue once with your program: see docs/upgrading.md.`,
+      `The queue in ${file} was created by an earlier release, which could no longer open the file if this command upgraded it. Open the queue once with your program: see docs/operate/upgrading.md.`,
     )
   const { sqliteQueue } = await import('../../queue/sqlite/engine.ts')
   return sqliteQueue({ file, ...bounds })

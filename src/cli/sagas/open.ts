@@ -22,7 +22,7 @@ export async function withLog(flags: SagaFlags, run: (log: SagaLog) => Promise<n
       exitCodes.failed,
       'sagas-missing',
       'This database has no saga log.',
-      "Check the database and the schema. postgresSagaSql or mysqlSagaSql creates the log's tables (docs/saga.md).",
+      "Check the database and the schema. postgresSagaSql or mysqlSagaSql creates the log's tables (docs/components/saga.md).",
     )
   } finally {
     await close()

@@ -97,11 +97,11 @@ export function answered(where: string, status: number, said: string, hasAccount
     return new Failure('denied', (what) => refused(`${where} refused the user or password while ${what}. Correct them in its url.`))
   if (/permission denied/.test(said))
     return new Failure('denied', (what) =>
-      refused(`${where} denied permission for ${what}. The user needs readwrite on the prefix: see docs/etcd.md.`),
+      refused(`${where} denied permission for ${what}. The user needs readwrite on the prefix: see docs/engines/etcd.md.`),
     )
   if (/database space exceeded/.test(said))
     return new Failure('full', (what) =>
-      refused(`${where} is full while ${what}. Compact and defragment it, and disarm its alarm: see docs/etcd.md.`),
+      refused(`${where} is full while ${what}. Compact and defragment it, and disarm its alarm: see docs/engines/etcd.md.`),
     )
   if (/lease not found/.test(said)) return new Failure('lease-unknown', (what) => unavailable(`${where} has lost a lease while ${what}.`))
   if (passingStatuses.includes(status) || /too many requests|not leader|not capable|for learner/.test(said))

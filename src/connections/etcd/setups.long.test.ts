@@ -35,7 +35,7 @@ async function handOver(from: Locks, to: Locks): Promise<void> {
   expect(performance.now() - releasedAt, 'woken by a push').toBeLessThan(12_000)
 }
 
-/** The commands of docs/etcd.md. */
+/** The commands of docs/engines/etcd.md. */
 async function addUser(run: (...args: string[]) => Promise<unknown>): Promise<void> {
   await run('user', 'add', 'root:root')
   await run('user', 'add', `app:${password}`)

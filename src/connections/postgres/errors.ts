@@ -213,11 +213,11 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
       if (ownTable(said) && /^(ExecWithCheckOptions|check_enable_rls)$/.test(textFieldOf(error, 'routine')))
         return make(
           'engine-refused',
-          `has row-level security on a table of Headrace: ${said}. Turn it off, or see docs/postgres.md#row-level-security.`,
+          `has row-level security on a table of Headrace: ${said}. Turn it off, or see docs/engines/postgres.md#row-level-security.`,
         )
       return make(
         'engine-refused',
-        `does not allow ${what[doing]}: ${said}. Grant the privilege to the user in the url (docs/postgres.md)${at}.`,
+        `does not allow ${what[doing]}: ${said}. Grant the privilege to the user in the url (docs/engines/postgres.md)${at}.`,
       )
     case '53100':
       return make('disk-full', `has no disk space left: ${said}.`)

@@ -11,7 +11,7 @@ export function redisRefusal(where: string, what: string, error: unknown): Headr
   if (/^(NOPERM|ERR unknown command|ERR This instance has)|The user executing the script|ACL failure in script/.test(message)) {
     return new HeadraceError(
       'engine-refused',
-      `${where} denied permission for ${what}: ${clean(message)} The user needs +eval +evalsha, each command in the scripts, and access to the keys and channels. docs/redis.md lists the permissions.`,
+      `${where} denied permission for ${what}: ${clean(message)} The user needs +eval +evalsha, each command in the scripts, and access to the keys and channels. docs/engines/redis.md lists the permissions.`,
     )
   }
   if (isReadOnly(message))

@@ -19,7 +19,7 @@ import type { RedisClient, RedisConnectionOptions } from './connection.ts'
 const missing = serverMissing('redis')
 const timeoutMs = 10_000
 
-const page = readFileSync(new URL('../../../docs/redis.md', import.meta.url), 'utf8')
+const page = readFileSync(new URL('../../../docs/engines/redis.md', import.meta.url), 'utf8')
 const [rights = [], clusterRights = []] = (page.match(/(?<=^ACL SETUSER headrace ).*/gm) ?? []).map((line) => line.split(' '))
 
 function locksOn(options: RedisConnectionOptions) {
@@ -184,7 +184,7 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
       await admin.call('acl', 'setuser', 'timeless', ...rights, '-time')
       await expect(locksOn({ url: `redis://timeless:password@127.0.0.1:${server.port}` }).acquire('k')).rejects.toMatchObject({
         code: 'engine-refused',
-        message: expect.stringContaining('docs/redis.md'),
+        message: expect.stringContaining('docs/engines/redis.md'),
       })
     })
   })

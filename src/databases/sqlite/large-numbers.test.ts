@@ -57,7 +57,7 @@ describe("a key that a release has stored with '.0'", () => {
       { phone: '4915112345679', n: 5 },
     ])
     expect(await db.deleteIn('account', 'phone', [phone])).toBe(1)
-    expect(warnings).toEqual([expect.stringMatching(/account\.phone.*docs\/upgrading\.md/)])
+    expect(warnings).toEqual([expect.stringMatching(/account\.phone.*docs\/operate\/upgrading\.md/)])
   })
 
   it('is looked for by the whole key, which an index has', async () => {
@@ -105,11 +105,11 @@ describe("a key that a release has stored with '.0'", () => {
     expect(warnings).toEqual([expect.stringContaining('call.phone')])
   })
 
-  it('is corrected by the statement in docs/upgrading.md, which leaves other texts alone', async () => {
+  it('is corrected by the statement in docs/operate/upgrading.md, which leaves other texts alone', async () => {
     const { db, file } = open()
     const others = ['1.0', '04915112345678.0', '4915112345678.05', 'v4915112345678.0']
     for (const each of [-phone, ...others]) file.prepare('insert into account values (?, 0)').run(each)
-    const page = readFileSync(new URL('../../../docs/upgrading.md', import.meta.url), 'utf8')
+    const page = readFileSync(new URL('../../../docs/operate/upgrading.md', import.meta.url), 'utf8')
     file.exec(/```sql\n(update account[^`]*)/.exec(page)?.[1] ?? '')
     const rows = await db.sql`select phone from account order by rowid`
     expect(rows.map((row) => row['phone'])).toEqual(['4915112345678', '-4915112345678', ...others])

@@ -35,11 +35,11 @@ export {
   /** @deprecated */ type Share,
 } from '../../models/success.ts'
 export {
-  /** @deprecated docs/transactions.md lists the limits. */ coordinatorLimitTable,
+  /** @deprecated docs/components/transactions.md lists the limits. */ coordinatorLimitTable,
   /** @deprecated */ type CoordinatorLimits,
 } from '../../transaction/options.ts'
 export {
-  /** @deprecated docs/saga.md lists the limits. */ orchestratorLimitTable,
+  /** @deprecated docs/components/saga.md lists the limits. */ orchestratorLimitTable,
   /** @deprecated */ type OrchestratorLimits,
 } from '../../transaction/orchestrator/options.ts'
 export type {

@@ -52,7 +52,7 @@ async function handOver(handover: Handover): Promise<void> {
   await journal.enter('taken', options.databases)
   warn(
     options,
-    `${home} has taken over ${journal.file.path} (${journal.contents}). That file is not needed any more. docs/upgrading.md says what has changed since the version that wrote it, such as the default of handlerTimeoutMs.`,
+    `${home} has taken over ${journal.file.path} (${journal.contents}). That file is not needed any more. docs/operate/upgrading.md says what has changed since the version that wrote it, such as the default of handlerTimeoutMs.`,
   )
 }
 

@@ -4,7 +4,7 @@ import { checkOrchestratorOptions, orchestratorLimitTable } from './options.ts'
 
 describe('the options of an orchestrator', () => {
   it('stand in the documentation, each with its default', () => {
-    const page = readFileSync(new URL('../../../docs/saga.md', import.meta.url), 'utf8')
+    const page = readFileSync(new URL('../../../docs/components/saga.md', import.meta.url), 'utf8')
     const missing = Object.entries(orchestratorLimitTable)
       .map(([name, { default: value }]) => `| \`${name}\` | ${value.toLocaleString('en-US')} |`)
       .filter((line) => !page.includes(line))

@@ -1,4 +1,4 @@
-/** While one node is away, requests to the others wait two or three seconds at most (docs/nodes.md). */
+/** While one node is away, requests to the others wait two or three seconds at most (docs/operate/nodes.md). */
 import { drift } from '../world.ts'
 import type { MakeRule } from './rule.ts'
 
