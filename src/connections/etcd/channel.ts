@@ -10,15 +10,15 @@
  */
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants, type IncomingHttpHeaders } from 'node:http2'
 import { connect as connectPlain, type Socket } from 'node:net'
-import { unescape as decoded } from 'node:querystring'
 import { connect as connectSecure } from 'node:tls'
 import { deferred } from '../../std/deferred.ts'
 import type { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage, isInstance } from '../../std/thrown.ts'
+import { frame, grpcHeaders, grpcStatus, readStatus } from '../grpc.ts'
 import { answered, Failure, failed, lost, unreachable } from './errors.ts'
 import { logIn, type Request } from './requests.ts'
 import type { Cluster, Member } from './url.ts'
-import { Frames, frame, Message, messageBytesMax } from './wire.ts'
+import { createFrameDecoder, Message, messageBytesMax } from './wire.ts'
 
 /** What Node may hold for the connection, in megabytes; past it, it refuses streams. */
 const sessionMegabytesMax = (2 * messageBytesMax) / 2 ** 20
@@ -65,7 +65,7 @@ export class Channel {
       each.on('error', (error: unknown) => broken(errorMessage(error)))
       each.on('close', () => broken('it closed the connection'))
     }
-    this.#headers = { ':method': 'POST', ':authority': address, 'content-type': 'application/grpc', 'te': 'trailers', 'hasleader': 'true' }
+    this.#headers = { ...grpcHeaders, ':authority': address, 'hasleader': 'true' }
     this.#disown = owner.atClose(() => this.#end())
   }
 
@@ -132,7 +132,7 @@ export class Channel {
 
   /** For an error that etcd has put into an answer. */
   refusal(said: string): Failure {
-    return answered(this.where, 2, said, this.#account !== null)
+    return answered(this.where, grpcStatus.unknown, said, this.#account !== null)
   }
 
   async #logIn(): Promise<string | null> {
@@ -162,11 +162,6 @@ export class Channel {
       ended.resolve(failure)
       if (failure !== null || how === 'write') cancel()
     }
-    const readStatus = (headers: IncomingHttpHeaders): void => {
-      if (headers['grpc-status'] === undefined) return
-      const status = Number(headers['grpc-status'])
-      end(status === 0 ? null : answered(this.where, status, decoded(String(headers['grpc-message'] ?? '')), this.#account !== null))
-    }
     let trailers: IncomingHttpHeaders = {}
     stream.on('response', (headers) => {
       trailers = headers
@@ -179,7 +174,7 @@ export class Channel {
     stream.on('trailers', (headers: IncomingHttpHeaders) => {
       trailers = headers
     })
-    const frames = new Frames()
+    const frames = createFrameDecoder()
     stream.on('data', (piece: Buffer) => {
       try {
         for (const message of frames.read(piece)) hear(request.read(new Message(message)))
@@ -188,7 +183,11 @@ export class Channel {
       }
     })
     // The trailers may be told before the last piece.
-    stream.on('end', () => readStatus(trailers))
+    stream.on('end', () => {
+      const status = readStatus(trailers)
+      if (status === null) return
+      end(status.code === grpcStatus.ok ? null : answered(this.where, status.code, status.message, this.#account !== null))
+    })
     stream.on('error', () => {})
     stream.on('close', () => {
       if (!stream.readableEnded || trailers['grpc-status'] === undefined) ended.resolve(lost(this.where))

@@ -1,6 +1,7 @@
 /** What it means when a request to one member of etcd fails, without anything secret in it. */
 import { HeadraceError } from '../../std/errors.ts'
 import { fieldOf } from '../../std/thrown.ts'
+import { grpcStatus } from '../grpc.ts'
 import { tlsFailure } from '../tls.ts'
 
 const saidCharactersMax = 200
@@ -78,8 +79,8 @@ export const silent = (where: string, timeoutMs: number): Failure =>
       ),
   )
 
-/** The statuses of gRPC with which a member says that it, or its leader, is in trouble: CANCELLED, UNKNOWN, DEADLINE_EXCEEDED, UNAVAILABLE. */
-const passingStatuses: readonly number[] = [1, 2, 4, 14]
+/** The gRPC statuses with which a member reports a transient problem of its own or of its leader. */
+const passingStatuses: readonly number[] = [grpcStatus.cancelled, grpcStatus.unknown, grpcStatus.deadlineExceeded, grpcStatus.unavailable]
 
 /** For an error that etcd has answered. By its text where one status has many meanings, or differs between versions. */
 export function answered(where: string, status: number, said: string, hasAccount: boolean): Failure {

@@ -2,8 +2,9 @@ import { describe, expect, it } from 'vitest'
 import { HeadraceError } from '../../std/errors.ts'
 import { createRandom, type Random } from '../../std/random.ts'
 import { testSeed as seed } from '../../testing/seed.ts'
+import { frame } from '../grpc.ts'
 import { ageOfLease, grantLease, logIn, renewLease, transaction, watchKey } from './requests.ts'
-import { encode, type Field, Frames, frame, Message, messageBytesMax } from './wire.ts'
+import { createFrameDecoder, encode, type Field, Message, messageBytesMax } from './wire.ts'
 
 const requests = [transaction([], []), grantLease(1), renewLease(1n), ageOfLease(1n), logIn('', ''), watchKey('', 0n)]
 
@@ -46,7 +47,7 @@ describe(`the bytes of gRPC (HEADRACE_SEED=${seed})`, () => {
     const random = createRandom(seed)
     for (let round = 0; round < 200; round++) {
       const messages = Array.from({ length: random.int(6) }, () => bytesOf(random, random.chance(0.2) ? 0 : random.int(100)))
-      const frames = new Frames()
+      const frames = createFrameDecoder()
       expect(piecesOf(random, Buffer.concat(messages.map(frame))).flatMap((piece) => frames.read(piece))).toEqual(messages)
     }
   })
@@ -59,7 +60,7 @@ describe(`the bytes of gRPC (HEADRACE_SEED=${seed})`, () => {
       const bytes = frame(random.chance(0.2) ? whole.subarray(0, random.int(whole.length + 1)) : whole)
       for (let left = random.int(3); left > 0; left--) bytes[random.int(bytes.length)] = random.pick([0, 0x7f, 0x80, 0xff, random.int(256)])
       try {
-        const frames = new Frames()
+        const frames = createFrameDecoder()
         for (const message of piecesOf(random, bytes).flatMap((piece) => frames.read(piece)))
           for (const { read } of requests) read(new Message(message))
         ends.add('read')
@@ -81,6 +82,6 @@ describe(`the bytes of gRPC (HEADRACE_SEED=${seed})`, () => {
   it('are refused at the head of a message that is too long', () => {
     const head = Buffer.alloc(5)
     head.writeUInt32BE(messageBytesMax + 1, 1)
-    expect(() => new Frames().read(head)).toThrow(/more than/)
+    expect(() => createFrameDecoder().read(head)).toThrow(/more than/)
   })
 })

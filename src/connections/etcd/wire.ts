@@ -1,13 +1,13 @@
 /**
- * The bytes of gRPC: its frames, and as much of protobuf as etcd's messages need.
+ * The subset of protobuf that etcd's messages need.
  *
  * What must hold: whatever bytes come, reading them ends, takes no more memory than
  * `messageBytesMax`, and gives a value or throws 'engine-failed'.
  */
 import { HeadraceError } from '../../std/errors.ts'
+import { FrameDecoder } from '../grpc.ts'
 
 export const messageBytesMax = 32 * 1024 * 1024
-const frameHeadBytes = 5
 const varintBytesMax = 10
 const wireTypes = { varint: 0, fixed64: 1, bytes: 2, fixed32: 5 } as const
 const none: Buffer = Buffer.alloc(0)
@@ -104,41 +104,4 @@ export class Message {
   }
 }
 
-export function frame(message: Buffer): Buffer {
-  const head = Buffer.alloc(frameHeadBytes)
-  head.writeUInt32BE(message.length, 1)
-  return Buffer.concat([head, message])
-}
-
-/** Finds the messages in the pieces of one stream. */
-export class Frames {
-  #pieces: Buffer[] = []
-  #bytes = 0
-  /** Pieces are joined only when so many bytes are there, so a long message is not copied for each piece. */
-  #wantedBytes = frameHeadBytes
-
-  /** The messages that this piece completes. */
-  read(piece: Buffer): Buffer[] {
-    this.#pieces.push(piece)
-    this.#bytes += piece.length
-    if (this.#bytes < this.#wantedBytes) return []
-    const messages: Buffer[] = []
-    let rest = this.#pieces.length === 1 ? piece : Buffer.concat(this.#pieces)
-    for (;;) {
-      this.#wantedBytes = frameHeadBytes + (rest.length < frameHeadBytes ? 0 : lengthOf(rest))
-      if (rest.length < this.#wantedBytes) break
-      messages.push(rest.subarray(frameHeadBytes, this.#wantedBytes))
-      rest = rest.subarray(this.#wantedBytes)
-    }
-    this.#pieces = rest.length === 0 ? [] : [rest]
-    this.#bytes = rest.length
-    return messages
-  }
-}
-
-function lengthOf(head: Buffer): number {
-  if (head[0] !== 0) throw unreadable('a frame is compressed, or is not a gRPC frame')
-  const length = head.readUInt32BE(1)
-  if (length > messageBytesMax) throw unreadable(`a message has more than ${messageBytesMax} bytes`)
-  return length
-}
+export const createFrameDecoder = (): FrameDecoder => new FrameDecoder(messageBytesMax, unreadable)

@@ -1,19 +1,16 @@
 /**
  * One connection that carries calls of gRPC: one message there, any number back.
- * https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md
  *
  * The client's own channel takes no authority and no certificate, refuses an answer with a
  * message of 4 MiB, which a broker takes, and cannot end a call that is under way.
  */
 import { type ClientHttp2Session, connect as connectHttp2, type IncomingHttpHeaders, type OutgoingHttpHeaders } from 'node:http2'
 import { connect as connectTcp, type Socket } from 'node:net'
-import { unescape as decoded } from 'node:querystring'
 import { connect as connectTls } from 'node:tls'
+import { FrameDecoder, frame, grpcHeaders, grpcStatus, readStatus } from '../grpc.ts'
 import { serverName, type Tls, tlsOptions } from '../tls.ts'
 import { type Address, addressOf } from '../../std/address.ts'
 
-/** Before each message: whether it is compressed, and its length. */
-const prefixBytes = 5
 /** Of one answer: 32 messages of 4 MiB, and room to spare. */
 const answerBytesMax = 160 * 1024 ** 2
 
@@ -45,8 +42,7 @@ export class GrpcConnection {
    */
   call(path: string, headers: OutgoingHttpHeaders, message: Uint8Array, isDuplex: boolean): Promise<Buffer[]> {
     return new Promise((resolve, reject) => {
-      const fixed = { ':method': 'POST', ':path': path, 'content-type': 'application/grpc', 'te': 'trailers' }
-      const stream = this.#session.request({ ...fixed, ...headers })
+      const stream = this.#session.request({ ...grpcHeaders, ':path': path, ...headers })
       const chunks: Buffer[] = []
       let bytes = 0
       let said: IncomingHttpHeaders = {}
@@ -60,13 +56,11 @@ export class GrpcConnection {
         if (bytes > answerBytesMax) stream.destroy(new Error(`its answer has more than ${answerBytesMax} bytes`))
       })
       stream.on('close', () => {
-        const messages = said['grpc-status'] === '0' ? messagesIn(Buffer.concat(chunks)) : null
+        const messages = readStatus(said)?.code === grpcStatus.ok ? messagesIn(Buffer.concat(chunks)) : null
         if (messages === null) reject(faultIn(said))
         else resolve(messages)
       })
-      const prefix = Buffer.alloc(prefixBytes)
-      prefix.writeUInt32BE(message.length, 1)
-      stream.write(Buffer.concat([prefix, message]))
+      stream.write(frame(message))
       if (isDuplex) stream.once('data', () => stream.end()).once('end', () => stream.end())
       else stream.end()
     })
@@ -79,19 +73,20 @@ export class GrpcConnection {
   }
 }
 
-/** Null when they are not whole. */
-function messagesIn(answer: Buffer): Buffer[] | null {
-  const messages: Buffer[] = []
-  let at = 0
-  while (at + prefixBytes <= answer.length && answer[at] === 0) {
-    const start = at + prefixBytes
-    at = start + answer.readUInt32BE(at + 1)
-    messages.push(answer.subarray(start, at))
+/** Returns null unless the response consists of complete, uncompressed frames. */
+function messagesIn(response: Buffer): Buffer[] | null {
+  const decoder = new FrameDecoder(answerBytesMax, Error)
+  try {
+    const messages = decoder.read(response)
+    return decoder.isPartial ? null : messages
+  } catch {
+    return null
   }
-  return at === answer.length ? messages : null
 }
 
-function faultIn({ ':status': http = '200', 'grpc-status': status = '0', 'grpc-message': message = '' }: IncomingHttpHeaders): Error {
-  if (status !== '0') return Object.assign(new Error(decoded(`${message}`)), { grpcStatus: Number(status) })
-  return new Error(Number(http) === 200 ? 'the connection ended before the answer' : `HTTP status ${http}`)
+function faultIn(headers: IncomingHttpHeaders): Error {
+  const status = readStatus(headers)
+  if (status !== null && status.code !== grpcStatus.ok) return Object.assign(new Error(status.message), { grpcStatus: status.code })
+  const http = Number(headers[':status'] ?? 200)
+  return new Error(http === 200 ? 'the connection ended before the answer' : `HTTP status ${http}`)
 }

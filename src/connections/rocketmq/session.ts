@@ -15,15 +15,13 @@ import { groupBy } from '../../std/group-by.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage, fieldOf } from '../../std/thrown.ts'
 import { within } from '../../std/within.ts'
+import { grpcStatus } from '../grpc.ts'
 import { tlsFailure } from '../tls.ts'
 import { GrpcConnection } from './grpc.ts'
 import { type Address, addressOf } from '../../std/address.ts'
 import type { RocketmqUrl } from './url.ts'
 
 const { AddressScheme, Code, MessageType, Permission } = definition
-
-/** The status of gRPC for a call that is wrong. */
-export const invalidArgument = 3
 
 export const closed = (): HeadraceError => new HeadraceError('queue-closed', 'The connection to RocketMQ is closed.')
 
@@ -144,7 +142,7 @@ export class Session {
     if (grpc !== undefined) {
       const { login } = this.#url
       const words = login === undefined ? said : said.replaceAll(login.accessKey, '***')
-      const code = grpc === invalidArgument ? 'engine-refused' : 'engine-unavailable'
+      const code = grpc === grpcStatus.invalidArgument ? 'engine-refused' : 'engine-unavailable'
       return new HeadraceError(code, `${where} answers with gRPC status ${grpc}: ${words}.`, { details: { grpc } })
     }
     const hint = 'The url must point to the gRPC port of a proxy, and must enable TLS if the proxy requires TLS.'

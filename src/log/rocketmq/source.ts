@@ -11,7 +11,8 @@
 import * as client from 'rocketmq-client-nodejs/dist/util/index.js'
 import definition from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/definition_pb.js'
 import service from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/service_pb.js'
-import { check, invalidArgument, type Route, type Session } from '../../connections/rocketmq/session.ts'
+import { grpcStatus } from '../../connections/grpc.ts'
+import { check, type Route, type Session } from '../../connections/rocketmq/session.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { fieldOf } from '../../std/thrown.ts'
 import type { LogEntry } from '../contract.ts'
@@ -74,7 +75,7 @@ export class Source {
     const request = new service.TelemetryCommand().setSettings(settings)
     const call = { method: 'Telemetry', request, answer: service.TelemetryCommand }
     const answers = await this.#session.call(this.route.proxies, call).catch((error: unknown) => {
-      throw fieldOf(fieldOf(error, 'details'), 'grpc') === invalidArgument ? unfit(group) : error
+      throw fieldOf(fieldOf(error, 'details'), 'grpc') === grpcStatus.invalidArgument ? unfit(group) : error
     })
     const answer = answers.find((each) => each.hasStatus())
     check(answer?.getStatus(), `join the group '${group}'`)
