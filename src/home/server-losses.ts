@@ -16,7 +16,7 @@
 import type { Decision, DecisionLog, Participant } from '../databases/participant-contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Lifetime } from '../std/lifetime.ts'
-import { Mutex } from '../std/mutex.ts'
+import { Permits } from '../std/permits.ts'
 import { gidPrefix } from '../transaction/gid.ts'
 import { BatchNotes, inOrder, type NotedBatch, pageMax } from './batch-notes.ts'
 import { tellLoss } from './loss-notice.ts'
@@ -51,7 +51,7 @@ export class ServerLosses {
   readonly #forgetUnseen: Participant['forget']
   readonly #notes: BatchNotes
   readonly #watermarks: BatchNotes
-  readonly #turn = new Mutex()
+  readonly #turn = new Permits(1)
   /** Until then the server may belong to another owner. */
   #isOwned = false
   /** The last line of the log, while no watermark covers what it names. */
@@ -91,7 +91,7 @@ export class ServerLosses {
   /** Names what is lost, moves the watermark, and drops these markers. Throws when they must stay for now. */
   async #compare(wanted: readonly string[] | 'orphans'): Promise<void> {
     const { home } = this.#parts
-    await this.#turn.acquire()
+    await this.#turn.take()
     try {
       for (let isLast = false; !isLast; ) {
         const notes = await this.#notes.readFrom(home)
@@ -110,7 +110,7 @@ export class ServerLosses {
         if (mustWait) throw this.#notYet()
       }
     } finally {
-      this.#turn.release()
+      this.#turn.give()
     }
   }
 

@@ -23,7 +23,7 @@
  * is parked behind it.
  */
 import { violationOf } from '../databases/failure-contract.ts'
-import type { Mutex } from '../std/mutex.ts'
+import type { Permits } from '../std/permits.ts'
 import { isInstance } from '../std/thrown.ts'
 import { applyBatch, type BatchContext, type BatchResult } from './batch.ts'
 import type { Command } from './command.ts'
@@ -39,7 +39,7 @@ export type ApplyContext = BatchContext &
   OutageContext & {
     readonly waiting: Pick<Waiting, 'isBlocked'>
     /** Held from the start of an attempt until it has failed, or `committed` has resolved. See `Loop.betweenBatches`. */
-    readonly turn: Mutex
+    readonly turn: Permits
     /** A part of the commands is committed. Resolves when the next part may begin. */
     readonly committed: (result: BatchResult, ms: number) => Promise<void>
   }
@@ -87,7 +87,7 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
   while (rest.length + failed.length > 0) {
     // An operator's commit to a home in files holds the event loop for as long as the disk needs.
     if (!context.home.shared) context.signs.waitsForDisk()
-    await turn.acquire()
+    await turn.take()
     const { ready, held, aside } = separate(rest, failed, whole)
     const startedAt = performance.now()
     let result: BatchResult
@@ -96,7 +96,7 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
     try {
       result = await applyBatch(context, { ready, held, aside, failed, kept, mayDefer, clearsSuspects, calling: () => (wasCalled = true) })
     } catch (error) {
-      turn.release()
+      turn.give()
       whole.mayDefer = false
       const violation = violationOf(error)
       let isAmongThem = false
@@ -159,7 +159,7 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
     try {
       await context.committed(result, performance.now() - startedAt)
     } finally {
-      turn.release()
+      turn.give()
     }
     return
   }

@@ -19,7 +19,7 @@ import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { insist } from '../std/insist.ts'
 import { Lifetime } from '../std/lifetime.ts'
-import { Mutex } from '../std/mutex.ts'
+import { Permits } from '../std/permits.ts'
 import { errorMessage } from '../std/thrown.ts'
 import { within } from '../std/within.ts'
 import { type ApplyContext, applyCommands, type Origin } from './apply.ts'
@@ -90,7 +90,7 @@ export class Loop {
       costs: new Costs((costs) => parts.costHistory.add(costs)),
       givenUpAt: new Map(),
       stopped: this.#life.signal,
-      turn: new Mutex(),
+      turn: new Permits(1),
       committed: (result, ms) => this.#committed(result, ms),
     }
     detach(this.#life.keep(this.#run()))
@@ -111,11 +111,11 @@ export class Loop {
    */
   async betweenBatches<T>(change: () => Promise<T>): Promise<T> {
     const { turn } = this.#context
-    await turn.acquire()
+    await turn.take()
     try {
       return await change()
     } finally {
-      turn.release()
+      turn.give()
     }
   }
 

@@ -17,7 +17,7 @@ import type { Limits } from '../app/options.ts'
 import type { DeadLetter, Home, Redriven } from '../home/contract.ts'
 import type { ListedLetter, RedriveStep } from '../link/contract.ts'
 import { pause } from '../std/backoff.ts'
-import { Mutex } from '../std/mutex.ts'
+import { Permits } from '../std/permits.ts'
 import type { KnownIds } from './known-ids.ts'
 import type { Loop } from './loop.ts'
 import type { Waiting } from './waiting.ts'
@@ -34,7 +34,7 @@ export class Redrives {
   readonly #ids: Pick<KnownIds, 'redrive'>
   readonly #home: Pick<Home, 'letterBytes'>
   readonly #loop: Pick<Loop, 'betweenBatches'>
-  readonly #turn = new Mutex()
+  readonly #turn = new Permits(1)
   /** Keys that steps have made due, and that were still due at the last look: those of the last step, and older ones. */
   #last: readonly string[] = []
   #older: readonly string[] = []
@@ -60,7 +60,7 @@ export class Redrives {
 
   async step(letters: readonly ListedLetter[]): Promise<RedriveStep> {
     const startedAt = performance.now()
-    await this.#turn.acquire()
+    await this.#turn.take()
     try {
       await this.#lastApplied(startedAt + appliedMsMax)
       const waitedMs = Math.round(performance.now() - startedAt)
@@ -73,7 +73,7 @@ export class Redrives {
       this.#last = [...new Set(redriven.map(({ key }) => key))]
       return { ends: choice.ends(redriven), reason: choice.reason, waitedMs }
     } finally {
-      this.#turn.release()
+      this.#turn.give()
     }
   }
 

@@ -42,7 +42,8 @@ export class Permits {
   }
 
   give(): void {
-    const [next] = this.#line
+    // Every commit comes through here, so the common case allocates no iterator.
+    const next = this.#line.size === 0 ? undefined : this.#line.values().next().value
     if (next === undefined) {
       this.#taken -= 1
       return

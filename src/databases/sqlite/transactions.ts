@@ -12,7 +12,7 @@ import { deferred } from '../../std/deferred.ts'
 import { detach } from '../../std/detach.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { Lifetime } from '../../std/lifetime.ts'
-import { Mutex } from '../../std/mutex.ts'
+import { Permits } from '../../std/permits.ts'
 import { within } from '../../std/within.ts'
 import { SqliteWriter } from '../../connections/sqlite/writer.ts'
 import { writeHandle } from './handle.ts'
@@ -55,7 +55,7 @@ export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTr
   }
   const writer = new SqliteWriter(file, file, { synchronous: 'full', define, life })
   const verbs = new Verbs(file, writer.database)
-  const own = new Mutex()
+  const own = new Permits(1)
   /** The end of the transaction that the running code is inside of. It slows every promise, so it is disabled between transactions. */
   const enclosing = new AsyncLocalStorage<Promise<void>>()
   const wait = { gid: null, waitMs: timeoutMs }
@@ -72,13 +72,13 @@ export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTr
   }
   const waitForTurn = async (): Promise<void> => {
     const outerEnd = enclosing.getStore()
-    const turn = own.acquire()
+    const turn = own.take()
     try {
       // A nested call is not refused at once, because it succeeds if the outer transaction ends in time.
       if (outerEnd !== undefined) await within(life.during(outerEnd), timeoutMs, refuseNested)
       await within(life.during(turn), turnMsMax, refuseLate)
     } catch (error) {
-      detach(turn.then(() => own.release()))
+      detach(turn.then(() => own.give()))
       throw error
     }
   }
@@ -113,7 +113,7 @@ export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTr
         enclosing.disable()
         end.resolve()
         writer.rollback()
-        own.release()
+        own.give()
       }
     },
     close: () => life.end(),

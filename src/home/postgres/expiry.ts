@@ -18,7 +18,7 @@ import { lockedOut } from '../../databases/sql/migration.ts'
 import { tell } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { isPassing } from '../../std/insist.ts'
-import { Mutex } from '../../std/mutex.ts'
+import { Permits } from '../../std/permits.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import type { HeldCleanUp, StoredOutcome } from '../contract.ts'
 import { orAway } from '../failures.ts'
@@ -46,7 +46,7 @@ export interface ExpiryParts {
 
 export class Expiry {
   readonly #parts: ExpiryParts
-  readonly #oneAtATime = new Mutex()
+  readonly #oneAtATime = new Permits(1)
   /** Of the table that is due: up to which dead letter it was looked at. */
   #looked = { table: -1, letter: 0 }
   /** Outcomes of dead letters that count twice, since their old table is not spent yet. */
@@ -67,8 +67,8 @@ export class Expiry {
   async step(): Promise<number> {
     // What the caller has allowed to be forgotten: a step may take minutes.
     const { openMs } = this.#parts.hold
-    await this.#oneAtATime.acquire()
-    return this.#step(openMs).finally(() => this.#oneAtATime.release())
+    await this.#oneAtATime.take()
+    return this.#step(openMs).finally(() => this.#oneAtATime.give())
   }
 
   async #step(openMs: number): Promise<number> {

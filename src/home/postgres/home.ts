@@ -13,7 +13,7 @@ import { crashPoint } from '../../std/crash-point.ts'
 import { detach } from '../../std/detach.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { Lifetime } from '../../std/lifetime.ts'
-import { Mutex } from '../../std/mutex.ts'
+import { Permits } from '../../std/permits.ts'
 import { within } from '../../std/within.ts'
 import type { DeadItem } from '../../queue/feed-contract.ts'
 import {
@@ -71,7 +71,7 @@ export class PostgresHome implements Home {
   readonly #statementTimeoutMs: number
   readonly #lock: number
   readonly #hold: Hold
-  readonly #turn = new Mutex()
+  readonly #turn = new Permits(1)
   readonly #life = new Lifetime(homeClosed)
   readonly #outcomes: PostgresOutcomes
   readonly #expiry: Expiry
@@ -159,7 +159,7 @@ export class PostgresHome implements Home {
 
   async begin(_databases: readonly string[], ids: readonly string[], mayDefer = false): Promise<Batch> {
     this.#life.check()
-    await this.#turn.acquire()
+    await this.#turn.take()
     let branch: PostgresBranch | null = null
     try {
       this.#hold.mustWork()
@@ -185,13 +185,13 @@ export class PostgresHome implements Home {
         },
         ended: () => {
           this.#batch = null
-          this.#turn.release()
+          this.#turn.give()
         },
       })
       return this.#batch
     } catch (error) {
       await branch?.abort()
-      this.#turn.release()
+      this.#turn.give()
       throw orBusy(error)
     }
   }
@@ -425,7 +425,7 @@ export class PostgresHome implements Home {
   }
 
   async #commit<T>(make: Make<T>): Promise<T> {
-    await this.#turn.acquire()
+    await this.#turn.take()
     let branch: PostgresBranch | null = null
     try {
       this.#hold.mustWork()
@@ -440,7 +440,7 @@ export class PostgresHome implements Home {
       await branch?.abort()
       throw orAway(error)
     } finally {
-      this.#turn.release()
+      this.#turn.give()
     }
   }
 }

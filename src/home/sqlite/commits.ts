@@ -19,7 +19,7 @@ import { backoffMs, pause } from '../../std/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { Lifetime } from '../../std/lifetime.ts'
-import { Mutex } from '../../std/mutex.ts'
+import { Permits } from '../../std/permits.ts'
 import type { BatchDecisions, BatchRecord, Committed, DecidingBatch, KnownId } from '../contract.ts'
 import { homeClosed } from '../failures.ts'
 import { SqliteBatch } from './batch.ts'
@@ -51,7 +51,7 @@ export class Commits {
   readonly #records: Records
   readonly #release: () => void
   /** Over all files, which no other writer of Headrace has. */
-  readonly #turn = new Mutex()
+  readonly #turn = new Permits(1)
   readonly #life = new Lifetime(homeClosed)
   readonly #openMsBefore: number
   readonly #openedAt = performance.now()
@@ -67,7 +67,7 @@ export class Commits {
   }
 
   async begin(databases: readonly string[], ids: readonly string[]): Promise<DecidingBatch> {
-    await this.#turn.acquire()
+    await this.#turn.take()
     let sides: SideBatch | null = null
     const abort = (): void => {
       sides?.abort()
@@ -95,14 +95,14 @@ export class Commits {
           abort,
           ended: () => {
             this.#batch = null
-            this.#turn.release()
+            this.#turn.give()
           },
         },
       )
       return this.#batch
     } catch (error) {
       abort()
-      this.#turn.release()
+      this.#turn.give()
       throw this.#noted(error)
     }
   }
@@ -113,7 +113,7 @@ export class Commits {
 
   async #close(): Promise<void> {
     await this.#batch?.abort()
-    await this.#turn.acquire()
+    await this.#turn.take()
     try {
       if (this.#failure !== null) return
       await this.#moveSides()
@@ -126,7 +126,7 @@ export class Commits {
       this.#failure ??= homeClosed()
       for (const file of this.files) file.close()
       this.#release()
-      this.#turn.release()
+      this.#turn.give()
     }
   }
 
@@ -197,14 +197,14 @@ export class Commits {
 
   /** Beside no batch, and no other write. */
   async inTurn<T>(run: () => Promise<T>): Promise<T> {
-    await this.#turn.acquire()
+    await this.#turn.take()
     try {
       this.#mustWork()
       return await run()
     } catch (error) {
       throw this.#noted(error)
     } finally {
-      this.#turn.release()
+      this.#turn.give()
     }
   }
 

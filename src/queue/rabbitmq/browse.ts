@@ -16,7 +16,6 @@ import type { Channel, ConsumeMessage } from 'amqplib'
 import { pause } from '../../std/backoff.ts'
 import { deferred } from '../../std/deferred.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import type { Mutex } from '../../std/mutex.ts'
 import { within } from '../../std/within.ts'
 import { acknowledge, answered, settled, stateOf, withChannel } from './calls.ts'
 import { channelError } from './errors.ts'
@@ -36,16 +35,6 @@ const backLookMs = 5
 
 /** Acknowledges messages of the look: they are gone when it resolves. */
 export type Forget = (messages: readonly ConsumeMessage[]) => Promise<void>
-
-/** Calls of one process wait here, in order, so that only one of them asks the broker for the turn. */
-export async function inTurn<T>(turn: Mutex, look: () => Promise<T>): Promise<T> {
-  await turn.acquire()
-  try {
-    return await look()
-  } finally {
-    turn.release()
-  }
-}
 
 type Look<T> = (messages: readonly ConsumeMessage[], forget: Forget) => Promise<T>
 

@@ -9,9 +9,9 @@
 import { createHash, randomBytes } from 'node:crypto'
 import type { ConsumeMessage } from 'amqplib'
 import { type DeadMessage, type DeathReason, type QueueMessage, type RedriveOptions, reasonCharactersMax } from '../contract.ts'
-import { Mutex } from '../../std/mutex.ts'
+import { Permits } from '../../std/permits.ts'
 import { type Partitioning, trackHeader } from '../partition.ts'
-import { browse, type Forget, inTurn } from './browse.ts'
+import { browse, type Forget } from './browse.ts'
 import { withChannel } from './calls.ts'
 import { countEvicted, type Eviction, evictionsOf } from './evicted.ts'
 import { CountsBesideLooks, type LookHost } from './look-turn.ts'
@@ -62,7 +62,8 @@ export class DeadLetters {
   readonly #queue: string
   readonly #group: string
   readonly #counts: CountsBesideLooks
-  readonly #turn = new Mutex()
+  /** Calls in this process wait here in order, so that only one at a time asks the broker for the inspection lock. */
+  readonly #turn = new Permits(1)
   /** The time in the name of the last letter, in microseconds since 1970: it grows with each. */
   #buriedUs = 0
   #wasFull = false
@@ -94,7 +95,7 @@ export class DeadLetters {
     const letter = [{ exchange: '', routingKey: this.#queue, content: raw === null ? Buffer.from(message.body) : raw.content, properties }]
     const send = (): Promise<Confirmation[]> => this.#host.publisher.send(letter)
     // What a look holds does not count towards the length of the queue, and needs its room again.
-    const answers = await (this.#wasFull ? inTurn(this.#turn, send) : send())
+    const answers = await (this.#wasFull ? this.#turn.use(send) : send())
     this.#wasFull = answers[0] === 'refused'
     checkKept(letter, answers)
   }
@@ -159,7 +160,7 @@ export class DeadLetters {
   }
 
   #look<T>(run: (letters: readonly Letter[], forget: Forget) => Promise<T>): Promise<T> {
-    return inTurn(this.#turn, () => browse(this.#host, this.#queue, (messages, forget) => run(this.#letters(messages), forget)))
+    return this.#turn.use(() => browse(this.#host, this.#queue, (messages, forget) => run(this.#letters(messages), forget)))
   }
 
   /** A name is for one letter, whatever was dropped before. Copies are numbered. */

@@ -1,9 +1,9 @@
 /** The delayed messages of a topic, for operators: they are looked at, moved and cancelled in the queues where they wait. */
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { HeadraceError } from '../../std/errors.ts'
-import { Mutex } from '../../std/mutex.ts'
+import { Permits } from '../../std/permits.ts'
 import type { QueueMessage } from '../contract.ts'
-import { browse, browseMax, type Forget, type Holding, inTurn, wholeQueue } from './browse.ts'
+import { browse, browseMax, type Forget, type Holding, wholeQueue } from './browse.ts'
 import { stateOf, withChannel } from './calls.ts'
 import type { DeadLettersHost } from './dead-letters.ts'
 import { countIntake, CountsBesideLooks, withLookTurn } from './look-turn.ts'
@@ -20,7 +20,8 @@ const briefly: Holding = { ...wholeQueue, quietMs: 100 }
 export class DelayedMessages {
   readonly #host: DeadLettersHost
   readonly #counts: CountsBesideLooks
-  readonly #turn = new Mutex()
+  /** Calls in this process wait here in order, so that only one at a time asks the broker for the inspection lock. */
+  readonly #turn = new Permits(1)
 
   constructor(host: DeadLettersHost) {
     this.#host = host
@@ -52,7 +53,7 @@ export class DelayedMessages {
         found.push({ ...message, availableAt: Math.floor(dueOf(raw)) })
       }
     }
-    await inTurn(this.#turn, () => this.#lookAtWaits(list, briefly))
+    await this.#turn.use(() => this.#lookAtWaits(list, briefly))
     if (found.length === 0) {
       const ready = await this.#countIntake()
       if (ready > 0) throw inIntake(name, ready)
@@ -106,7 +107,7 @@ export class DelayedMessages {
       const { ready } = await stateOf(turn, this.#host.options, intakeName(this.#host.name))
       if (ready > intakePrefetch) await this.#lookAtIntake(holding, take)
     }
-    await inTurn(this.#turn, () => withLookTurn(this.#host, everywhere))
+    await this.#turn.use(() => withLookTurn(this.#host, everywhere))
     return gone
   }
 
