@@ -2,11 +2,12 @@
 import { HeadraceError } from '../std/errors.ts'
 import type { LockEngine } from '../lock/contract.ts'
 import { breakLock, findLock, listLocks, type LockListing } from '../lock/inspect.ts'
+import { formatCount, formatDuration, pluralize } from '../std/format.ts'
 import { confirmed } from './confirm.ts'
 import { CliError, exitCodes } from './exit.ts'
 import { loaded } from './participants.ts'
 import { placeOf, requireTables } from './place.ts'
-import { count, counted, duration, table, type Terminal } from './terminal.ts'
+import { table, type Terminal } from './terminal.ts'
 
 export interface LockFlags {
   readonly url?: string
@@ -44,8 +45,8 @@ export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
     terminal.print()
     terminal.print(
       found.length > locks.length
-        ? `${counted(locks.length, 'lock')} shown. Raise --max to see more.`
-        : `${counted(locks.length, 'lock')}. headrace lock show <key> shows the details.`,
+        ? `${pluralize(locks.length, 'lock')} shown. Raise --max to see more.`
+        : `${pluralize(locks.length, 'lock')}. headrace lock show <key> shows the details.`,
     )
     return exitCodes.ok
   })
@@ -53,14 +54,14 @@ export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
 
 /** A line for each holder; the key, its kind and its waiters stand in the first. */
 function rowsOf(terminal: Terminal, lock: LockListing): string[][] {
-  const waiting = lock.waiting === 0 ? '0' : terminal.style('yellow', count(lock.waiting))
+  const waiting = lock.waiting === 0 ? '0' : terminal.style('yellow', formatCount(lock.waiting))
   if (lock.holders.length === 0) return [[lock.key, kindOf(lock), terminal.style('dim', 'nobody'), '', '', waiting]]
   return lock.holders.map(({ owner, token, permits, remainingMs }, index) => [
     index === 0 ? lock.key : '',
     index === 0 ? kindOf(lock) : '',
     lock.kind === 'semaphore' ? `${owner} (${permits})` : owner,
     String(token),
-    duration(remainingMs),
+    formatDuration(remainingMs),
     index === 0 ? waiting : '',
   ])
 }
@@ -93,7 +94,7 @@ export function breakOne(terminal: Terminal, flags: BreakFlags, key: string): Pr
     if (broken === 0) throw unheld(key, holders[0]?.id)
     const left = await findLock(engine, key)
     terminal.document({ key, broken, from, now: left })
-    terminal.print(`Broken: ${counted(broken, 'lease')} of ${JSON.stringify(key)}, token ${from.map(({ token }) => token).join(', ')}.`)
+    terminal.print(`Broken: ${pluralize(broken, 'lease')} of ${JSON.stringify(key)}, token ${from.map(({ token }) => token).join(', ')}.`)
     terminal.print('The holder stops when it is notified. Until then, only the guard in the database stops its writes.')
     if (left !== null) {
       terminal.print()
@@ -108,7 +109,7 @@ function print(terminal: Terminal, lock: LockListing): void {
   const rows = [
     ['key', lock.key],
     ['kind', kindOf(lock)],
-    ['waiting', count(lock.waiting)],
+    ['waiting', formatCount(lock.waiting)],
     ['last token', String(lock.lastToken)],
   ]
   for (const line of table(rows.map(([name = '', value = '']) => [dim(name), value]))) terminal.print(line)
@@ -118,7 +119,7 @@ function print(terminal: Terminal, lock: LockListing): void {
     owner,
     String(token),
     String(permits),
-    duration(remainingMs),
+    formatDuration(remainingMs),
     id,
   ])
   const heading = ['holder', 'token', 'permits', 'lease ends in', 'id'].map(dim)

@@ -4,9 +4,10 @@ import type { ConnectOptions, Finding, FindingLevel, Participant, ParticipantHan
 import type { PostgresParticipant } from '../databases/postgres/participant.ts'
 import { sharedLocks } from '../lock/postgres/sql.ts'
 import { sharedQueue } from '../queue/postgres/sql.ts'
+import { pluralize } from '../std/format.ts'
 import { exitCodes } from './exit.ts'
 import { addressOf, chosenOf, givenDatabases } from './participants.ts'
-import { counted, table, type Terminal } from './terminal.ts'
+import { table, type Terminal } from './terminal.ts'
 
 export interface MigrateFlags {
   readonly url?: readonly string[]
@@ -159,7 +160,7 @@ function show(terminal: Terminal, { name, engine, address, migrated, moved, erro
 
 function summary(terminal: Terminal, databases: number, errors: number, warnings: number): string {
   if (databases === 0) return 'No database is on a server, so there is nothing to do.'
-  if (errors > 0) return terminal.style('red', [counted(errors, 'error'), counted(warnings, 'warning')].join(', '))
-  if (warnings > 0) return terminal.style('yellow', counted(warnings, 'warning'))
+  if (errors > 0) return terminal.style('red', [pluralize(errors, 'error'), pluralize(warnings, 'warning')].join(', '))
+  if (warnings > 0) return terminal.style('yellow', pluralize(warnings, 'warning'))
   return terminal.style('green', 'No problems found.')
 }

@@ -1,7 +1,8 @@
 /** A line that shows how far a run is: drawn in place on a terminal, now and then a new one elsewhere. Always on standard error. */
 import type { CopyProgress, OnProgress } from '../home/sqlite/progress.ts'
+import { formatBytes, formatCount, formatDuration } from '../std/format.ts'
 import { Lifetime } from '../std/lifetime.ts'
-import { bytes, count, duration, rendered, type Terminal, widthOf } from './terminal.ts'
+import { rendered, type Terminal, widthOf } from './terminal.ts'
 
 export interface ProgressState {
   readonly done: number
@@ -39,8 +40,8 @@ const erased = '\r\u001b[J'
 export function showProgress(terminal: Terminal, label: string, total: number | null, read: () => ProgressState): Progress {
   const rate = rateMeter()
   const line = ({ done, p99Ms, remark }: ProgressState): string => {
-    const counted = total === null ? count(done) : `${count(done)}/${count(total)}`
-    const parts = [counted, `${count(rate(done))}/s`, `p99 ${duration(p99Ms)}`, remark].filter((part) => part !== '')
+    const counted = total === null ? formatCount(done) : `${formatCount(done)}/${formatCount(total)}`
+    const parts = [counted, `${formatCount(rate(done))}/s`, `p99 ${formatDuration(p99Ms)}`, remark].filter((part) => part !== '')
     return withBar(terminal, `  ${terminal.style('dim', label.padEnd(7))}  ${parts.join('  ')}`, total === null ? null : done / total)
   }
   return show(terminal, () => {
@@ -71,13 +72,13 @@ export function copyLine(terminal: Terminal, { phase, bytes: counts }: CopyProgr
   const { done, total } = counts
   const share = total === 0 ? 1 : done / total
   const left = share === 0 || phaseMs < guessAfterMs ? '' : `${seconds((phaseMs * (1 - share)) / share)} left`
-  const parts = [`${bytes(done).padStart(10)} of ${bytes(total)}`, `${Math.floor(share * 100)} %`.padStart(5), left.padEnd(16)]
+  const parts = [`${formatBytes(done).padStart(10)} of ${formatBytes(total)}`, `${Math.floor(share * 100)} %`.padStart(5), left.padEnd(16)]
   return withBar(terminal, `${label}${parts.join('  ')}`, share).trimEnd()
 }
 
 function seconds(ms: number): string {
   const whole = Math.ceil(ms / 1000)
-  return whole < 120 ? `${whole} s` : duration(whole * 1000)
+  return whole < 120 ? `${whole} s` : formatDuration(whole * 1000)
 }
 
 function withBar(terminal: Terminal, text: string, share: number | null): string {

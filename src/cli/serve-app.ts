@@ -11,6 +11,7 @@ import { Child } from '../node/child.ts'
 import { Node } from '../node/node.ts'
 import { deferred } from '../std/deferred.ts'
 import type { HeadraceError } from '../std/errors.ts'
+import { formatDuration, pluralize } from '../std/format.ts'
 import { aborted, unless } from '../std/within.ts'
 import type { EdgeOrder } from './edge-main.ts'
 import { endOfLife } from './end-of-life.ts'
@@ -19,7 +20,7 @@ import { givenLimits } from './flags.ts'
 import { type InputSchemas, invitation } from './invitation.ts'
 import { packageRoot, version } from '../node/package.ts'
 import { checkServerFlags, logOf, type ServerFlags } from './server-flags.ts'
-import { counted, duration, noteTrouble, table, type Terminal } from './terminal.ts'
+import { noteTrouble, table, type Terminal } from './terminal.ts'
 import { watched } from './watch/watched.ts'
 
 export interface StartOptions extends ServerFlags {
@@ -169,7 +170,7 @@ async function announce(
     return terminal.print(`${terminal.style('bold', name)} is ready again at ${terminal.style('cyan', url)}${operators}`)
   }
   terminal.print(
-    `${terminal.style('bold', name)} is ready ${dim(`after ${duration(readyMs)}; Headrace ${version}, Node ${process.version.slice(1)}, process ${process.pid}`)}`,
+    `${terminal.style('bold', name)} is ready ${dim(`after ${formatDuration(readyMs)}; Headrace ${version}, Node ${process.version.slice(1)}, process ${process.pid}`)}`,
   )
   terminal.print()
   const rows = [
@@ -179,7 +180,7 @@ async function announce(
     ...(existsSync(dataDir) ? [['data', dataDir]] : []),
     ...(queue === null ? [] : [['queue', queue]]),
     ...(recovered.waiting + recovered.redone > 0
-      ? [['recovered', `${counted(recovered.waiting, 'waiting command')}, ${counted(recovered.redone, 'batch', 'batches')} finished`]]
+      ? [['recovered', `${pluralize(recovered.waiting, 'waiting command')}, ${pluralize(recovered.redone, 'batch', 'batches')} finished`]]
       : []),
     ['commands', commands.join(', ')],
     ['queries', queries.join(', ') || '–'],

@@ -1,17 +1,6 @@
 import { describe, expect, it } from 'vitest'
-import {
-  amount,
-  bytes,
-  count,
-  counted,
-  createTerminal,
-  duration,
-  percent,
-  shortened,
-  table,
-  type TerminalStreams,
-  widthOf,
-} from './terminal.ts'
+import { formatBytes, formatCount, formatDuration, pluralize } from '../std/format.ts'
+import { amount, createTerminal, percent, shortened, table, type TerminalStreams, widthOf } from './terminal.ts'
 
 function streams(isTTY: boolean, environment: Record<string, string> = {}): TerminalStreams & { out: string; err: string } {
   const written = { out: '', err: '' }
@@ -100,10 +89,10 @@ describe('the terminal', () => {
   })
 
   it('writes numbers as people read them', () => {
-    expect(count(1234567)).toBe('1,234,567')
-    expect(counted(1, 'batch', 'batches')).toBe('1 batch')
-    expect(counted(2, 'batch', 'batches')).toBe('2 batches')
-    expect([0.008, 0.82, 12, 123.4, 3400, 125_000, 12_000_000, 440_000_000, Number.NaN].map(duration)).toEqual([
+    expect(formatCount(1234567)).toBe('1,234,567')
+    expect(pluralize(1, 'batch', 'batches')).toBe('1 batch')
+    expect(pluralize(2, 'batch', 'batches')).toBe('2 batches')
+    expect([0.008, 0.82, 12, 123.4, 3400, 125_000, 12_000_000, 440_000_000, Number.NaN].map(formatDuration)).toEqual([
       '8 µs',
       '0.82 ms',
       '12.0 ms',
@@ -115,7 +104,7 @@ describe('the terminal', () => {
       '–',
     ])
     expect(percent(0.1234)).toBe('12.3 %')
-    expect([512, 2048, 5 * 1024 ** 3].map(bytes)).toEqual(['512 bytes', '2.0 KiB', '5.0 GiB'])
+    expect([512, 2048, 5 * 1024 ** 3].map(formatBytes)).toEqual(['512 bytes', '2.0 KiB', '5.0 GiB'])
     expect([123456, 5, -250].map(amount)).toEqual(['1,234.56', '0.05', '-2.50'])
   })
 })

@@ -10,7 +10,7 @@
  * think of it. Until it is written, a colour is a mark that only this process knows.
  */
 import { randomUUID } from 'node:crypto'
-import { byteText } from '../std/byte-text.ts'
+import { formatCount } from '../std/format.ts'
 import { shown, shownLines } from '../std/shown.ts'
 import { exitCodes } from './exit.ts'
 
@@ -144,39 +144,12 @@ export function table(rows: readonly (readonly string[])[], align: readonly Alig
   })
 }
 
-/** Created on first use, because the first formatter of a process takes about 20 ms. */
-let whole: Intl.NumberFormat | undefined
-
-/** 12,345 */
-export function count(value: number): string {
-  whole ??= new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 })
-  return whole.format(value)
-}
-
-/** 12 → "12 orders", 1 → "1 order". */
-export function counted(value: number, one: string, many: string = `${one}s`): string {
-  return `${count(value)} ${value === 1 ? one : many}`
-}
-
-/** Milliseconds as people read them: 8 µs, 0.82 ms, 12.0 ms, 3.4 s, 3 h 20 min, 5 d 2 h. */
-export function duration(ms: number): string {
-  if (!Number.isFinite(ms)) return '–'
-  if (ms >= 48 * 3_600_000) return `${Math.floor(ms / 86_400_000)} d ${Math.floor((ms % 86_400_000) / 3_600_000)} h`
-  if (ms >= 2 * 3_600_000) return `${Math.floor(ms / 3_600_000)} h ${Math.floor((ms % 3_600_000) / 60_000)} min`
-  if (ms >= 120_000) return `${Math.floor(ms / 60_000)} min ${Math.round((ms % 60_000) / 1000)} s`
-  if (ms >= 1000) return `${(ms / 1000).toFixed(1)} s`
-  if (ms < 0.1) return `${(ms * 1000).toFixed(0)} µs`
-  return ms >= 100 ? `${ms.toFixed(0)} ms` : ms >= 10 ? `${ms.toFixed(1)} ms` : `${ms.toFixed(2)} ms`
-}
-
 /** 0.1234 → 12.3 % */
 export function percent(share: number): string {
   return Number.isFinite(share) ? `${(share * 100).toFixed(1)} %` : '–'
 }
 
-export const bytes = byteText
-
 /** Cents as an amount: 123456 → 1,234.56 */
 export function amount(cents: number): string {
-  return `${cents < 0 ? '-' : ''}${count(Math.floor(Math.abs(cents) / 100))}.${String(Math.abs(cents) % 100).padStart(2, '0')}`
+  return `${cents < 0 ? '-' : ''}${formatCount(Math.floor(Math.abs(cents) / 100))}.${String(Math.abs(cents) % 100).padStart(2, '0')}`
 }

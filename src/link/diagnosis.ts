@@ -6,21 +6,11 @@
  * finding itself.
  */
 import type { DeadLetter } from '../home/contract.ts'
+import { pluralize } from '../std/format.ts'
 import { fieldOf } from '../std/thrown.ts'
 import { late } from '../std/within.ts'
 import type { NodeStatus, Operations, OwnerStatus } from './contract.ts'
-import {
-  type Asked,
-  asked,
-  type Finding,
-  finding,
-  type Level,
-  quotedMax,
-  type Report,
-  reportOf,
-  sentence,
-  some,
-} from './finding-contract.ts'
+import { type Asked, asked, type Finding, finding, type Level, quotedMax, type Report, reportOf, sentence } from './finding-contract.ts'
 import { nodeFindings } from './node-findings.ts'
 
 /** Longest wait for the answers, in milliseconds. The owner and the looks at databases give up earlier, and say why. */
@@ -69,12 +59,12 @@ async function ofOlderOwner(node: Examined): Promise<Finding[]> {
   const error = ({ code, message }: DeadLetter): string => `${code}: ${sentence(message.slice(0, quotedMax))}`
   const blocking = letters.find(({ blocks }) => blocks)
   const example = blocking === undefined ? '' : ` ${JSON.stringify(blocking.key)} is blocked by ${error(blocking)}`
-  const dead = `${letters.length === olderLettersMax ? 'At least ' : ''}${some(letters.length, 'dead letter')}.`
+  const dead = `${letters.length === olderLettersMax ? 'At least ' : ''}${pluralize(letters.length, 'dead letter')}.`
   const remedy = 'List the dead letters: headrace dlq ls. Remove the cause, then redrive or drop them.'
   return [
     ...(blocked.length === 0
       ? []
-      : [finding('blocked-keys', 'error', `Dead letters block ${some(blocked.length, 'key')}.${example}`, remedy)]),
+      : [finding('blocked-keys', 'error', `Dead letters block ${pluralize(blocked.length, 'key')}.${example}`, remedy)]),
     ...(letters[0] === undefined ? [] : [finding('dead-letters', 'error', `${dead} The oldest failed with ${error(letters[0])}`, remedy)]),
     finding(
       'troubles',

@@ -1,4 +1,5 @@
 /** What a check of `headrace doctor` says, of a machine or of a running node. */
+import { formatElapsed } from '../std/format.ts'
 import { errorMessage } from '../std/thrown.ts'
 import { late, within } from '../std/within.ts'
 
@@ -46,19 +47,10 @@ export const quotedMax = 300
 export async function asked<T>(ask: () => Promise<T>, ms: number): Promise<Asked<T>> {
   try {
     const answer = await within(ask(), ms)
-    return answer === late ? { why: `No response within ${span(ms)}.`, error: late } : { answer }
+    return answer === late ? { why: `No response within ${formatElapsed(ms)}.`, error: late } : { answer }
   } catch (error) {
     return { why: sentence(errorMessage(error, quotedMax)), error }
   }
 }
 
 export const sentence = (text: string): string => (/[.!?…]$/.test(text) ? text : `${text}.`)
-
-/** Milliseconds as a finding tells them: 4 s, 12 min, 3 h. */
-export function span(ms: number): string {
-  const seconds = Math.max(0, Math.round(ms / 1_000))
-  return seconds < 120 ? `${seconds} s` : seconds < 7_200 ? `${Math.round(seconds / 60)} min` : `${Math.round(seconds / 3_600)} h`
-}
-
-/** 1 key, 2 keys. */
-export const some = (count: number, noun: string): string => `${count.toLocaleString('en-US')} ${noun}${count === 1 ? '' : 's'}`

@@ -1,6 +1,7 @@
 /** What the list of nodes tells a doctor, and the log: whether home has an owner, and which nodes are gone. */
+import { formatElapsed, pluralize } from '../std/format.ts'
 import type { NodeStatus } from './contract.ts'
-import { type Finding, finding, some, span } from './finding-contract.ts'
+import { type Finding, finding } from './finding-contract.ts'
 
 /** Nodes that one finding names. */
 const namedMax = 5
@@ -15,7 +16,7 @@ export function nodeFindings(nodes: readonly NodeStatus[]): Finding[] {
       finding(
         'nodes',
         'error',
-        `No heartbeat from ${named(gone, ({ name, silentMs }) => `'${name}' for ${span(silentMs)}`)}.`,
+        `No heartbeat from ${named(gone, ({ name, silentMs }) => `'${name}' for ${formatElapsed(silentMs)}`)}.`,
         'Restart the node, or check its machine and its connection to the database. The node is removed from the list after a minute.',
         { gone: gone.map(({ name }) => name) },
       ),
@@ -32,7 +33,7 @@ export function nodeFindings(nodes: readonly NodeStatus[]): Finding[] {
         },
       ),
     )
-  if (gone.length === 0) findings.push(finding('nodes', 'ok', `${some(nodes.length, 'node')}, none gone.`))
+  if (gone.length === 0) findings.push(finding('nodes', 'ok', `${pluralize(nodes.length, 'node')}, none gone.`))
   return findings
 }
 

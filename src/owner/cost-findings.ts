@@ -1,6 +1,7 @@
 /** Puts the costs of commands into words: findings for `headrace doctor --url`, and notices for the log. */
 import type { AnyCommand } from '../app/command.ts'
-import { type Finding, finding, some, span } from '../link/finding-contract.ts'
+import { type Finding, finding } from '../link/finding-contract.ts'
+import { formatElapsed, pluralize } from '../std/format.ts'
 import type { CommandCost, Fallback, RecentCosts } from './costs.ts'
 
 /** How many commands the findings name. The details of the finding `commands` list all of them. */
@@ -27,7 +28,7 @@ export function costFindings(recent: RecentCosts, definitions: ReadonlyMap<strin
   if (named.length === 0) return []
   const level = commands.reduce((total, { ms }) => total + ms, 0) >= overMs * busyShareMin ? 'warn' : 'info'
   const shares = named.map((cost) => `'${cost.command}' ${percent(cost.ms / overMs)} (${each(cost)})`)
-  const summary = `Share of the owner's time in the last ${span(overMs)}: ${shares.join(', ')}.`
+  const summary = `Share of the owner's time in the last ${formatElapsed(overMs)}: ${shares.join(', ')}.`
   const advise = (cost: CommandCost): Finding[] =>
     adviceFor(cost, definitions.get(cost.command)).map(({ explanation, remedy }) =>
       finding('slow-command', level, `'${cost.command}' takes ${percent(cost.ms / overMs)} of the owner's time. ${explanation}`, remedy, {
@@ -113,6 +114,6 @@ const percent = (share: number): string => (share < 0.01 ? '<1%' : `${Math.min(1
 const rounded = (value: number): number => Number(value.toPrecision(2))
 
 function each({ attempts, ms, roundTrips }: CommandCost): string {
-  const trips = roundTrips === 0 ? '' : ` and ${some(rounded(roundTrips / attempts), 'round trip')}`
+  const trips = roundTrips === 0 ? '' : ` and ${pluralize(rounded(roundTrips / attempts), 'round trip')}`
   return `${rounded(ms / attempts).toLocaleString('en-US')} ms${trips} each`
 }

@@ -5,8 +5,9 @@
 import type { DatabaseHandle } from '../databases/contract.ts'
 import { isCrowded } from '../databases/failure-contract.ts'
 import type { Held, Holder, Participant, ParticipantHandle } from '../databases/participant-contract.ts'
-import { type Asked, asked, type Finding, finding, span } from '../link/finding-contract.ts'
+import { type Asked, asked, type Finding, finding } from '../link/finding-contract.ts'
 import { detach } from '../std/detach.ts'
+import { formatElapsed } from '../std/format.ts'
 import { Lifetime } from '../std/lifetime.ts'
 import { shared } from '../std/shared.ts'
 import { late } from '../std/within.ts'
@@ -91,7 +92,7 @@ function inWords({ session, user, application, address, state, transactionMs }: 
     application === null ? null : `application '${application}'`,
     address === null ? null : `from ${address}`,
     state,
-    transactionMs === null ? 'age unknown without the role pg_read_all_stats' : `open for ${span(transactionMs)}`,
+    transactionMs === null ? 'age unknown without the role pg_read_all_stats' : `open for ${formatElapsed(transactionMs)}`,
   ]
   return `${session === null ? 'a transaction' : `session ${session}`} (${about.filter((each) => each !== null).join(', ')})`
 }

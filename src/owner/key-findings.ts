@@ -1,7 +1,8 @@
 /** What a doctor is told of blocked keys and dead letters: which error is behind them. */
 import type { DeadLetter, Home } from '../home/contract.ts'
-import { type Asked, asked, type Finding, finding, quotedMax, sentence, some, span } from '../link/finding-contract.ts'
+import { type Asked, asked, type Finding, finding, quotedMax, sentence } from '../link/finding-contract.ts'
 import { errorPattern } from '../std/error-pattern.ts'
+import { formatElapsed, pluralize } from '../std/format.ts'
 import { groupBy } from '../std/group-by.ts'
 import { shellWord } from '../std/shell.ts'
 import type { Blocked, Cause } from './blocked-keys.ts'
@@ -61,11 +62,11 @@ export function letterFindings(letters: Asked<Letters>): Finding[] {
   const of = first.length < dead ? ` of the oldest ${first.length}` : ''
   const commonest = most === undefined ? '' : ` ${most.length}${of} with ${inWords(inCommon(most))}`
   const remedy = 'List them: headrace dlq ls. Remove the cause, then redrive or drop them.'
-  const events = `${some(deadEvents, 'dead event')}.`
+  const events = `${pluralize(deadEvents, 'dead event')}.`
   return [
     dead === 0
       ? finding('dead-letters', 'ok', 'None.')
-      : finding('dead-letters', 'error', `${some(dead, 'dead letter')}.${commonest}`, remedy, { count: dead }),
+      : finding('dead-letters', 'error', `${pluralize(dead, 'dead letter')}.${commonest}`, remedy, { count: dead }),
     ...(deadEvents === 0 ? [] : [finding('dead-events', 'error', events, 'See why: headrace dlq ls --events', { count: deadEvents })]),
   ]
 }
@@ -88,7 +89,7 @@ export function keyFindings(blocked: Iterable<Blocked>, letters: Asked<Letters>)
   )
   groups.sort(([a], [b]) => Number(b.retryAt === null) - Number(a.retryAt === null))
   const count = groups.slice(errorsMax).reduce((sum, { length }) => sum + length, unread)
-  const more = `${some(count, 'more key')}, with ${unread === 0 ? 'other errors' : 'errors that were not compared'}.`
+  const more = `${pluralize(count, 'more key')}, with ${unread === 0 ? 'other errors' : 'errors that were not compared'}.`
   return [
     ...groups.slice(0, errorsMax).map(ofKeys),
     ...(count === 0 ? [] : [finding('blocked-keys', 'warn', more, 'GET /admin/blocked-keys lists all blocked keys.', { count })]),
@@ -99,7 +100,7 @@ function ofKeys(group: readonly [Blocked, ...Blocked[]]): Finding {
   const [{ key, retryAt, cause }] = group
   const parked = group.reduce((sum, each) => sum + each.parked, 0)
   const keys = group.slice(0, keysMax).map(({ key }) => key)
-  const which = `${namedKeys(keys, group.length)}, with ${some(parked, 'command')} waiting,`
+  const which = `${namedKeys(keys, group.length)}, with ${pluralize(parked, 'command')} waiting,`
   const are = group.length === 1 ? 'is' : 'are'
   const details = {
     keys,
@@ -125,7 +126,7 @@ function ofKeys(group: readonly [Blocked, ...Blocked[]]): Finding {
   const ms = Date.now() - cause.acceptedAt
   return told(
     ms > passingMsMax ? 'error' : 'warn',
-    `${which} ${are} blocked by '${cause.command}', which arrived ${span(ms)} ago and is being retried: ${inWords(cause)}`,
+    `${which} ${are} blocked by '${cause.command}', which arrived ${formatElapsed(ms)} ago and is being retried: ${inWords(cause)}`,
     'Remove the cause. After its last attempt, the command becomes a dead letter.',
   )
 }

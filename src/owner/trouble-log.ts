@@ -5,8 +5,9 @@
  *
  *   unseen ──seen at each of beginLooks──> begun ──missed at each of endLooks──> unseen
  */
-import { type Finding, span } from '../link/finding-contract.ts'
+import type { Finding } from '../link/finding-contract.ts'
 import { heard, tell } from '../std/diagnostics.ts'
+import { formatElapsed } from '../std/format.ts'
 import type { Lifetime } from '../std/lifetime.ts'
 
 const lookEveryMs = 1_000
@@ -56,7 +57,7 @@ export class TroubleLog {
       if (hasBegun && ++watched.missed < endLooks) continue
       this.#watched.delete(check)
       const ms = Math.round(watched.lastSeenAt - watched.since)
-      if (hasBegun) this.#say(`Trouble ended (${check}) after ${span(ms)}.`, { check, trouble: 'ended', ms })
+      if (hasBegun) this.#say(`Trouble ended (${check}) after ${formatElapsed(ms)}.`, { check, trouble: 'ended', ms })
     }
     const begun = sightings.filter(({ check }) => {
       const watched = this.#watched.get(check) ?? { since: now, lastSeenAt: now, seen: 0, missed: 0 }

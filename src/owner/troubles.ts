@@ -7,7 +7,8 @@
 import type { AnyCommand } from '../app/command.ts'
 import type { DatabaseHandle } from '../databases/contract.ts'
 import type { HeldCleanUp, Home } from '../home/contract.ts'
-import { type Asked, type Finding, finding, quotedMax, sentence, some, span } from '../link/finding-contract.ts'
+import { type Asked, type Finding, finding, quotedMax, sentence } from '../link/finding-contract.ts'
+import { formatElapsed, pluralize } from '../std/format.ts'
 import { costFindings } from './cost-findings.ts'
 import type { CostHistory } from './cost-history.ts'
 import { whoHolds } from './database-looks.ts'
@@ -117,13 +118,13 @@ export class Troubles {
   async #ofWork({ step, stepMs, ms, commands, failure }: WorkInHand): Promise<Finding> {
     const { databases, home } = this.#sources
     const details = { step, ms: Math.round(ms), commands, ...(failure && { code: failure.code }) }
-    const batch = commands === 0 ? 'Commands' : `A batch of ${some(commands, 'command')}`
+    const batch = commands === 0 ? 'Commands' : `A batch of ${pluralize(commands, 'command')}`
     if (failure === null && stepMs < troubleMsMin) {
-      const slow = `The current work has taken ${span(ms)} so far, in several steps. ${batch} last waited for ${waitsFor[step]}.`
+      const slow = `The current work has taken ${formatElapsed(ms)} so far, in several steps. ${batch} last waited for ${waitsFor[step]}.`
       return finding('home', 'warn', slow, 'Check again to see which step is slow. The slow step blocks all other commands.', details)
     }
     // The steps begin anew with each try.
-    const waits = `${batch} waited ${span(failure === null ? stepMs : ms)} so far for ${waitsFor[step]}.`
+    const waits = `${batch} waited ${formatElapsed(failure === null ? stepMs : ms)} so far for ${waitsFor[step]}.`
     const found = failure === null ? waits : `${waits} The last attempt failed: ${sentence(failure.message.slice(0, quotedMax))}`
     const isOnlyFiles = databases.every(({ engine }) => engine === 'sqlite')
     // Home waits by timer for nothing but the lock of a file.
@@ -158,7 +159,7 @@ export class Troubles {
 
   async #ofCleanUp({ database, table, ms }: HeldCleanUp): Promise<Finding> {
     const { found, remedy, holders } = await whoHolds(this.#sources.databases[0], { table, row: null, byReaders: true })
-    const held = `Expired outcomes still use disk space: ${table} in '${database}' could not be emptied for ${span(ms)}. ${found}`
+    const held = `Expired outcomes still use disk space: ${table} in '${database}' could not be emptied for ${formatElapsed(ms)}. ${found}`
     const next = `The table is emptied when the lock is released. If the table stays locked for days, the disk fills or outcomesMax is reached. ${remedy}`
     return finding('clean-up', 'warn', held, next, { database, table, ms: Math.round(ms), holders })
   }
@@ -170,11 +171,11 @@ export class Troubles {
     const { found, remedy, holders } = await whoHolds(handle, { table, row })
     const keys = group.slice(0, namedMax).map(({ key }) => key)
     const what = `a row ${table === null ? '' : `of '${table}' `}in '${database}'`
-    const waits = `${namedKeys([key], 1)} of '${command}' waited ${span(ms)} so far for ${what}.`
+    const waits = `${namedKeys([key], 1)} of '${command}' waited ${formatElapsed(ms)} so far for ${what}.`
     const more =
       group.length === 1
         ? ''
-        : ` ${some(group.length - 1, 'more key')} ${group.length === 2 ? 'waits' : 'wait'} for rows in the same table.`
+        : ` ${pluralize(group.length - 1, 'more key')} ${group.length === 2 ? 'waits' : 'wait'} for rows in the same table.`
     return finding('held-row', 'error', `${waits} ${found}${more}`, remedy, {
       database,
       table,
@@ -203,13 +204,13 @@ function ofEvents(held: readonly HeldTopic[], events: number | null): Finding[] 
   const first = lasting.find((each) => !isFull(each)) ?? lasting[0]
   if (first === undefined) return []
   const { topic, error, ms } = first
-  const more = lasting.length === 1 ? '' : ` The same applies to ${some(lasting.length - 1, 'more topic')}.`
-  const waiting = events === null ? '' : ` Waiting: ${some(events, 'event')}.`
+  const more = lasting.length === 1 ? '' : ` The same applies to ${pluralize(lasting.length - 1, 'more topic')}.`
+  const waiting = events === null ? '' : ` Waiting: ${pluralize(events, 'event')}.`
   return [
     finding(
       'events',
       isFull(first) ? 'warn' : 'error',
-      `Nothing could be published to '${topic}' for ${span(ms)}: ${sentence(error.message.slice(0, quotedMax))}${more}${waiting}`,
+      `Nothing could be published to '${topic}' for ${formatElapsed(ms)}: ${sentence(error.message.slice(0, quotedMax))}${more}${waiting}`,
       `Check ${isFull(first) ? "the topic's consumers" : 'the queue'}. No event is lost, but commands are refused once eventsMax is reached.`,
       { topic, code: error.code, ms: Math.round(ms), count: events },
     ),
@@ -217,7 +218,7 @@ function ofEvents(held: readonly HeldTopic[], events: number | null): Finding[] 
 }
 
 function ofLog({ reason, ms }: NonNullable<CommandLog['trouble']>): Finding {
-  const found = `Commands have waited in their log for ${span(ms)}. ${sentence(reason)}`
+  const found = `Commands have waited in their log for ${formatElapsed(ms)}. ${sentence(reason)}`
   return finding('log', 'error', found, "Remove the cause before the topic's retention deletes the commands.", { ms: Math.round(ms) })
 }
 
@@ -240,7 +241,7 @@ function ofDoubts(doubts: ReturnType<NonNullable<Home['inDoubt']>>): Finding {
   return finding(
     'in-doubt',
     'error',
-    `${some(doubts.length, 'transaction')} decided up to ${span(ms)} ago, and not confirmed by all of ${databases.map((name) => `'${name}'`).join(', ')}. Their outcomes are delayed.`,
+    `${pluralize(doubts.length, 'transaction')} decided up to ${formatElapsed(ms)} ago, and not confirmed by all of ${databases.map((name) => `'${name}'`).join(', ')}. Their outcomes are delayed.`,
     'Bring the database back. The transactions then finish automatically. To list them: headrace tx ls',
     { count: doubts.length, databases, ms },
   )
@@ -251,13 +252,13 @@ function ofTenants({ overMs, refused, greediest }: TenantsLately): Finding {
   const sent = greediest.map(
     (each) => `${JSON.stringify(each.tenant)} ${each.taken + each.refused}${each.refused === 0 ? '' : ` (${each.refused} refused)`}`,
   )
-  const most = `Most commands in the last ${span(overMs)}: ${sent.join(', ')}.`
+  const most = `Most commands in the last ${formatElapsed(overMs)}: ${sent.join(', ')}.`
   const details = { overMs: Math.round(overMs), refused, greediest }
   if (refused === 0) return finding('tenants', 'info', most, undefined, details)
   return finding(
     'tenants',
     refused < floodRefusalsMin ? 'warn' : 'error',
-    `More commands arrive than may be written: the owner refused ${some(refused, 'command')}. ${most}`,
+    `More commands arrive than may be written: the owner refused ${pluralize(refused, 'command')}. ${most}`,
     'If another problem is reported, such as a limit that is reached, fix that problem first. Otherwise ask the first tenant to slow down, or change its limit in the `rates` option of the app.',
     details,
   )

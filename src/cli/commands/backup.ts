@@ -2,12 +2,13 @@
 import { existsSync, readdirSync } from 'node:fs'
 import { constants, getPriority, setPriority } from 'node:os'
 import type { Command } from 'commander'
+import { formatBytes, pluralize } from '../../std/format.ts'
 import { act } from '../action.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../exit.ts'
 import { dataOption } from '../flags.ts'
 import { homeFile } from '../home-reader.ts'
 import { withCopyProgress } from '../progress.ts'
-import { bytes, counted, table, type Terminal } from '../terminal.ts'
+import { table, type Terminal } from '../terminal.ts'
 import { shellOperand } from '../../std/shell.ts'
 
 const help = `
@@ -57,10 +58,10 @@ async function backUp(terminal: Terminal, dataDir: string, folder: string): Prom
   )
   const { outcomes, waiting, dead } = counts
   terminal.document({ folder, files, outcomes, waiting, dead, queue })
-  for (const line of table(files.map(({ name, bytes: size }) => [name, bytes(size)]))) terminal.print(line)
+  for (const line of table(files.map(({ name, bytes: size }) => [name, formatBytes(size)]))) terminal.print(line)
   terminal.print()
   terminal.print(
-    `${terminal.style('green', 'Copied and checked')}: ${counted(outcomes, 'outcome')}, ${counted(waiting, 'waiting command')}, ${counted(dead, 'dead letter')}.`,
+    `${terminal.style('green', 'Copied and checked')}: ${pluralize(outcomes, 'outcome')}, ${pluralize(waiting, 'waiting command')}, ${pluralize(dead, 'dead letter')}.`,
   )
   if (queue !== null) terminal.note(`The backup does not include the commands waiting in the queue (${queue}).`)
   terminal.print(`Restore it with: headrace restore ${shellOperand(folder)}`)

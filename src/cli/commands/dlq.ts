@@ -1,5 +1,6 @@
 /** `headrace dlq`: commands that failed for good, events that were set aside, and what becomes of them. */
 import { type Command, InvalidArgumentError, Option } from 'commander'
+import { formatCount, formatDuration, pluralize } from '../../std/format.ts'
 import { act } from '../action.ts'
 import type { LetterDocument } from '../../edge/admin.ts'
 import type { DeadItem } from '../../queue/feed-contract.ts'
@@ -9,7 +10,7 @@ import { address, wholeNumber } from '../flags.ts'
 import { groupDocument, grouped, groupLines } from '../letters/groups.ts'
 import { type Filter, filterText, lettersOf, matches, type Page, pagesOf } from '../letters/source.ts'
 import { askNodeJson, defaultUrl } from '../remote.ts'
-import { count, counted, duration, table, type Terminal } from '../terminal.ts'
+import { table, type Terminal } from '../terminal.ts'
 
 interface Options extends Filter {
   readonly url: string
@@ -179,8 +180,8 @@ function listEach(terminal: Terminal, options: Options, { deadLetters, more }: P
   terminal.print()
   terminal.print(
     more
-      ? `Showing the first ${count(deadLetters.length)}. Continue with ${`${filterText(options)} --after`.trimStart()} ${deadLetters.at(-1)?.position}.`
-      : `${counted(deadLetters.length, 'dead letter')}. headrace dlq show <position> shows the details.`,
+      ? `Showing the first ${formatCount(deadLetters.length)}. Continue with ${`${filterText(options)} --after`.trimStart()} ${deadLetters.at(-1)?.position}.`
+      : `${pluralize(deadLetters.length, 'dead letter')}. headrace dlq show <position> shows the details.`,
   )
 }
 
@@ -215,7 +216,7 @@ async function listEvents(terminal: Terminal, options: Options): Promise<number>
   for (const line of table([heading, ...rows], ['right'])) terminal.print(line)
   terminal.print()
   for (const reason of new Set(deadEvents.map(({ message }) => message))) terminal.print(reason)
-  if (more) terminal.print(`Showing the first ${count(deadEvents.length)}. Continue with --after ${deadEvents.at(-1)?.position}.`)
+  if (more) terminal.print(`Showing the first ${formatCount(deadEvents.length)}. Continue with --after ${deadEvents.at(-1)?.position}.`)
   return exitCodes.ok
 }
 
@@ -233,7 +234,7 @@ async function show(terminal: Terminal, options: Options, at: number): Promise<n
     ['caller', letter.caller === null ? '–' : JSON.stringify(letter.caller)],
     ['position', String(letter.position)],
     ['accepted', new Date(letter.acceptedAt).toISOString()],
-    ['failed', `${new Date(letter.diedAt).toISOString()}, after ${counted(letter.attempts, 'attempt')}`],
+    ['failed', `${new Date(letter.diedAt).toISOString()}, after ${pluralize(letter.attempts, 'attempt')}`],
     ['its key', letter.blocks ? terminal.style('yellow', 'blocked until redrive or drop') : 'not blocked'],
     ['error', `${terminal.style('red', letter.code)}  ${letter.message}`],
   ]
@@ -288,5 +289,5 @@ async function change(terminal: Terminal, options: Options, verb: 'redrive' | 'd
 }
 
 function age(at: number): string {
-  return duration(Math.max(0, Date.now() - at))
+  return formatDuration(Math.max(0, Date.now() - at))
 }

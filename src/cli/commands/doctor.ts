@@ -1,6 +1,7 @@
 /** `headrace doctor`: whether this machine and this data directory are fit for a node, or with --url what is wrong with one that runs. */
 import { type Command, Option } from 'commander'
 import { type Finding, type Level, type Report, reportOf } from '../../link/finding-contract.ts'
+import { pluralize } from '../../std/format.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { act } from '../action.ts'
 import { checkFileSystem, checkFolder, checkSpace, existingFolder, judgeSync, measureSync } from '../doctor/disk.ts'
@@ -11,7 +12,7 @@ import { CliError, exitCodes, exitCodesHelp } from '../exit.ts'
 import { address, dataOption } from '../flags.ts'
 import { defaultUrl } from '../remote.ts'
 import { requireReadableData } from '../rights.ts'
-import { counted, type Terminal, table, widthOf } from '../terminal.ts'
+import { type Terminal, table, widthOf } from '../terminal.ts'
 
 interface Options {
   readonly data: string
@@ -58,7 +59,9 @@ async function doctor(terminal: Terminal, { data, url, adminToken }: Options): P
   const { ok, errors, warnings, unknown, findings } = report
   terminal.document(report)
   print(terminal, findings)
-  const summary = [counted(errors, 'error'), counted(warnings, 'warning'), ...(unknown > 0 ? [`${unknown} not checked`] : [])].join(', ')
+  const summary = [pluralize(errors, 'error'), pluralize(warnings, 'warning'), ...(unknown > 0 ? [`${unknown} not checked`] : [])].join(
+    ', ',
+  )
   terminal.print()
   terminal.print(
     !ok ? terminal.style('red', summary) : warnings > 0 ? terminal.style('yellow', summary) : terminal.style('green', 'No problems found.'),

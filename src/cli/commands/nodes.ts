@@ -1,11 +1,12 @@
 /** `headrace nodes`: the nodes on one home, and which of them takes requests. */
 import { type Command, Option } from 'commander'
 import type { NodeStatus } from '../../link/contract.ts'
+import { formatDuration } from '../../std/format.ts'
 import { act } from '../action.ts'
 import { exitCodes, exitCodesHelp } from '../exit.ts'
 import { address } from '../flags.ts'
 import { askNodeJson, defaultUrl, type RemoteOptions } from '../remote.ts'
-import { duration, table, type Terminal } from '../terminal.ts'
+import { table, type Terminal } from '../terminal.ts'
 
 const help = `
 The nodes of an app can share one PostgreSQL database. Each node accepts any
@@ -47,7 +48,7 @@ async function list(terminal: Terminal, options: RemoteOptions): Promise<number>
   for (const node of nodes) terminal.document(node)
   const rows = nodes.map(({ name, state, owner, epoch, version, silentMs, url }) => [
     name,
-    state === 'gone' ? `gone for ${duration(silentMs)}` : state,
+    state === 'gone' ? `gone for ${formatDuration(silentMs)}` : state,
     state === 'gone' ? '–' : partOf({ owner, epoch }),
     version,
     url ?? '–',

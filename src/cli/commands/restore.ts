@@ -1,12 +1,13 @@
 /** `headrace restore`: puts a backup back in the place of an app that does not run. */
 import { existsSync } from 'node:fs'
 import type { Command } from 'commander'
+import { pluralize } from '../../std/format.ts'
 import { act } from '../action.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../exit.ts'
 import { dataOption } from '../flags.ts'
 import { withCopyProgress } from '../progress.ts'
 import { requireReadable, requireReadableData } from '../rights.ts'
-import { counted, table, type Terminal } from '../terminal.ts'
+import { table, type Terminal } from '../terminal.ts'
 
 interface Options {
   readonly data: string
@@ -58,7 +59,7 @@ async function restore(terminal: Terminal, { data, replace }: Options, folder: s
   for (const line of table(files.map(({ name, path }) => [name, path]))) terminal.print(line)
   terminal.print()
   terminal.print(
-    `${terminal.style('green', 'Restored')}: ${counted(outcomes, 'outcome')}, ${counted(waiting, 'waiting command')}, ${counted(dead, 'dead letter')}. Start the app now.`,
+    `${terminal.style('green', 'Restored')}: ${pluralize(outcomes, 'outcome')}, ${pluralize(waiting, 'waiting command')}, ${pluralize(dead, 'dead letter')}. Start the app now.`,
   )
   terminal.print('Then have callers resend their commands since the backup, with the same ids.')
   return exitCodes.ok

@@ -1,10 +1,11 @@
 /** A live line for each of several nodes: how many requests it answers, and its part. */
 import type { NodeStatus } from '../../link/contract.ts'
+import { formatCount } from '../../std/format.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { samplesIn } from '../metrics-text.ts'
 import { rateMeter } from '../progress.ts'
 import { askNode } from '../remote.ts'
-import { count, table, type Terminal } from '../terminal.ts'
+import { table, type Terminal } from '../terminal.ts'
 import type { SaleNodes } from './sale-nodes.ts'
 
 const lookMs = 500
@@ -31,7 +32,7 @@ export function showNodes(terminal: Terminal, nodes: SaleNodes): NodeLines {
       table(
         nodes.all.map(({ name, running }) => [
           terminal.style('dim', name),
-          `${count(rates.get(name)?.(answered.get(name) ?? 0) ?? 0)}/s`,
+          `${formatCount(rates.get(name)?.(answered.get(name) ?? 0) ?? 0)}/s`,
           running ? partOf(known.find((node) => node.name === name)) : terminal.style('yellow', 'down'),
         ]),
         ['left', 'right'],

@@ -1,6 +1,7 @@
 /** Shows the flash sale to a person, and sums it up for a program. */
+import { formatCount, formatDuration, pluralize } from '../../std/format.ts'
 import { sending } from '../invitation.ts'
-import { amount, count, counted, duration, table, type Terminal } from '../terminal.ts'
+import { amount, table, type Terminal } from '../terminal.ts'
 import type { FlashSaleOptions, FlashSaleResult } from './flash-sale.ts'
 import type { Kill } from './killer.ts'
 import type { SaleNodes } from './sale-nodes.ts'
@@ -51,26 +52,26 @@ export function printVerdict(
   options: FlashSaleOptions,
 ): void {
   const dim = (text: string): string => terminal.style('dim', text)
-  const rejections = Object.entries(load.answers.rejected).map(([code, value]) => `${count(value)} ${code}`)
+  const rejections = Object.entries(load.answers.rejected).map(([code, value]) => `${formatCount(value)} ${code}`)
   const retries = Object.values(load.retries).reduce((sum, value) => sum + value, 0)
   const wasKilled = kills.length + databaseKills.length + queueKills.length > 0
-  const overall = `${count(load.throughput)} orders/s; p50 ${duration(load.latencyMs.p50)}, p99 ${duration(load.latencyMs.p99)}${wasKilled ? ', restarts included' : ''}`
+  const overall = `${formatCount(load.throughput)} orders/s; p50 ${formatDuration(load.latencyMs.p50)}, p99 ${formatDuration(load.latencyMs.p99)}${wasKilled ? ', restarts included' : ''}`
   const speeds =
     wasKilled && throughputBetweenKills !== null
       ? [
-          ['speed', `${count(throughputBetweenKills)} orders/s between the kills`],
+          ['speed', `${formatCount(throughputBetweenKills)} orders/s between the kills`],
           ['overall', overall],
         ]
       : [['speed', overall]]
   const rows = [
-    ['answers', [`${count(verdict.accepted)} accepted`, ...rejections].join(', ')],
-    ['sold', `${counted(verdict.sold, 'unit')} for ${amount(verdict.revenue)}`],
+    ['answers', [`${formatCount(verdict.accepted)} accepted`, ...rejections].join(', ')],
+    ['sold', `${pluralize(verdict.sold, 'unit')} for ${amount(verdict.revenue)}`],
     ...speeds,
-    ['repeats', `${counted(load.repeats.sent, 'order')} sent twice with the same Idempotency-Key`],
+    ['repeats', `${pluralize(load.repeats.sent, 'order')} sent twice with the same Idempotency-Key`],
   ]
   const killed = (of: readonly Kill[]): string =>
-    `${counted(of.length, 'SIGKILL')}, back after ${duration(Math.max(...of.map((kill) => kill.downMs)))} at most`
-  if (kills.length > 0) rows.push(['kills', `${killed(kills)}; ${count(retries)} requests resent`])
+    `${pluralize(of.length, 'SIGKILL')}, back after ${formatDuration(Math.max(...of.map((kill) => kill.downMs)))} at most`
+  if (kills.length > 0) rows.push(['kills', `${killed(kills)}; ${formatCount(retries)} requests resent`])
   if (databaseKills.length > 0) rows.push(['databases', killed(databaseKills)])
   if (queueKills.length > 0) rows.push(['queue', killed(queueKills)])
   terminal.print()

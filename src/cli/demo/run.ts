@@ -3,10 +3,11 @@ import { randomBytes } from 'node:crypto'
 import { existsSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
+import { formatCount, formatDuration, pluralize } from '../../std/format.ts'
 import { interruption } from '../end-of-life.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import { type Progress, showProgress } from '../progress.ts'
-import { count, counted, duration, type Terminal } from '../terminal.ts'
+import type { Terminal } from '../terminal.ts'
 import { type FlashSaleOptions, type FlashSaleResult, type FlashSaleSteps, runFlashSale } from './flash-sale.ts'
 import { type NodeLines, showNodes } from './node-lines.ts'
 import { printInvitation, printVerdict, processesOf, summaryOf } from './report.ts'
@@ -107,16 +108,19 @@ function show(terminal: Terminal, sale: FlashSaleOptions): FlashSaleSteps {
       terminal.note(
         terminal.style(
           'bold',
-          `Flash sale: ${count(sale.orders)} orders by ${counted(sale.buyers, 'buyer')} for ${counted(units, 'unit')} of ${counted(sale.skus, 'SKU')}`,
+          `Flash sale: ${formatCount(sale.orders)} orders by ${pluralize(sale.buyers, 'buyer')} for ${pluralize(units, 'unit')} of ${pluralize(sale.skus, 'SKU')}`,
         ),
       )
       terminal.note('')
-      line(nodes.all.length === 1 ? 'server' : 'nodes', `${nodes.urls.join(', ')}, ${processesOf(nodes)}, ready after ${duration(readyMs)}`)
+      line(
+        nodes.all.length === 1 ? 'server' : 'nodes',
+        `${nodes.urls.join(', ')}, ${processesOf(nodes)}, ready after ${formatDuration(readyMs)}`,
+      )
       if (balancer !== null) line('proxy', `${sale.balancer} at ${balancer.url}`)
       line('data', places.about)
       if (queue.url !== null) line('queue', queue.about)
     },
-    stocked: (ms) => line('stock', `stock and wallets created in ${duration(ms)}`),
+    stocked: (ms) => line('stock', `stock and wallets created in ${formatDuration(ms)}`),
     ordering({ nodes, tally, killer, databaseKiller, queueKiller, restart }) {
       orderedAt = performance.now()
       const nodeLines = showNodes(terminal, nodes)
@@ -145,7 +149,7 @@ function show(terminal: Terminal, sale: FlashSaleOptions): FlashSaleSteps {
       lines?.stop()
       line(
         'orders',
-        `${count(sale.orders)} sent over ${counted(sale.connections, 'connection')} in ${duration(performance.now() - orderedAt)}`,
+        `${formatCount(sale.orders)} sent over ${pluralize(sale.connections, 'connection')} in ${formatDuration(performance.now() - orderedAt)}`,
       )
     },
     checking: () => line('check', 'fetching every outcome again and reading the databases'),

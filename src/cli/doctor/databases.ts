@@ -1,7 +1,7 @@
 /** Checks of a data directory with data in it: does a node use it, are its databases whole. */
 import { existsSync, readdirSync, statSync } from 'node:fs'
 import { join, resolve } from 'node:path'
-import { bytes, count, counted } from '../terminal.ts'
+import { formatBytes, formatCount, pluralize } from '../../std/format.ts'
 import { closingAdvice } from '../../std/open-files.ts'
 import { isOpenToAll } from '../../std/private-files.ts'
 import { errorMessage } from '../../std/thrown.ts'
@@ -70,7 +70,7 @@ async function checkDatabase(dataDir: string, file: string): Promise<Finding> {
     try {
       const [first] = database.prepare('pragma integrity_check(1)').all() as { integrity_check: string }[]
       if (first?.integrity_check !== 'ok') return finding(name, 'error', `damaged: ${first?.integrity_check.split('\n')[0]}`, repair)
-      return finding(name, 'ok', `intact, ${bytes(statSync(path).size)}${text}`)
+      return finding(name, 'ok', `intact, ${formatBytes(statSync(path).size)}${text}`)
     } finally {
       database.close()
     }
@@ -80,5 +80,5 @@ async function checkDatabase(dataDir: string, file: string): Promise<Finding> {
 }
 
 function contentsText({ waiting, outcomes, dead }: { readonly waiting: number; readonly outcomes: number; readonly dead: number }): string {
-  return `${counted(waiting, 'waiting command')}, ${counted(outcomes, 'outcome')}, ${count(dead)} dead`
+  return `${pluralize(waiting, 'waiting command')}, ${pluralize(outcomes, 'outcome')}, ${formatCount(dead)} dead`
 }

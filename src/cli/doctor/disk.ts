@@ -1,9 +1,9 @@
 /** Checks of the disk under a data directory: can it be written, is there room, what file system, how long is an fsync. */
 import { closeSync, constants, existsSync, fdatasyncSync, accessSync, rmSync, statfsSync, statSync, writeSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
+import { formatBytes, formatCount, formatDuration } from '../../std/format.ts'
 import { diskOf } from '../../std/machine.ts'
 import { createFile } from '../../std/private-files.ts'
-import { bytes, count, duration } from '../terminal.ts'
 import { type Finding, finding } from '../../link/finding-contract.ts'
 
 /** The directory itself, or the one it would be made in. */
@@ -39,7 +39,7 @@ const spaceMin = 64 * 1024 ** 2
 const spaceWanted = 1024 ** 3
 
 export function checkSpace(dataDir: string, free: number = diskOf(existingFolder(dataDir)).freeBytes): Finding {
-  const found = `${bytes(free)} free`
+  const found = `${formatBytes(free)} free`
   if (free < spaceMin) return finding('space', 'error', found, 'Free some space. With so little, the node cannot accept commands for long.')
   if (free < spaceWanted) return finding('space', 'warn', found, 'Free some space, or lower waitingBytesMax: a backlog may take 4 GiB.')
   return finding('space', 'ok', found)
@@ -132,7 +132,7 @@ export function measureSync(folder: string): SyncTimes {
 export function judgeSync(times: SyncTimes | null): Finding {
   if (times === null) return finding('fsync', 'info', 'not measured: the folder cannot be written')
   const { p50Ms, p99Ms } = times
-  const found = `${duration(p50Ms)} per sync, p99 ${duration(p99Ms)} (${count(times.count)} samples): at most ${count(1000 / p50Ms)} commits per second`
+  const found = `${formatDuration(p50Ms)} per sync, p99 ${formatDuration(p99Ms)} (${formatCount(times.count)} samples): at most ${formatCount(1000 / p50Ms)} commits per second`
   const details = { ...times }
   if (p50Ms < plausibleMsMin) {
     return finding(

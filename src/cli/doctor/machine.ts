@@ -1,7 +1,7 @@
 /** Checks of the machine: Node, SQLite, open files, memory, clock. */
 import { readFileSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
-import { bytes, count } from '../terminal.ts'
+import { formatBytes, formatCount } from '../../std/format.ts'
 import { memoryBytes } from '../../std/machine.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { type Finding, finding } from '../../link/finding-contract.ts'
@@ -57,7 +57,7 @@ export function checkOpenFiles(limits: string | null = readOrNull('/proc/self/li
   const match = /^Max open files\s+(\d+|unlimited)\s+(\d+|unlimited)/m.exec(limits ?? '')
   if (match === null) return finding('open-files', 'info', 'this system does not report its limit')
   const soft = match[1] === 'unlimited' ? Number.POSITIVE_INFINITY : Number(match[1])
-  const found = soft === Number.POSITIVE_INFINITY ? 'unlimited' : `${count(soft)} allowed`
+  const found = soft === Number.POSITIVE_INFINITY ? 'unlimited' : `${formatCount(soft)} allowed`
   if (soft < filesMin)
     return finding(
       'open-files',
@@ -70,7 +70,7 @@ export function checkOpenFiles(limits: string | null = readOrNull('/proc/self/li
       'open-files',
       'warn',
       found,
-      `Enough for about ${count(soft - 200)} connections; for more: ulimit -n ${filesWanted}, or LimitNOFILE=${filesWanted} in the systemd unit.`,
+      `Enough for about ${formatCount(soft - 200)} connections; for more: ulimit -n ${filesWanted}, or LimitNOFILE=${filesWanted} in the systemd unit.`,
     )
   return finding('open-files', 'ok', found)
 }
@@ -79,7 +79,7 @@ const memoryMin = 512 * 1024 ** 2
 
 /** Memory is bounded by the limits of the node; a control group may allow less than the machine has. */
 export function checkMemory(total: number = memoryBytes(), cores: number = availableParallelism()): Finding {
-  const found = `${bytes(total)} of memory, ${count(cores)} ${cores === 1 ? 'core' : 'cores'}`
+  const found = `${formatBytes(total)} of memory, ${formatCount(cores)} ${cores === 1 ? 'core' : 'cores'}`
   if (total < memoryMin)
     return finding('memory', 'warn', found, 'Lower memoryBytesMax, inFlightMax and outcomesMax, or give the node 512 MiB.')
   return finding('memory', 'ok', found)
@@ -121,7 +121,7 @@ export function checkClock(before: ClockReading, after: ClockReading, newestFile
     return finding(
       'clock',
       'warn',
-      `${text}; it jumped by ${count(drift)} ms just now`,
+      `${text}; it jumped by ${formatCount(drift)} ms just now`,
       'Something sets the clock in steps; let NTP slew it.',
     )
   return finding('clock', 'ok', text)

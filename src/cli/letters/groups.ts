@@ -1,6 +1,7 @@
 /** Dead letters by their error, the most frequent first. */
 import type { LetterDocument } from '../../edge/admin.ts'
-import { count, counted, duration, shortened, type Terminal } from '../terminal.ts'
+import { formatCount, formatDuration, pluralize } from '../../std/format.ts'
+import { shortened, type Terminal } from '../terminal.ts'
 import { errorPattern } from '../../std/error-pattern.ts'
 import { type Filter, filterText, matches } from './source.ts'
 
@@ -70,13 +71,13 @@ export function groupLines({ style }: Terminal, { groups, matching }: Grouped, f
   const narrowed = given || '[--error <text>] [--command <name>]'
   const shown = groups.slice(0, shownGroupsMax)
   const others = matching - shown.reduce((sum, group) => sum + group.count, 0)
-  const ago = (at: number): string => `${duration(Math.max(0, Date.now() - at))} ago`
+  const ago = (at: number): string => `${formatDuration(Math.max(0, Date.now() - at))} ago`
   const lines = shown.flatMap(({ code, error, count: letters, blocking, commands, first, lastDiedAt }) => {
     const names = [...commands].sort((a, b) => b[1] - a[1]).map(([name]) => name)
-    const more = names.length > shownCommandsMax ? ` and ${count(names.length - shownCommandsMax)} more` : ''
-    const blocks = blocking === 0 ? '' : `; ${style('yellow', `${counted(blocking, 'blocks its key', 'block their keys')}`)}`
+    const more = names.length > shownCommandsMax ? ` and ${formatCount(names.length - shownCommandsMax)} more` : ''
+    const blocks = blocking === 0 ? '' : `; ${style('yellow', `${pluralize(blocking, 'blocks its key', 'block their keys')}`)}`
     return [
-      `${style('bold', `${count(letters)}×`)} ${style('red', code)} in ${names.slice(0, shownCommandsMax).join(', ')}${more}`,
+      `${style('bold', `${formatCount(letters)}×`)} ${style('red', code)} in ${names.slice(0, shownCommandsMax).join(', ')}${more}`,
       `  > ${shortened(error, shownErrorMax)}`,
       `  ${style('dim', `the first at position ${first}, the last ${ago(lastDiedAt)}`)}${blocks}`,
       '',
@@ -84,8 +85,8 @@ export function groupLines({ style }: Terminal, { groups, matching }: Grouped, f
   })
   return [
     ...lines,
-    ...(others === 0 ? [] : [`${count(others)}× other errors`, '']),
-    `${isPart ? 'These are the first' : 'Total:'} ${counted(matching, 'dead letter')}. # stands for an id or a number.`,
+    ...(others === 0 ? [] : [`${formatCount(others)}× other errors`, '']),
+    `${isPart ? 'These are the first' : 'Total:'} ${pluralize(matching, 'dead letter')}. # stands for an id or a number.`,
     ...(isPart ? [style('dim', `Group all of them: headrace dlq ls --by-error ${given}`.trimEnd())] : []),
     style('dim', `List them: headrace dlq ls --each ${narrowed}`),
     style('dim', `Redrive them: headrace dlq redrive --all ${narrowed}`),

@@ -12,11 +12,12 @@ import type { LetterDocument } from '../../edge/admin.ts'
 import type { ListedLetter, RedriveStep } from '../../link/contract.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
 import { errorTable } from '../../std/error-table.ts'
+import { formatCount, formatDuration, pluralize } from '../../std/format.ts'
 import { insist } from '../../std/insist.ts'
 import { isInstance } from '../../std/thrown.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import { askNodeJson, type RemoteOptions } from '../remote.ts'
-import { count, counted, duration, type Terminal } from '../terminal.ts'
+import type { Terminal } from '../terminal.ts'
 import { type Filter, filterText, lettersOf, matches, pagesOf } from './source.ts'
 
 type Letter = ListedLetter & Pick<LetterDocument, 'key' | 'blocks'>
@@ -62,7 +63,7 @@ export async function redriveAll(terminal: Terminal, node: RemoteOptions, filter
     terminal.document(run.tally(0))
     terminal.print(
       isFiltered
-        ? `No dead letter matches ${filterText(filter)}. ${seen === 0 ? 'There are none.' : `headrace dlq ls shows all ${count(seen)}.`}`
+        ? `No dead letter matches ${filterText(filter)}. ${seen === 0 ? 'There are none.' : `headrace dlq ls shows all ${formatCount(seen)}.`}`
         : 'No dead letters.',
     )
     return isFiltered ? exitCodes.failed : exitCodes.ok
@@ -78,7 +79,7 @@ export async function redriveAll(terminal: Terminal, node: RemoteOptions, filter
   } finally {
     tell(terminal, run.tally(letters.length), performance.now() - startedAt)
   }
-  if (isCut) terminal.print(`One run redrives at most ${count(runLettersMax)} dead letters. Run the command again for the rest.`)
+  if (isCut) terminal.print(`One run redrives at most ${formatCount(runLettersMax)} dead letters. Run the command again for the rest.`)
   return isCut ? exitCodes.failed : exitCodes.ok
 }
 
@@ -101,11 +102,11 @@ interface Tally {
 function tell(terminal: Terminal, tally: Tally, ms: number): void {
   const { matched, redriven, dropped, gone, unknown, left } = tally
   terminal.document(tally)
-  terminal.print(`${count(redriven)} of ${counted(matched, 'dead letter')} queued again in ${duration(ms)}.`)
-  if (dropped > 0) terminal.print(`${count(dropped)} dropped instead: the id has since been resent, and an id is applied once.`)
-  if (gone > 0) terminal.print(`${count(gone)} already removed, by another run or by a request whose response was lost.`)
-  if (unknown > 0) terminal.print(`${count(unknown)} got no response: each is either queued or still a dead letter.`)
-  if (left > 0) terminal.print(`${count(left)} left as dead letters.`)
+  terminal.print(`${formatCount(redriven)} of ${pluralize(matched, 'dead letter')} queued again in ${formatDuration(ms)}.`)
+  if (dropped > 0) terminal.print(`${formatCount(dropped)} dropped instead: the id has since been resent, and an id is applied once.`)
+  if (gone > 0) terminal.print(`${formatCount(gone)} already removed, by another run or by a request whose response was lost.`)
+  if (unknown > 0) terminal.print(`${formatCount(unknown)} got no response: each is either queued or still a dead letter.`)
+  if (left > 0) terminal.print(`${formatCount(left)} left as dead letters.`)
   terminal.print(
     left + unknown > 0
       ? 'Run the command again to continue.'
@@ -183,7 +184,7 @@ class Run {
         throw new CliError(
           exitCodes.failed,
           'overloaded',
-          `The owner has had no free capacity for ${duration(this.#stalledMsMax)}. ${reason}`,
+          `The owner has had no free capacity for ${formatDuration(this.#stalledMsMax)}. ${reason}`,
         )
       this.#progress(matched, reason)
       if (ends.length === 0) await pause(retry.maxMs, this.#signal)
@@ -196,7 +197,7 @@ class Run {
   }
 
   #progress(matched: number, reason: string | null): void {
-    this.#now(`${count(matched - this.tally(matched).left)} of ${count(matched)}${reason === null ? '' : `. ${reason}`}`)
+    this.#now(`${formatCount(matched - this.tally(matched).left)} of ${formatCount(matched)}${reason === null ? '' : `. ${reason}`}`)
   }
 
   /** Says what goes on, now and then. */

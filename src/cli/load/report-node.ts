@@ -1,5 +1,6 @@
 /** Shows what a node did in a run to a person: what was measured, and beside it what the models say. */
-import { bytes, count, duration, percent, table, type Terminal } from '../terminal.ts'
+import { formatBytes, formatCount, formatDuration } from '../../std/format.ts'
+import { percent, table, type Terminal } from '../terminal.ts'
 import type { CacheFigures } from './cache-figures.ts'
 import type { CacheSample } from './node-watch.ts'
 import { type NodesFigures, whyUneven } from './nodes.ts'
@@ -13,18 +14,18 @@ export function printCache(terminal: Terminal, figures: CacheFigures, cache: Cac
   if (measured !== null) {
     print(terminal, [
       ['hit ratio', percent(measured.hitRatio), shown(predicted?.hitRatio, percent)],
-      ['reads per second', count(measured.readsPerSecond), ''],
+      ['reads per second', formatCount(measured.readsPerSecond), ''],
       ['loads per second', rate(measured.loadsPerSecond), shown(predicted?.loadsPerSecond, rate), 'left to the databases'],
       ['loads avoided per second', rate(measured.loadsAvoidedPerSecond), shown(predicted?.loadsAvoidedPerSecond, rate)],
-      ['time per load', duration(measured.loadMs), ''],
+      ['time per load', formatDuration(measured.loadMs), ''],
       ['invalidations per second', rate(measured.floorsRaisedPerSecond), '', 'through invalidates'],
     ])
     const facts = [
-      keys === null ? '' : `${count(keys)} different keys`,
-      ttlMs === null ? '' : `kept for ${duration(ttlMs)}`,
-      room === null ? '' : `room for ${count(room)}`,
-      cache === null ? '' : `${count(cache.entries)} cached now (${bytes(cache.bytes)})`,
-      measured.evictions === 0 ? '' : `${count(measured.evictions)} evicted`,
+      keys === null ? '' : `${formatCount(keys)} different keys`,
+      ttlMs === null ? '' : `kept for ${formatDuration(ttlMs)}`,
+      room === null ? '' : `room for ${formatCount(room)}`,
+      cache === null ? '' : `${formatCount(cache.entries)} cached now (${formatBytes(cache.bytes)})`,
+      measured.evictions === 0 ? '' : `${formatCount(measured.evictions)} evicted`,
     ]
     terminal.print(`  ${terminal.style('dim', facts.filter((fact) => fact !== '').join(', '))}`)
   }
@@ -36,17 +37,22 @@ export function printQueue(terminal: Terminal, figures: QueueFigures, closed: bo
   const { measured, predicted, why, capacityPerSecond, batchTime, batchCommandsMax } = figures
   title(terminal, 'Queue', true)
   print(terminal, [
-    ['commands received per second', count(measured.arrivalPerSecond), ''],
+    ['commands received per second', formatCount(measured.arrivalPerSecond), ''],
     [
       'commands served per second',
-      count(measured.servedPerSecond),
-      capacityPerSecond === null ? '' : `≤ ${count(capacityPerSecond)}`,
-      capacityPerSecond === null ? '' : `batches of ${count(batchCommandsMax)}`,
+      formatCount(measured.servedPerSecond),
+      capacityPerSecond === null ? '' : `≤ ${formatCount(capacityPerSecond)}`,
+      capacityPerSecond === null ? '' : `batches of ${formatCount(batchCommandsMax)}`,
     ],
     ['commands in a batch', decimal(measured.batchCommands), shown(predicted?.batchCommands, decimal)],
-    ['time per batch', duration(measured.batchMs), batchTime === null ? '' : shown(predicted?.batchMs, duration), partsOf(batchTime)],
-    ['wait of its oldest command', duration(measured.oldestWaitMs), shown(predicted?.oldestWaitMs, duration)],
-    ['from acceptance to the outcome', duration(measured.totalMs), shown(predicted?.totalMs, duration)],
+    [
+      'time per batch',
+      formatDuration(measured.batchMs),
+      batchTime === null ? '' : shown(predicted?.batchMs, formatDuration),
+      partsOf(batchTime),
+    ],
+    ['wait of its oldest command', formatDuration(measured.oldestWaitMs), shown(predicted?.oldestWaitMs, formatDuration)],
+    ['from acceptance to the outcome', formatDuration(measured.totalMs), shown(predicted?.totalMs, formatDuration)],
     ['commands in flight', decimal(measured.inFlight), shown(predicted?.inFlight, decimal)],
     ...(measured.queuedOnDisk === null || measured.queuedOnDisk === 0
       ? []
@@ -65,8 +71,8 @@ export function printNodes(terminal: Terminal, figures: NodesFigures): void {
     terminal,
     measured.map(({ name, owner, requests, edgesBusy, ownerBusy }) => [
       name,
-      count(requests),
-      count(predicted.requests),
+      formatCount(requests),
+      formatCount(predicted.requests),
       [busy('HTTP', edgesBusy), owner ? busy('owner', ownerBusy) : ''].filter((part) => part !== '').join(', '),
     ]),
   )
@@ -93,9 +99,9 @@ function shown(value: number | undefined, as: (value: number) => string): string
 }
 
 function partsOf(time: QueueFigures['batchTime']): string {
-  return time === null ? '' : `${duration(time.fixedMs)} + ${duration(time.commandMs)} each`
+  return time === null ? '' : `${formatDuration(time.fixedMs)} + ${formatDuration(time.commandMs)} each`
 }
 
 /** Few of them with a decimal, many without. */
-const rate = (value: number): string => (value < 100 ? decimal(value) : count(value))
-const decimal = (value: number): string => (value < 100 ? value.toFixed(1) : count(value))
+const rate = (value: number): string => (value < 100 ? decimal(value) : formatCount(value))
+const decimal = (value: number): string => (value < 100 ? value.toFixed(1) : formatCount(value))

@@ -1,5 +1,6 @@
 /** Shows the requests of a load run to a person: what was answered, how fast, and the shape of the latency. */
-import { count, duration, percent, table, type Terminal } from '../terminal.ts'
+import { formatCount, formatDuration } from '../../std/format.ts'
+import { percent, table, type Terminal } from '../terminal.ts'
 import { type CodeCounts, type HistogramBar, type Latency, type LoadSummary, type ReadSummary, total } from './tally.ts'
 
 const barWidth = 40
@@ -11,7 +12,7 @@ export function printSummary(terminal: Terminal, summary: LoadSummary): void {
   terminal.print(terminal.style('bold', 'Answers'))
   const rows: string[][] = []
   const row = (name: string, code: string, value: number): void => {
-    if (value > 0 || name === 'committed') rows.push([name, code, count(value), percent(value / commands)])
+    if (value > 0 || name === 'committed') rows.push([name, code, formatCount(value), percent(value / commands)])
   }
   const rowsOf = (name: string, counts: CodeCounts): void => {
     for (const [code, value] of Object.entries(counts)) row(name, code, value)
@@ -26,16 +27,16 @@ export function printSummary(terminal: Terminal, summary: LoadSummary): void {
 
   terminal.print()
   terminal.print(
-    `  ${count(answered)} commands answered in ${duration(summary.elapsedMs)}: ${terminal.style('bold', `${count(summary.throughput)} per second`)}`,
+    `  ${formatCount(answered)} commands answered in ${formatDuration(summary.elapsedMs)}: ${terminal.style('bold', `${formatCount(summary.throughput)} per second`)}`,
   )
-  const retries = Object.entries(summary.retries).map(([code, value]) => `${count(value)} × ${code}`)
+  const retries = Object.entries(summary.retries).map(([code, value]) => `${formatCount(value)} × ${code}`)
   if (retries.length > 0) terminal.print(`  resent: ${retries.join(', ')}`)
   const { repeats } = summary
   if (repeats.sent > 0) {
     const verdict =
-      repeats.different > 0 ? terminal.style('red', `${count(repeats.different)} answered differently`) : 'none answered differently'
+      repeats.different > 0 ? terminal.style('red', `${formatCount(repeats.different)} answered differently`) : 'none answered differently'
     terminal.print(
-      `  repeated with the same key: ${count(repeats.sent)}, ${count(repeats.same)} answered alike, ${verdict}${repeats.open > 0 ? `, ${count(repeats.open)} not comparable` : ''}`,
+      `  repeated with the same key: ${formatCount(repeats.sent)}, ${formatCount(repeats.same)} answered alike, ${verdict}${repeats.open > 0 ? `, ${formatCount(repeats.open)} not comparable` : ''}`,
     )
   }
   for (const { id, first, second } of summary.differences) {
@@ -52,9 +53,9 @@ export function printReads(terminal: Terminal, summary: ReadSummary): void {
   terminal.print()
   terminal.print(`${terminal.style('bold', 'Queries')}  ${query}`)
   const codes = (name: string, counts: CodeCounts): string[][] =>
-    Object.entries(counts).map(([code, value]) => [name, code, count(value), percent(value / requests)])
+    Object.entries(counts).map(([code, value]) => [name, code, formatCount(value), percent(value / requests)])
   const rows = [
-    ['answered', '', count(answers.answered), percent(answers.answered / requests)],
+    ['answered', '', formatCount(answers.answered), percent(answers.answered / requests)],
     ...codes('problem', answers.problem),
     ...codes('no answer', answers.transport),
   ]
@@ -62,9 +63,9 @@ export function printReads(terminal: Terminal, summary: ReadSummary): void {
   terminal.print()
   const answered = requests - total(answers.transport)
   terminal.print(
-    `  ${count(answered)} queries answered in ${duration(elapsedMs)}: ${terminal.style('bold', `${count(throughput)} per second`)}`,
+    `  ${formatCount(answered)} queries answered in ${formatDuration(elapsedMs)}: ${terminal.style('bold', `${formatCount(throughput)} per second`)}`,
   )
-  const retries = Object.entries(summary.retries).map(([code, value]) => `${count(value)} × ${code}`)
+  const retries = Object.entries(summary.retries).map(([code, value]) => `${formatCount(value)} × ${code}`)
   if (retries.length > 0) terminal.print(`  resent: ${retries.join(', ')}`)
   printLatency(terminal, 'Latency of queries', summary)
 }
@@ -79,7 +80,7 @@ function printLatency(
   terminal.print(terminal.style('bold', title))
   const { p50, p90, p99, p999, max } = latencyMs
   terminal.print(
-    `  ${[['p50', p50] as const, ['p90', p90] as const, ['p99', p99] as const, ['p99.9', p999] as const, ['max', max] as const].map(([name, value]) => `${terminal.style('dim', name)} ${duration(value)}`).join('   ')}`,
+    `  ${[['p50', p50] as const, ['p90', p90] as const, ['p99', p99] as const, ['p99.9', p999] as const, ['max', max] as const].map(([name, value]) => `${terminal.style('dim', name)} ${formatDuration(value)}`).join('   ')}`,
   )
   terminal.print()
   const most = Math.max(...histogram.map((bar) => bar.count))
@@ -87,7 +88,7 @@ function printLatency(
     const length = Math.round((bar.count / most) * barWidth)
     return [
       `≤ ${bar.upToMs >= 1000 ? `${bar.upToMs / 1000} s` : `${bar.upToMs} ms`}`,
-      count(bar.count),
+      formatCount(bar.count),
       bar.count === 0 ? '' : '█'.repeat(length) || '▏',
     ]
   })

@@ -1,13 +1,14 @@
 /** Runs a load and shows it: what `headrace load` does. */
 import { randomBytes } from 'node:crypto'
 import { type OldLoadFlags, withoutOldLoadFlags } from '../../deprecated/cli/load.ts'
+import { formatCount, formatDuration, pluralize } from '../../std/format.ts'
 import { createRandom, type Random } from '../../std/random.ts'
 import { interruption } from '../end-of-life.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import type { HeaderFields } from '../flags.ts'
 import { showProgress } from '../progress.ts'
 import { refuseTenant } from '../remote.ts'
-import { count, counted, duration, type Terminal } from '../terminal.ts'
+import type { Terminal } from '../terminal.ts'
 import { cacheFigures } from './cache-figures.ts'
 import { type LoadEnd, runLoad } from './engine.ts'
 import { expressionInputs, type InputFlags, inputsOf, type NextInput } from './inputs.ts'
@@ -92,14 +93,14 @@ export async function load(terminal: Terminal, flags: LoadFlags, command: string
     const [tally, readTally] = [new Tally(), new Tally()]
     const startedAt = performance.now()
     const elapsed = (): string =>
-      options.duration === undefined ? '' : `${duration(performance.now() - startedAt)} of ${duration(options.duration)}`
+      options.duration === undefined ? '' : `${formatDuration(performance.now() - startedAt)} of ${formatDuration(options.duration)}`
     // What one of several nodes tells of itself says nothing of the others.
     watch = sides.length === 1 ? await NodeWatch.begin(sides[0] as Transport) : null
     const nodesWatch = await NodesWatch.begin({ url: options.url[0] as string, adminToken: process.env['HEADRACE_ADMIN_TOKEN'] })
     const progress = showProgress(terminal, 'sent', requests === undefined ? null : requests * each, () => ({
       done: tally.answered + readTally.answered,
       p99Ms: (command === null ? readTally : tally).percentile(99),
-      remark: [elapsed(), tally.retries > 0 ? `${count(tally.retries)} resent` : ''].filter((part) => part !== '').join('  '),
+      remark: [elapsed(), tally.retries > 0 ? `${formatCount(tally.retries)} resent` : ''].filter((part) => part !== '').join('  '),
     }))
     const isQuery = (index: number): boolean => command === null || index % each !== 0
     const end = await runLoad({
@@ -236,16 +237,16 @@ function nextOf(inputs: NextInput | null, reads: Reads | null, each: number, isQ
 
 function named({ command, query, perCommand }: Mix): string {
   if (command === null) return query ?? ''
-  return query === null ? command : `${command} and ${count(perCommand)} × ${query}`
+  return query === null ? command : `${command} and ${formatCount(perCommand)} × ${query}`
 }
 
 function saidOf({ rate, connections, duration: length, repeat }: LoadFlags, bulk: number | undefined, { command }: Mix): string {
   return [
     rate === undefined
-      ? `closed loop, ${counted(connections, 'connection')}`
-      : `open loop, ${counted(rate, command === null ? 'query' : 'command', command === null ? 'queries' : 'commands')} a second over at most ${counted(connections, 'connection')}`,
-    bulk === undefined ? '' : `${counted(bulk, 'command')} in a request`,
-    length === undefined ? '' : `for ${duration(length)}`,
+      ? `closed loop, ${pluralize(connections, 'connection')}`
+      : `open loop, ${pluralize(Math.round(rate), command === null ? 'query' : 'command', command === null ? 'queries' : 'commands')} a second over at most ${pluralize(connections, 'connection')}`,
+    bulk === undefined ? '' : `${pluralize(bulk, 'command')} in a request`,
+    length === undefined ? '' : `for ${formatDuration(length)}`,
     repeat === 0 ? '' : `${Math.round(repeat * 100)} % sent twice`,
   ]
     .filter((part) => part !== '')

@@ -5,7 +5,7 @@ import { headrace, onlyDocument } from '../../../test/cli/headrace.ts'
 import { root } from '../../../test/structure/tree.ts'
 import { limitTable } from '../../app/options.ts'
 import { defaultPerSecond, homeKinds, outcomeCosts, outcomesWarnShare, smallResultBytes } from '../../models/room.ts'
-import { count } from '../terminal.ts'
+import { formatCount } from '../../std/format.ts'
 import { homeTitles, type RoomPlan, roomPlanOf, roomRows } from './room.ts'
 
 const dayMs = limitTable.outcomeRetentionMs.default
@@ -47,13 +47,13 @@ test('plans without a load run, and beside the plan of nodes', async () => {
 // After a change of the model: npm test -- src/cli/plan/room -u
 test('the table in docs/operate/production.md is what the model gives', async () => {
   const columns = homeKinds.flatMap((home) =>
-    [100, 1_000, 10_000].map((rate) => ({ title: `${homeTitles[home]}, ${count(rate)}`, plan: roomPlanOf(rate, dayMs, 0)[home] })),
+    [100, 1_000, 10_000].map((rate) => ({ title: `${homeTitles[home]}, ${formatCount(rate)}`, plan: roomPlanOf(rate, dayMs, 0)[home] })),
   )
   const rows = [
     ['home, commands per second', ...columns.map(({ title }) => title)],
     ['---', ...columns.map(() => '---:')],
     ...roomRows.map(([title, cell]) => [title, ...columns.map(({ plan }) => cell(plan) ?? '–')]),
-    ['`outcomesMax`', ...columns.map(({ plan: { options } }) => (options.outcomesMax ? count(options.outcomesMax) : 'default'))],
+    ['`outcomesMax`', ...columns.map(({ plan: { options } }) => (options.outcomesMax ? formatCount(options.outcomesMax) : 'default'))],
   ]
   const file = join(root, 'docs/operate/production.md')
   const [before, after] = readFileSync(file, 'utf8').split(/^\| home, commands per second .*\n(?:\|.*\n)*/m)

@@ -1,7 +1,8 @@
 /** The room that a rate needs on each kind of home (`models/room.ts`), and the options to set for it. */
 import { limitTable } from '../../app/options.ts'
 import { type HomeKind, homeKinds, outcomesMaxFor, outcomesWarnShare, type Room, roomFor } from '../../models/room.ts'
-import { bytes, count, counted, duration, table, type Terminal } from '../terminal.ts'
+import { formatBytes, formatCount, formatDuration, formatPeriod } from '../../std/format.ts'
+import { table, type Terminal } from '../terminal.ts'
 
 const optionNames = ['outcomesMax', 'outcomeRetentionMs', 'resultBytesMax'] as const
 
@@ -32,15 +33,15 @@ export const homeTitles: Readonly<Record<HomeKind, string>> = { sqlite: 'SQLite'
 
 /** What is shown of a home, here and in the manual; null where a home has no such thing. */
 export const roomRows: readonly (readonly [title: string, cell: (plan: HomePlan) => string | null])[] = [
-  ['stored outcomes', ({ outcomes }) => count(outcomes)],
-  ['disk', ({ diskBytes }) => bytes(diskBytes)],
-  ['memory per node', ({ memoryBytes }) => bytes(memoryBytes)],
-  ['memory at startup', ({ startMemoryBytes }) => bytes(startMemoryBytes)],
-  ['time to load the ids', ({ startMs }) => (startMs < 1_000 ? 'under 1 s' : duration(startMs))],
-  ['WAL per second', ({ server }) => server && bytes(server.walBytesPerSecond)],
-  ['WAL per day', ({ server }) => server && bytes(server.walBytesPerDay)],
+  ['stored outcomes', ({ outcomes }) => formatCount(outcomes)],
+  ['disk', ({ diskBytes }) => formatBytes(diskBytes)],
+  ['memory per node', ({ memoryBytes }) => formatBytes(memoryBytes)],
+  ['memory at startup', ({ startMemoryBytes }) => formatBytes(startMemoryBytes)],
+  ['time to load the ids', ({ startMs }) => (startMs < 1_000 ? 'under 1 s' : formatDuration(startMs))],
+  ['WAL per second', ({ server }) => server && formatBytes(server.walBytesPerSecond)],
+  ['WAL per day', ({ server }) => server && formatBytes(server.walBytesPerDay)],
   ['max_wal_size', ({ server }) => server && `${server.maxWalBytes / 1024 ** 3}GB`],
-  ['server cache', ({ server }) => server && bytes(server.cacheBytes)],
+  ['server cache', ({ server }) => server && formatBytes(server.cacheBytes)],
 ]
 
 export function printRoom(terminal: Terminal, plan: RoomPlan): void {
@@ -52,7 +53,7 @@ export function printRoom(terminal: Terminal, plan: RoomPlan): void {
     ...options.map((name) => [terminal.style('bold', `set ${name}`), ...homes.map((home) => String(home.options[name] ?? 'default'))]),
   ]
   terminal.print(
-    `  At this rate all day, with outcomes kept for ${lengthText(plan.retentionMs)} and results of ${bytes(plan.resultBytes)}:`,
+    `  At this rate all day, with outcomes kept for ${formatPeriod(plan.retentionMs)} and results of ${formatBytes(plan.resultBytes)}:`,
   )
   terminal.print()
   for (const line of table(rows, ['left', 'right', 'right'])) terminal.print(line)
@@ -61,15 +62,4 @@ export function printRoom(terminal: Terminal, plan: RoomPlan): void {
   terminal.print("  The app's own rows and their WAL are not included. On SQLite, startup waits")
   terminal.print('  until the ids are loaded. On PostgreSQL, commands run meanwhile, but slowly.')
   terminal.print("  The server's cache holds the newest part of the outcome index.")
-}
-
-function lengthText(ms: number): string {
-  const units = [
-    ['day', 86_400_000],
-    ['hour', 3_600_000],
-    ['minute', 60_000],
-    ['second', 1_000],
-  ] as const
-  const unit = units.find(([, unitMs]) => ms % unitMs === 0)
-  return unit === undefined ? duration(ms) : counted(ms / unit[1], unit[0])
 }

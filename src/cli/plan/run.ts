@@ -5,10 +5,11 @@ import { limitTable } from '../../app/options.ts'
 import { predictLanes } from '../../models/batches.ts'
 import { smallResultBytes } from '../../models/room.ts'
 import { utf8Of } from '../../std/encoding.ts'
+import { formatCount, formatDuration, pluralize } from '../../std/format.ts'
 import { decoded, parseJson } from '../../std/json-input.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import type { NodesFigures } from '../load/nodes.ts'
-import { count, counted, duration, percent, table, type Terminal } from '../terminal.ts'
+import { percent, table, type Terminal } from '../terminal.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { nodeBusy, type Plan, planOf, type Rates } from './plan.ts'
 import { printRoom, type RoomPlan, roomPlanOf } from './room.ts'
@@ -58,7 +59,7 @@ export async function plan(terminal: Terminal, flags: PlanFlags, file: string | 
 
 function planRoom(terminal: Terminal, rate: number, room: RoomPlan): number {
   terminal.document({ ok: true, rate, room })
-  terminal.print(`For ${counted(rate, 'command')} a second`)
+  terminal.print(`For ${pluralize(Math.round(rate), 'command')} a second`)
   printTitle(terminal, 'Disk and memory')
   printRoom(terminal, room)
   printTitle(terminal, 'Nodes')
@@ -126,24 +127,24 @@ function ratesOf({ commands, reads, queue, nodes }: LoadDocument, file: string):
 function print(terminal: Terminal, { ok, rate, nodes, owner, waits, databases }: Plan, { rate: wanted, available }: PlanFlags): void {
   const what = owner === null ? 'queries' : 'commands'
   const most = wanted === undefined ? ', the highest rate before wait times climb' : ''
-  terminal.print(`For ${count(rate)} ${what} a second${owner === null ? '' : most}`)
+  terminal.print(`For ${formatCount(rate)} ${what} a second${owner === null ? '' : most}`)
 
   printTitle(terminal, 'Nodes')
   if (owner !== null && !ok) {
     terminal.print(`  ${terminal.style('red', 'No number of nodes is enough.')} One owner applies all commands of an app,`)
-    terminal.print(`  ${count(owner.mostPerSecond)} a second at most. For more, speed up load and save or split the app.`)
+    terminal.print(`  ${formatCount(owner.mostPerSecond)} a second at most. For more, speed up load and save or split the app.`)
   } else {
-    terminal.print(`  ${terminal.style('bold', counted(nodes.needed, 'node'))}, plus one spare in case a node is down.`)
-    terminal.print(`  Each node accepts ${count(nodes.eachPerSecond)} a second, with HTTP busy ${percent(nodeBusy)} of the time.`)
+    terminal.print(`  ${terminal.style('bold', pluralize(nodes.needed, 'node'))}, plus one spare in case a node is down.`)
+    terminal.print(`  Each node accepts ${formatCount(nodes.eachPerSecond)} a second, with HTTP busy ${percent(nodeBusy)} of the time.`)
   }
 
   if (owner !== null) {
     printTitle(terminal, 'Waiting')
     terminal.print(
-      `  Wait times climb from ${terminal.style('bold', count(owner.waitsClimbFrom))} commands a second, with any number of nodes:`,
+      `  Wait times climb from ${terminal.style('bold', formatCount(owner.waitsClimbFrom))} commands a second, with any number of nodes:`,
     )
-    terminal.print(`  one owner applies all commands, ${count(owner.mostPerSecond)} a second at most.`)
-    const rows = waits.map(({ perSecond, ms }) => [count(perSecond), duration(ms), perSecond === rate ? '← planned' : ''])
+    terminal.print(`  one owner applies all commands, ${formatCount(owner.mostPerSecond)} a second at most.`)
+    const rows = waits.map(({ perSecond, ms }) => [formatCount(perSecond), formatDuration(ms), perSecond === rate ? '← planned' : ''])
     for (const line of table(rows, ['right', 'right'])) terminal.print(line)
   }
 
@@ -151,9 +152,9 @@ function print(terminal: Terminal, { ok, rate, nodes, owner, waits, databases }:
   terminal.print('  A command needs all of its databases.')
   terminal.print(`  If each is up ${share(available)} of the time, the app's availability is:`)
   const rows = databases.map(({ databases: number, available: left }) => [
-    counted(number, 'database'),
+    pluralize(number, 'database'),
     share(left),
-    `${duration((1 - left) * monthMs)} down per month`,
+    `${formatDuration((1 - left) * monthMs)} down per month`,
   ])
   for (const line of table(rows, ['left', 'right', 'left'])) terminal.print(line)
 }

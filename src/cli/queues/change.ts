@@ -1,8 +1,9 @@
 /** What `headrace queue pause`, `resume`, `cancel`, `delay`, `purge` and `redrive` do. */
 import type { QueueTopic } from '../../queue/contract.ts'
+import { formatCount, pluralize } from '../../std/format.ts'
 import { confirmed } from '../confirm.ts'
 import { CliError, exitCodes } from '../exit.ts'
-import { count, counted, type Terminal } from '../terminal.ts'
+import type { Terminal } from '../terminal.ts'
 import { openGroup, type QueueFlags, withQueues } from './engine.ts'
 import { command } from './command.ts'
 
@@ -71,16 +72,16 @@ export function purge(terminal: Terminal, flags: PurgeFlags, name: string): Prom
     if (dead === true) return dropLetters(terminal, topic, group, ids, yes, command(flags, group, ['peek', name, '--dead']))
     const { depth } = await totals(topic, group)
     if (depth === 0) return nothing(terminal, { topic: name, group, purged: 0 }, `No messages are waiting for ${group} of ${name}.`)
-    const what = `Purge ${counted(depth, 'message')} that ${depth === 1 ? 'is waiting' : 'are waiting'} for ${group} of ${name}`
+    const what = `Purge ${pluralize(depth, 'message')} that ${depth === 1 ? 'is waiting' : 'are waiting'} for ${group} of ${name}`
     if (!(await confirmed(terminal, { what, yes }))) return exitCodes.failed
     const purged = await topic.purge(group)
     const left = await totals(topic, group)
     terminal.document({ topic: name, group, purged, left: left.depth, delayed: left.delayed, dead: left.dead })
-    terminal.print(`Purged ${counted(purged, 'message')} of ${name} for ${group}.`)
+    terminal.print(`Purged ${pluralize(purged, 'message')} of ${name} for ${group}.`)
     const stay = [
-      left.depth === 0 ? '' : `${count(left.depth)} newly arrived or held by a consumer`,
-      left.delayed === 0 ? '' : `${count(left.delayed)} delayed`,
-      left.dead === 0 ? '' : `${counted(left.dead, 'dead letter')} (purge --dead drops them)`,
+      left.depth === 0 ? '' : `${formatCount(left.depth)} newly arrived or held by a consumer`,
+      left.delayed === 0 ? '' : `${formatCount(left.delayed)} delayed`,
+      left.dead === 0 ? '' : `${pluralize(left.dead, 'dead letter')} (purge --dead drops them)`,
     ].filter((text) => text !== '')
     if (stay.length > 0) terminal.print(`Remaining: ${stay.join(', ')}.`)
     return exitCodes.ok
@@ -98,12 +99,12 @@ async function dropLetters(
   const letters = ids ?? (await allLetters(topic, group))
   const where = `${group} of ${topic.name}`
   if (letters.length === 0) return nothing(terminal, { topic: topic.name, group, dropped: 0 }, `${where} has no dead letters.`)
-  if (!(await confirmed(terminal, { what: `Drop ${counted(letters.length, 'dead letter')} of ${where}`, yes }))) return exitCodes.failed
+  if (!(await confirmed(terminal, { what: `Drop ${pluralize(letters.length, 'dead letter')} of ${where}`, yes }))) return exitCodes.failed
   let dropped = 0
   for (const part of parts(letters)) dropped += await topic.drop({ group, letters: part })
   const { dead } = await totals(topic, group)
   terminal.document({ topic: topic.name, group, dropped, dead })
-  terminal.print(`Dropped ${counted(dropped, 'dead letter')} of ${where}.${dead === 0 ? '' : ` ${count(dead)} left.`}`)
+  terminal.print(`Dropped ${pluralize(dropped, 'dead letter')} of ${where}.${dead === 0 ? '' : ` ${formatCount(dead)} left.`}`)
   return ids === undefined ? exitCodes.ok : verdict(terminal, dropped, ids, look)
 }
 
@@ -134,7 +135,7 @@ export function redrive(terminal: Terminal, flags: RedriveFlags, name: string): 
     terminal.print(
       letters.length === 0
         ? `${where} has no dead letters.`
-        : `Redriven: ${counted(redriven, 'dead letter')} of ${where}, in the order of their first publication.${dead === 0 ? '' : ` ${count(dead)} left.`}`,
+        : `Redriven: ${pluralize(redriven, 'dead letter')} of ${where}, in the order of their first publication.${dead === 0 ? '' : ` ${formatCount(dead)} left.`}`,
     )
     return ids === undefined ? exitCodes.ok : verdict(terminal, redriven, ids, command(flags, group, ['peek', name, '--dead']))
   })
@@ -147,8 +148,8 @@ export function cancel(terminal: Terminal, flags: CancelFlags, name: string): Pr
     const ids = new Set(flags.id)
     const cancelled = await topic.cancel([...ids])
     terminal.document({ topic: name, cancelled })
-    terminal.print(`Cancelled ${counted(cancelled, 'message')} of ${name}.`)
-    if (cancelled < ids.size) terminal.note(`${count(ids.size - cancelled)} not found: already handled, or held by a consumer.`)
+    terminal.print(`Cancelled ${pluralize(cancelled, 'message')} of ${name}.`)
+    if (cancelled < ids.size) terminal.note(`${formatCount(ids.size - cancelled)} not found: already handled, or held by a consumer.`)
     return cancelled === ids.size ? exitCodes.ok : exitCodes.failed
   })
 }
@@ -170,7 +171,7 @@ function verdict(terminal: Terminal, done: number, ids: readonly string[], look:
   const asked = new Set(ids).size
   if (done === asked) return exitCodes.ok
   terminal.note(
-    `Skipped ${asked - done} of ${counted(asked, 'id')}: either not a dead letter of this group, or a dead letter (id-repeated) that is waiting for another message with its id. To list the dead letters: ${look}`,
+    `Skipped ${asked - done} of ${pluralize(asked, 'id')}: either not a dead letter of this group, or a dead letter (id-repeated) that is waiting for another message with its id. To list the dead letters: ${look}`,
   )
   return exitCodes.failed
 }

@@ -1,8 +1,9 @@
 /** What `headrace queue ls` shows. */
 import { partitionName, type QueueTopic } from '../../queue/contract.ts'
 import { pause } from '../../std/backoff.ts'
+import { formatCount, formatDuration, pluralize } from '../../std/format.ts'
 import { CliError, exitCodes } from '../exit.ts'
-import { type Align, count, counted, duration, isUnread, table, type Terminal } from '../terminal.ts'
+import { type Align, isUnread, table, type Terminal } from '../terminal.ts'
 import { openTopics, type QueueFlags, withQueues } from './engine.ts'
 import { type GroupRow, groupRows, type Look, look, type PartitionRow, partitionRows, type Rates } from './look.ts'
 
@@ -69,7 +70,7 @@ function show(terminal: Terminal, rows: readonly PartitionRow[], perPartition: b
   const topics = new Set(rows.map(({ topic }) => topic)).size
   terminal.print()
   terminal.print(
-    `${counted(topics, 'topic')}, ${counted(groups.length, 'group')}.${perPartition ? '' : ' --partitions shows them by partition.'}`,
+    `${pluralize(topics, 'topic')}, ${pluralize(groups.length, 'group')}.${perPartition ? '' : ' --partitions shows them by partition.'}`,
   )
 }
 
@@ -117,10 +118,10 @@ function columnsOf<Row>(terminal: Terminal, rows: readonly Row[], columns: reado
 }
 
 const depthColumns = (terminal: Terminal): Column<Depths>[] => [
-  ['depth', 'right', ({ depth }) => count(depth)],
-  ['delayed', 'right', ({ delayed }) => count(delayed)],
-  ['dead', 'right', ({ dead }) => (dead === 0 ? '0' : terminal.style('yellow', count(dead)))],
-  ['oldest', 'right', ({ oldestAgeMs }) => (oldestAgeMs === null ? '–' : duration(oldestAgeMs))],
+  ['depth', 'right', ({ depth }) => formatCount(depth)],
+  ['delayed', 'right', ({ delayed }) => formatCount(delayed)],
+  ['dead', 'right', ({ dead }) => (dead === 0 ? '0' : terminal.style('yellow', formatCount(dead)))],
+  ['oldest', 'right', ({ oldestAgeMs }) => (oldestAgeMs === null ? '–' : formatDuration(oldestAgeMs))],
 ]
 
 /** Rates in and out where the engine tells them; else how fast it grows; nothing after a single look. */
@@ -137,7 +138,7 @@ function rateColumns(rows: readonly Rates[]): Column<Rates>[] {
 
 function rate(perSecond: number | null): string {
   if (perSecond === null) return '–'
-  return Math.abs(perSecond) >= 10 || Number.isInteger(perSecond) ? count(perSecond) : perSecond.toFixed(1)
+  return Math.abs(perSecond) >= 10 || Number.isInteger(perSecond) ? formatCount(perSecond) : perSecond.toFixed(1)
 }
 
 function remark(terminal: Terminal, { paused, depth }: Depths, unconsumed: boolean): string {

@@ -1,10 +1,11 @@
 /** What `headrace queue peek` shows: what comes next, or what died. Nothing is taken. */
 import { HeadraceError } from '../../std/errors.ts'
+import { formatDuration, pluralize } from '../../std/format.ts'
 import { shellWord } from '../../std/shell.ts'
 import { type DeadMessage, partitionName, type QueueMessage, type QueueTopic } from '../../queue/contract.ts'
 import { allPartitions } from '../../queue/partition.ts'
 import { CliError, exitCodes } from '../exit.ts'
-import { type Align, counted, duration, shortened, table, type Terminal, widthOf } from '../terminal.ts'
+import { type Align, shortened, table, type Terminal, widthOf } from '../terminal.ts'
 import { command } from './command.ts'
 import { openGroup, type QueueFlags, withQueues } from './engine.ts'
 
@@ -57,11 +58,11 @@ async function messages(
   const again = next.some(({ redriven }) => redriven > 0)
   const rows = next.map((message) => [
     partitionName(message.partition),
-    delayed ? duration(Math.max(0, (message.availableAt ?? 0) - Date.now())) : String(message.position),
+    delayed ? formatDuration(Math.max(0, (message.availableAt ?? 0) - Date.now())) : String(message.position),
     shortened(message.key, keyCharacters),
     shortened(message.id, idCharacters),
     age(message.publishedAt),
-    ...(again ? [message.redriven === 0 ? '' : counted(message.redriven, 'time')] : []),
+    ...(again ? [message.redriven === 0 ? '' : pluralize(message.redriven, 'time')] : []),
   ])
   const bodies = next.map(({ body, malformed }) => (malformed === null ? body : `${malformed}: ${body}`))
   print(
@@ -73,7 +74,7 @@ async function messages(
     bodies,
   )
   terminal.print()
-  terminal.print(`${counted(next.length, 'message')} of ${topic.name} for ${group}; --json shows them in full.`)
+  terminal.print(`${pluralize(next.length, 'message')} of ${topic.name} for ${group}; --json shows them in full.`)
   return exitCodes.ok
 }
 
@@ -100,9 +101,9 @@ function notShown(topic: string, group: string, refusals: readonly HeadraceError
   const consumed = all('consumers').filter((each) => each > 0).length
   const intake = Math.max(...all('intake'))
   const known = [
-    `${counted(depth, 'message')} not yet delivered`,
-    ...(intake === 0 ? [] : [`${counted(intake, 'message')} in the intake`]),
-    consumed === 0 ? 'no consumer' : `the consumers of ${counted(consumed, 'partition')} may hold more`,
+    `${pluralize(depth, 'message')} not yet delivered`,
+    ...(intake === 0 ? [] : [`${pluralize(intake, 'message')} in the intake`]),
+    consumed === 0 ? 'no consumer' : `the consumers of ${pluralize(consumed, 'partition')} may hold more`,
   ]
   return new CliError(
     exitCodes.failed,
@@ -171,7 +172,7 @@ async function deadLetters(
   if (found.length > limit)
     terminal.print(`Showing the first ${limit}. Continue with --after ${shellWord(found[limit - 1]?.letter ?? '')}.`)
   else {
-    terminal.print(`${counted(letters.length, 'dead letter')} of ${topic.name} for ${group}.`)
+    terminal.print(`${pluralize(letters.length, 'dead letter')} of ${topic.name} for ${group}.`)
     terminal.print(`To redrive one: ${command(flags, group, ['redrive', topic.name, '--id', letters[0]?.letter ?? ''])}`)
   }
   return exitCodes.ok
@@ -195,4 +196,4 @@ function print(
   for (const line of table(whole, align)) terminal.print(line)
 }
 
-const age = (since: number): string => duration(Math.max(0, Date.now() - since))
+const age = (since: number): string => formatDuration(Math.max(0, Date.now() - since))

@@ -1,8 +1,9 @@
 /** What `headrace queue upgrade` does. */
 import { standardGroup } from '../../queue/contract.ts'
+import { pluralize } from '../../std/format.ts'
 import { confirmed } from '../confirm.ts'
 import { CliError, exitCodes } from '../exit.ts'
-import { counted, type Terminal } from '../terminal.ts'
+import type { Terminal } from '../terminal.ts'
 import { type QueueFlags, withQueues } from './engine.ts'
 
 export interface UpgradeFlags extends QueueFlags {
@@ -29,7 +30,7 @@ export function upgrade(terminal: Terminal, flags: UpgradeFlags, topic: string):
     terminal.print(
       queues === 0
         ? `The queues of ${whose} are up to date.`
-        : `Replaced ${counted(queues, 'queue')} of ${whose}, and moved ${counted(messages, 'message')}.`,
+        : `Replaced ${pluralize(queues, 'queue')} of ${whose}, and moved ${pluralize(messages, 'message')}.`,
     )
     return exitCodes.ok
   })

@@ -1,12 +1,13 @@
 /** What `headrace saga ls`, `show` and `redrive` do. */
 import { performance } from 'node:perf_hooks'
+import { formatCount, pluralize } from '../../std/format.ts'
 import { runIdPattern, type RunStatus } from '../../transaction/orchestrator/log-contract.ts'
 import { pause } from '../../std/backoff.ts'
 import { listRuns, redriveRun, type RunListing, showRun } from '../../transaction/orchestrator/inspect.ts'
 import type { SagaLog } from '../../transaction/orchestrator/log-contract.ts'
 import { confirmed } from '../confirm.ts'
 import { CliError, exitCodes } from '../exit.ts'
-import { count, counted, noteTrouble, type Terminal } from '../terminal.ts'
+import { noteTrouble, type Terminal } from '../terminal.ts'
 import { shellWord } from '../../std/shell.ts'
 import { type SagaFlags, withLog } from './open.ts'
 import { printRun, printRuns, summaryOf } from './show.ts'
@@ -91,7 +92,7 @@ export function redrive(terminal: Terminal, flags: RedriveFlags, ids: readonly s
       terminal.print('No run is parked.')
       return exitCodes.ok
     }
-    if (all && !(await confirmed(terminal, { what: `Resume ${counted(wanted.length, 'parked run')}`, yes }))) return exitCodes.failed
+    if (all && !(await confirmed(terminal, { what: `Resume ${pluralize(wanted.length, 'parked run')}`, yes }))) return exitCodes.failed
     const redriven: string[] = []
     let refused = 0
     for (const id of wanted) {
@@ -179,6 +180,6 @@ function unknown(id: string): CliError {
     exitCodes.failed,
     'saga-unknown',
     `There is no run ${JSON.stringify(id)} in this log.`,
-    `headrace saga ls lists parked runs and runs in progress. A finished run is deleted after retentionMs.${runIdPattern.test(id) ? '' : ` An id has at most ${count(128)} visible ASCII characters.`}`,
+    `headrace saga ls lists parked runs and runs in progress. A finished run is deleted after retentionMs.${runIdPattern.test(id) ? '' : ` An id has at most ${formatCount(128)} visible ASCII characters.`}`,
   )
 }

@@ -1,6 +1,7 @@
 /** How runs look to a person. */
+import { formatDuration, pluralize } from '../../std/format.ts'
 import type { RunListing, RunStory } from '../../transaction/orchestrator/inspect.ts'
-import { counted, duration, shortened, type Style, table, type Terminal } from '../terminal.ts'
+import { shortened, type Style, table, type Terminal } from '../terminal.ts'
 import { shellOperand } from '../../std/shell.ts'
 import { type JournalLine, journalLines } from './journal.ts'
 
@@ -106,10 +107,10 @@ export function summaryOf(runs: readonly RunListing[]): string {
     const count = runs.filter((run) => run.status === status).length
     return count === 0 ? [] : [`${count} ${status}`]
   })
-  return `${counted(runs.length, 'run')}: ${parts.join(', ')}`
+  return `${pluralize(runs.length, 'run')}: ${parts.join(', ')}`
 }
 
 const kindName = (kind: string, name: string): string => (kind === 'saga' ? name : `${name} (${kind})`)
 const at = (ms: number): string => new Date(ms).toISOString()
-const ageOf = (since: number): string => duration(Math.max(0, Date.now() - since))
+const ageOf = (since: number): string => formatDuration(Math.max(0, Date.now() - since))
 const cut = (text: string): string => shortened(text, textMax)

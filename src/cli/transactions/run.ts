@@ -1,13 +1,14 @@
 /** What `headrace tx ls`, `show` and `resolve` do. */
 import { HeadraceError } from '../../std/errors.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
+import { pluralize } from '../../std/format.ts'
 import type { Deployment } from '../../transaction/deployment.ts'
 import { type Doubt, type DoubtVerdict, resolveDoubt, showDoubt } from '../../transaction/doubts.ts'
 import { parseGid } from '../../transaction/gid.ts'
 import { confirmed } from '../confirm.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import type { DatabaseFlags } from '../participants.ts'
-import { counted, type Terminal } from '../terminal.ts'
+import type { Terminal } from '../terminal.ts'
 import { adviceOn } from './advice.ts'
 import { printAway, printBranches, printDoubt, printDoubts } from './show.ts'
 import { openDeployments, type OpenOptions, type Deployments } from './deployments.ts'
@@ -39,7 +40,7 @@ export async function list(terminal: Terminal, flags: ListFlags): Promise<number
     printAway(terminal, away)
     if (doubts.length > 0)
       terminal.print(
-        `${terminal.style('bold', counted(doubts.length, 'transaction'))} in doubt. headrace tx show <gid> shows the evidence.`,
+        `${terminal.style('bold', pluralize(doubts.length, 'transaction'))} in doubt. headrace tx show <gid> shows the evidence.`,
       )
     else if (away.length === 0) terminal.print(terminal.style('green', `Nothing in doubt in ${deployments.databases.join(', ')}.`))
     else terminal.print('Nothing in doubt in the databases that answered.')

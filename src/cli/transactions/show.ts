@@ -1,7 +1,8 @@
 /** How doubts look to a person. */
+import { formatDuration } from '../../std/format.ts'
 import type { Doubt, DoubtBranch, DoubtState, DoubtVerdict } from '../../transaction/doubts.ts'
 import { parseGid } from '../../transaction/gid.ts'
-import { duration, type Style, table, type Terminal } from '../terminal.ts'
+import { type Style, table, type Terminal } from '../terminal.ts'
 import { shellWord } from '../../std/shell.ts'
 import { type Advice, mayHaveEnded } from './advice.ts'
 import type { Away } from './deployments.ts'
@@ -122,5 +123,5 @@ const at = (ms: number): string => new Date(ms).toISOString()
 
 /** By the clock of this machine against that of the database. */
 function ageOf(since: number | null): string {
-  return since === null ? '–' : duration(Math.max(0, Date.now() - since))
+  return since === null ? '–' : formatDuration(Math.max(0, Date.now() - since))
 }

@@ -1,9 +1,10 @@
 /** How the transactions of a running node went, with the model beside them: what `headrace tx stats` does. */
 import { measuredShare, type Share, successOfTry, successWithRetries } from '../../models/success.ts'
+import { formatCount } from '../../std/format.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import { type MetricSample, samplesIn } from '../metrics-text.ts'
 import { askNode } from '../remote.ts'
-import { count, percent, table, type Terminal } from '../terminal.ts'
+import { percent, table, type Terminal } from '../terminal.ts'
 
 export interface StatsFlags {
   readonly url: string
@@ -113,10 +114,10 @@ function print(terminal: Terminal, { databases, sets, protocols }: TransactionFi
   terminal.print(terminal.style('bold', 'Success of transactions'))
   const rows = sets.map((set) => [
     set.databases.join(' + '),
-    count(set.attempts),
+    formatCount(set.attempts),
     shown(set.measuredTry),
     exact(set.predictedTry),
-    count(set.transactions),
+    formatCount(set.transactions),
     shown(set.measured),
     exact(set.predicted),
   ])
@@ -126,8 +127,8 @@ function print(terminal: Terminal, { databases, sets, protocols }: TransactionFi
   terminal.print(terminal.style('bold', 'Failed attempts by cause'))
   const ends = databases.map(({ database, attempts, failures, success }) => [
     database,
-    count(attempts),
-    ...['statement', 'prepare', 'commit'].map((kind) => count(failures[kind] ?? 0)),
+    formatCount(attempts),
+    ...['statement', 'prepare', 'commit'].map((kind) => formatCount(failures[kind] ?? 0)),
     exact(success),
   ])
   const endsHeading = dim(['database', 'attempts', 'statement', 'prepare', 'commit', 'success'])
@@ -136,8 +137,8 @@ function print(terminal: Terminal, { databases, sets, protocols }: TransactionFi
   const withdrawn = sets.reduce((total, each) => total + each.withdrawn, 0)
   terminal.print(
     `  ${Object.entries(protocols)
-      .map(([protocol, value]) => `${count(value)} ${protocol}`)
-      .join(', ')}${withdrawn > 0 ? `; ${count(withdrawn)} withdrawn by their callers, and not counted above` : ''}`,
+      .map(([protocol, value]) => `${formatCount(value)} ${protocol}`)
+      .join(', ')}${withdrawn > 0 ? `; ${formatCount(withdrawn)} withdrawn by their callers, and not counted above` : ''}`,
   )
 }
 

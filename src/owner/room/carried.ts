@@ -1,9 +1,9 @@
 /** Whether a machine carries the rate that the default options are made for, for the start and the doctor alike. */
 import type { Limits } from '../../app/options.ts'
 import type { HomeSpace } from '../../home/contract.ts'
-import { type Finding, finding, span } from '../../link/finding-contract.ts'
+import { type Finding, finding } from '../../link/finding-contract.ts'
 import { defaultPerSecond, type HomeKind, idsIn, outcomeCosts, roomFor } from '../../models/room.ts'
-import { byteText } from '../../std/byte-text.ts'
+import { formatBytes, formatElapsed } from '../../std/format.ts'
 import { memoryBytes } from '../../std/machine.ts'
 
 export interface Machine {
@@ -28,13 +28,13 @@ export function carried(machine: Machine, limits: Pick<Limits, 'outcomeRetention
     { name: 'disk', has: diskBytes, needs: needs.diskBytes, outcomes: (diskBytes ?? Infinity) / outcomeCosts[home].diskBytes },
     { name: 'memory', has: machine.memoryBytes, needs: needs.startMemoryBytes, outcomes: idsIn(machine.memoryBytes) },
   ].filter(({ outcomes }) => outcomes < needs.outcomes)
-  const kept = `around the clock, with outcomes kept for ${span(retentionMs)}`
+  const kept = `around the clock, with outcomes kept for ${formatElapsed(retentionMs)}`
   if (parts.length === 0) {
-    const unseen = diskBytes === null ? ` Home's database server needs ${byteText(needs.diskBytes)} of disk at that rate.` : ''
+    const unseen = diskBytes === null ? ` Home's database server needs ${formatBytes(needs.diskBytes)} of disk at that rate.` : ''
     return finding('room', 'ok', `This machine has capacity for ${rateText(wanted)} ${kept}.${unseen}`)
   }
   const perSecond = Math.min(...parts.map(({ outcomes }) => outcomes)) / outcomesOfOne
-  const lacks = parts.map((part) => `${byteText(part.needs)} of ${part.name} (it has ${byteText(part.has ?? 0)})`).join(' and ')
+  const lacks = parts.map((part) => `${formatBytes(part.needs)} of ${part.name} (it has ${formatBytes(part.has ?? 0)})`).join(' and ')
   const found = `This machine sustains ${rateText(perSecond)} ${kept}. For ${rateText(wanted)}, give it ${lacks}, or lower outcomeRetentionMs.`
   return finding('room', 'info', found, undefined, { perSecond: Math.floor(perSecond), lacks: parts.map(({ name }) => name) })
 }

@@ -5,7 +5,7 @@
 import type { Limits } from '../../app/options.ts'
 import type { HomeSpace } from '../../home/contract.ts'
 import { idBytes, idBytesAtStart, outcomesWarnShare } from '../../models/room.ts'
-import { byteText } from '../../std/byte-text.ts'
+import { formatBytes } from '../../std/format.ts'
 import type { Load } from '../admission.ts'
 
 /** How things stand. */
@@ -72,7 +72,7 @@ export const roomLimits: readonly RoomLimit[] = [
   {
     name: 'waitingBytesMax',
     check: 'room-bytes',
-    shown: byteText,
+    shown: formatBytes,
     remedy: 'Look for blocked keys, or for another cause of delayed writes. If the backlog is intended, raise waitingBytesMax.',
     use: ({ load, limits }) => backlog(load.bytesInHome, limits.waitingBytesMax),
   },
@@ -98,7 +98,7 @@ export const roomLimits: readonly RoomLimit[] = [
   {
     name: 'disk',
     check: 'room-disk',
-    shown: byteText,
+    shown: formatBytes,
     remedy: "Free space on home's disk, or lower outcomeRetentionMs. Do not delete any database file.",
     use({ space, load, outcomeBytes, lastingBytesPerMs }) {
       if (space === null) return null
@@ -114,7 +114,7 @@ export const roomLimits: readonly RoomLimit[] = [
   {
     name: 'memory',
     check: 'room-memory',
-    shown: byteText,
+    shown: formatBytes,
     atMax: 'the owner may be killed, or fail to start again',
     remedy: 'Give the node more memory, or lower outcomeRetentionMs.',
     use: ({ memory: { usedBytes, bytes }, load }) => ({

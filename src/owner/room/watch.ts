@@ -5,9 +5,10 @@
  */
 import type { Limits } from '../../app/options.ts'
 import type { Home, HomeSpace } from '../../home/contract.ts'
-import { type Finding, finding, some, span } from '../../link/finding-contract.ts'
+import { type Finding, finding } from '../../link/finding-contract.ts'
 import type { LimitVitals } from '../../link/vitals-contract.ts'
 import { type HomeKind, lifeMsOf, outcomeCosts } from '../../models/room.ts'
+import { formatElapsed, pluralize } from '../../std/format.ts'
 import { memoryBytes } from '../../std/machine.ts'
 import type { Load } from '../admission.ts'
 import type { Sighting } from '../trouble-log.ts'
@@ -136,7 +137,9 @@ export class RoomWatch {
   #explain({ of, use: { used, max }, share, reachedInMs }: Reading): Finding {
     const { shown = (amount) => amount.toLocaleString('en-US'), atMax = 'new commands are refused' } = of
     const perSecond = Math.ceil(this.#forecast.perSecond)
-    const when = reachedInMs ? ` At ${some(perSecond, 'command')} a second, the limit is reached in ${span(reachedInMs)}.` : ''
+    const when = reachedInMs
+      ? ` At ${pluralize(perSecond, 'command')} a second, the limit is reached in ${formatElapsed(reachedInMs)}.`
+      : ''
     const found = `${Math.floor(share * 100)}% of ${of.name} is used: ${shown(used)} of ${shown(max)}.${when} At the limit, ${atMax}.`
     const details = { limit: of.name, used, max, ...(reachedInMs !== null && { reachedInMs: Math.round(reachedInMs), perSecond }) }
     return finding(of.check, share >= 1 ? 'error' : 'warn', found, of.remedy, details)
