@@ -1,4 +1,4 @@
-# Alerts for Headrace apps: see operate/production.md, "Alerts". They need Prometheus 2.42 or
+# Alerts for Headrace apps: see operate/monitoring.md, "Alerts". They need Prometheus 2.42 or
 # newer, scraping every node at least every 15 seconds.
 #
 # An app is identified by `job` and its name. Keep the rules in one group and in this

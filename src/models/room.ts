@@ -3,7 +3,7 @@
  *
  * At a steady rate, home holds rate × life outcomes (Little's law), and everything else
  * is that number times a cost. The start, the warnings of an owner, `headrace plan` and
- * the table in docs/operate/production.md all take their costs from here. The rows of the app,
+ * the table in docs/operate/capacity.md all take their costs from here. The rows of the app,
  * and what waits, come on top.
  */
 export const homeKinds = ['sqlite', 'postgres'] as const

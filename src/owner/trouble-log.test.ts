@@ -37,11 +37,11 @@ test('an owner that leaves does not say that a trouble is over', async () => {
   expect(await logged('xxxxx', true)).toEqual([began, 'Trouble is no longer watched here (disk).'])
 })
 
-test('docs/operate/production.md has a line for each trouble that is logged', () => {
+test('docs/operate/monitoring.md has a line for each trouble that is logged', () => {
   const read = (path: string): string => readFileSync(new URL(path, import.meta.url), 'utf8')
   const checks = [...read('troubles.ts').matchAll(/\bsee\('([\w-]+)'/g)].map(([, check]) => check)
   expect(checks.length).toBeGreaterThan(5)
-  const page = read('../../docs/operate/production.md')
+  const page = read('../../docs/operate/monitoring.md')
   expect([...checks, 'database', 'owner', 'nodes'].filter((check) => !page.includes(`| \`Trouble began (${check})`))).toEqual([])
 })
 

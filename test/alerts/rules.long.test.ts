@@ -258,7 +258,7 @@ const alerts = (parse(readFileSync(file, 'utf8')) as { groups: [{ rules: Rule[] 
 const actionOf = (name: string) => alerts.find(({ alert }) => alert === name)?.annotations.action
 
 test('each alert says in one sentence what to do, and is in the table of the manual', () => {
-  const page = readFileSync(join(root, 'docs/operate/production.md'), 'utf8')
+  const page = readFileSync(join(root, 'docs/operate/monitoring.md'), 'utf8')
   for (const { alert, annotations } of alerts) {
     expect(annotations.action, alert).toMatch(/^[A-Z][^.]+\.$/)
     expect(page).toContain(`\`${alert}\``)

@@ -77,7 +77,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     await onMysql(stage.maria.url, 'create database shop')
     const root = stage.maria.url.replace(/[^/]+$/, 'shop')
     expect((await stage.migrate([], { STOCK_URL: owner, WALLET_URL: root })).code).toBe(0)
-    const grants = documentedGrants('engines/postgres.md', '## Tables and rights')
+    const grants = documentedGrants('engines/postgres.md', '## Tables and privileges')
     await onPostgres(
       owner,
       'create role shop login',
@@ -85,7 +85,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
       "insert into account values ('x', 100)",
     )
     // The second line is for MySQL alone; MariaDB does not know the right.
-    const [grant = ''] = documentedGrants('engines/mysql.md', '## Set-up and rights').split('-- MySQL')
+    const [grant = ''] = documentedGrants('engines/mysql.md', '## Set-up and privileges').split('-- MySQL')
     await onMysql(root, "create user 'app'@'%' identified by 'app'", grant, "insert into account values ('x', 100)")
     const urls = { STOCK_URL: as(owner, 'shop', ''), WALLET_URL: as(root, 'app', 'app') }
 

@@ -1,4 +1,4 @@
-/** The dashboard that docs/operate/production.md offers, against the metrics of a served app. */
+/** The dashboard that docs/operate/monitoring.md offers, against the metrics of a served app. */
 import { spawnSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import path from 'node:path'

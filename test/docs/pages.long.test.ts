@@ -22,7 +22,7 @@ const pages: Readonly<Record<string, Readonly<Record<string, ServerKind | 'etcd'
   'docs/integrate/fastify.md': {},
   'docs/integrate/existing-app.md': { DATABASE_URL: 'postgres' },
   'docs/integrate/client.md': { APP_URL: 'app' },
-  'docs/operate/production.md': {},
+  'docs/operate/deploying.md': {},
   'docs/integrate/command-queue.md': { QUEUE_URL: 'postgres' },
   'docs/components/queue.md': { QUEUE_URL: 'postgres' },
   'docs/engines/rabbitmq.md': { AMQP_URL: 'rabbitmq' },

@@ -1,4 +1,4 @@
-/** The tracing file of docs/operate/production.md, loaded into every process of a node. */
+/** The tracing file of docs/operate/monitoring.md, loaded into every process of a node. */
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
@@ -14,7 +14,7 @@ test('one trace goes from the edge to the commit in the owner', async ({ onTestF
   rmSync(folder, { recursive: true, force: true })
   mkdirSync(folder, { recursive: true })
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
-  const [program = ''] = /^\/\/ tracing\.mjs\n[^`]+/m.exec(readFileSync(path.join(root, 'docs/operate/production.md'), 'utf8')) ?? []
+  const [program = ''] = /^\/\/ tracing\.mjs\n[^`]+/m.exec(readFileSync(path.join(root, 'docs/operate/monitoring.md'), 'utf8')) ?? []
   const tracing = path.join(folder, 'tracing.mjs')
   writeFileSync(tracing, program)
   const environment = { NODE_OPTIONS: `--import ${pathToFileURL(tracing).href}`, OTEL_BSP_SCHEDULE_DELAY: '10' }

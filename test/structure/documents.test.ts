@@ -44,6 +44,11 @@ describe('the files that the documents name', () => {
   })
 })
 
+test('docs/README.md lists every page, once', () => {
+  const listed = [...read('docs/README.md').matchAll(/^- \[.+?\]\((.+?)\)/gm)].map(([, file]) => `docs/${file}`)
+  expect(listed.toSorted()).toEqual(documents.filter((name) => name.startsWith('docs/') && name !== 'docs/README.md').toSorted())
+})
+
 test('each statement of docs/operate/security.md links to the test or the code that holds it', () => {
   const statements = read('docs/operate/security.md')
     .replace(/^\|.*\n\|---.*\n/gm, '')
@@ -58,13 +63,12 @@ test('CHANGELOG.md has a heading for each release, and calls the version of pack
   expect(headings).toEqual([...(packageJson.version === releases.at(-1) ? [] : ['Unreleased']), ...releases.toReversed()])
 })
 
-test('the metrics that docs/operate/production.md names are there', () => {
+test('the metrics that the pages on capacity, monitoring and troubleshooting name exist', () => {
   const code = sources().flatMap(({ name, text }) => (/^src\/(observe|edge)\//.test(name) ? [text] : []))
-  const named = [...read('docs/operate/production.md').matchAll(/\bheadrace_[a-z_]+/g)].map(([name]) =>
-    name.replace(/_(?:bucket|sum|count)$/, ''),
-  )
+  const text = ['capacity', 'monitoring', 'troubleshooting'].map((page) => read(`docs/operate/${page}.md`)).join('\n')
+  const named = [...text.matchAll(/\bheadrace_[a-z_]+/g)].map(([name]) => name.replace(/_(?:bucket|sum|count)$/, ''))
   expect(named.length).toBeGreaterThan(9)
-  expect(named.filter((name) => !code.some((text) => text.includes(`'${name}'`)))).toEqual([])
+  expect(named.filter((name) => !code.some((source) => source.includes(`'${name}'`)))).toEqual([])
 })
 
 describe('the links of the documents', () => {
@@ -108,6 +112,13 @@ describe('the commands of the manual', () => {
 
   test.each(['app.ts', 'order-new.ts'])('show %s of examples/beside as it is', (file) => {
     expect(read('docs/integrate/existing-app.md')).toContain(read(`examples/beside/${file}`).replace(/^.*/, `// ${file}`))
+  })
+
+  // The tests in test/docs run the commands of the README.
+  test('install Headrace in the same way as the README', () => {
+    const blocks = read('docs/start/install.md').match(/^```sh\n.*?^```/gms) ?? []
+    expect(blocks).toHaveLength(2)
+    for (const block of blocks) expect(read('README.md')).toContain(block)
   })
 
   test('give the Fastify plugin a file that its page has', () => {

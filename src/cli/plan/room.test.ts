@@ -45,7 +45,7 @@ test('plans without a load run, and beside the plan of nodes', async () => {
 })
 
 // After a change of the model: npm test -- src/cli/plan/room -u
-test('the table in docs/operate/production.md is what the model gives', async () => {
+test('the table in docs/operate/capacity.md is what the model gives', async () => {
   const columns = homeKinds.flatMap((home) =>
     [100, 1_000, 10_000].map((rate) => ({ title: `${homeTitles[home]}, ${formatCount(rate)}`, plan: roomPlanOf(rate, dayMs, 0)[home] })),
   )
@@ -55,7 +55,7 @@ test('the table in docs/operate/production.md is what the model gives', async ()
     ...roomRows.map(([title, cell]) => [title, ...columns.map(({ plan }) => cell(plan) ?? '–')]),
     ['`outcomesMax`', ...columns.map(({ plan: { options } }) => (options.outcomesMax ? formatCount(options.outcomesMax) : 'default'))],
   ]
-  const file = join(root, 'docs/operate/production.md')
+  const file = join(root, 'docs/operate/capacity.md')
   const [before, after] = readFileSync(file, 'utf8').split(/^\| home, commands per second .*\n(?:\|.*\n)*/m)
 
   expect(after).toBeDefined()
