@@ -82,7 +82,7 @@ function hotRow(where: string, across: boolean) {
       { name: `… ${across ? 'two phases' : 'one transaction'} per order by hand, ${connections} connections`, of: 'single' },
       { name: `… batches of ${batchCommands} by hand`, of: 'batches' },
       { name: '… over single orders by hand', ratio: ['headrace', 'single'], goal: { atLeast: 40 } },
-      { name: '… over batches by hand', ratio: ['headrace', 'batches'], goal: { atLeast: 0.7 } },
+      { name: '… over batches by hand', ratio: ['headrace', 'batches'], goal: { atLeast: across ? 0.7 : 0.75 } },
     ],
   })
 }

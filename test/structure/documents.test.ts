@@ -15,6 +15,7 @@ const documents = [
   'CHANGELOG.md',
   'CONTRIBUTING.md',
   'SECURITY.md',
+  'bench/README.md',
   ...filesOf('docs').map(({ name }) => name),
 ]
 
