@@ -1,42 +1,45 @@
 /**
- * Which folder may import which. Imports go one way, and types count as imports.
- * A contract (`contract.ts`, `*-contract.ts`) says what a folder asks of others,
- * so every folder may read it. Tests may import what they need.
+ * Which folder may import which. Product code imports only downwards, and types count as imports.
+ * There is one exception: every folder may import the types of a contract (`contract.ts`, `*-contract.ts`).
+ * Tests and the files in `test-support` may import anything.
  */
 
-/** What each folder of src may import, beside itself, std and contracts. */
+/** The folders of src from the bottom up, each with the folders that it may import besides `std`. ARCHITECTURE.md draws these layers. */
 const mayImport = {
   std: [],
   models: [],
   connections: [],
-  lock: ['connections'],
-  cache: ['connections', 'deprecated/cache'],
-  queue: ['connections', 'deprecated/queue'],
-  log: ['connections'],
+
   databases: ['connections'],
-  transaction: ['connections', 'models', 'deprecated/transaction'],
-  app: ['queue', 'deprecated/app'],
-  home: ['connections', 'databases', 'transaction'],
-  owner: ['app', 'cache', 'models', 'queue'],
-  observe: ['deprecated/observe'],
+  lock: ['connections'],
+  cache: ['connections', 'models'],
+  'command-log': ['connections'],
+  queue: ['connections', 'databases', 'lock', 'command-log'],
+  transaction: ['connections', 'models', 'databases'],
+  engines: ['queue', 'command-log'],
+
+  app: ['databases', 'cache', 'command-log', 'queue'],
+  home: ['connections', 'databases', 'queue', 'transaction'],
   link: ['app'],
-  nodes: ['app', 'home', 'link', 'owner'],
-  client: [],
+  owner: ['models', 'databases', 'cache', 'queue', 'command-log', 'app', 'home', 'link'],
+  cluster: ['command-log', 'app', 'home', 'link', 'owner'],
+
+  observe: ['queue', 'link'],
   admin: [],
-  edge: ['admin', 'app', 'link', 'node', 'observe', 'deprecated/edge'],
-  balance: ['admin', 'connections'],
-  node: ['app', 'home', 'link', 'nodes', 'observe', 'owner', 'cli/queues', 'deprecated/node'],
-  entries: ['connections', 'lock', 'cache', 'queue', 'log', 'databases', 'transaction', 'testing', 'observe', 'deprecated/testing'],
-  // The old names of each folder. No part reaches another through them.
-  'deprecated/app': ['app', 'cache'],
-  'deprecated/cache': ['cache', 'models'],
-  'deprecated/cli': ['app', 'deprecated/app', 'deprecated/edge'],
-  'deprecated/edge': [],
-  'deprecated/node': ['app', 'owner', 'queue', 'deprecated/app'],
-  'deprecated/observe': [],
-  'deprecated/queue': ['queue'],
-  'deprecated/testing': ['lock', 'queue', 'transaction', 'testing'],
-  'deprecated/transaction': ['transaction', 'models'],
+  process: ['queue', 'engines', 'app', 'home', 'link', 'owner', 'cluster', 'observe'],
+  edge: ['app', 'link', 'observe', 'admin', 'process'],
+
+  client: [],
+  balance: ['connections', 'admin'],
+  'dev-servers': ['connections', 'command-log'],
+  testing: ['connections', 'databases', 'lock', 'queue', 'transaction', 'app', 'home', 'process', 'dev-servers'],
+  entries: ['connections', 'databases', 'lock', 'cache', 'queue', 'command-log', 'transaction', 'observe', 'testing'],
+}
+
+const folders = Object.keys(mayImport)
+for (const [level, folder] of folders.entries()) {
+  const above = mayImport[folder].find((other) => !folders.slice(0, level).includes(other))
+  if (above !== undefined) throw new Error(`src/${folder} may not import src/${above}, which is not below it.`)
 }
 
 /** The npm package of each engine. Only folders and files that are named after the engine import it. */
@@ -54,18 +57,35 @@ const clients = {
 const engines = ['memory', 'etcd', ...Object.keys(clients)].join('|')
 const contract = String.raw`^src/.*(?:^|[/-])contract\.ts$`
 const test = String.raw`\.(test|test-d)\.ts$`
-/** What only tests import: suites of contracts, and processes that tests start. */
-const forTests = [test, String.raw`(?:conformance|harness|home/model)\.ts$`, '/processes/']
+const forTests = [test, '/test-support/']
+/** `deprecated/x` has the old names of the folder `x`, and counts as a part of it. */
+const inFolders = (...names) => `^src/(?:deprecated/)?(?:${names.join('|')})/`
 
 module.exports = {
   forbidden: [
-    ...Object.entries(mayImport).map(([folder, others]) => ({
-      name: `${folder}-imports-what-it-may`,
-      comment: `src/${folder} may import ${['std', 'contracts', ...others].join(', ')}.`,
+    ...Object.entries(mayImport).flatMap(([folder, others]) => {
+      const rule = {
+        comment: `src/${folder} may import ${['std', ...others].join(', ')}, and the types of contracts.`,
+        severity: 'error',
+        from: { path: inFolders(folder), pathNot: forTests },
+      }
+      const allowed = inFolders('std', folder, ...others)
+      return [
+        { ...rule, name: `${folder}-imports-downwards`, to: { path: '^src/', pathNot: [allowed, contract] } },
+        {
+          ...rule,
+          name: `${folder}-imports-contracts-as-types`,
+          to: { path: contract, pathNot: allowed, dependencyTypesNot: ['type-only'] },
+        },
+      ]
+    }),
+    {
+      name: 'test-support-is-for-tests',
+      comment: 'The folders named test-support are not built, so product code cannot use them.',
       severity: 'error',
-      from: { path: `^src/${folder}/`, pathNot: forTests },
-      to: { path: '^src/', pathNot: [`^src/(?:${['std', folder, ...others].join('|')})/`, contract] },
-    })),
+      from: { path: '^src/', pathNot: forTests },
+      to: { path: '/test-support/' },
+    },
     {
       name: 'policy-loads-no-engine',
       comment: 'The policy of a folder knows its contract, not the engines: an app loads only the clients that it uses.',
@@ -78,14 +98,14 @@ module.exports = {
       comment:
         'An engine imports the contract that it serves, never the policy or another engine. What the SQL engines share is in databases/sql.',
       severity: 'error',
-      from: { path: `^src/(lock|cache|queue|log|databases)/(${engines})/`, pathNot: forTests },
+      from: { path: `^src/(lock|cache|queue|command-log|databases)/(${engines})/`, pathNot: forTests },
       to: {
-        path: '^src/(?:lock|cache|queue|log|databases)/',
+        path: '^src/(?:lock|cache|queue|command-log|databases)/',
         pathNot: [
           '^src/$1/$2/',
           '^src/cache/l2/record.ts',
           '^src/databases/sql/',
-          '^src/queue/(?:partition|purge|ranges|job|repeated-id).ts',
+          '^src/queue/(?:partition|purge|ack-ranges|job-identity|repeated-id).ts',
           contract,
         ],
       },
@@ -132,7 +152,7 @@ module.exports = {
       severity: 'error',
       from: {
         path: '^(?:src|test)/',
-        pathNot: '^(?:test|src/.*/processes)/.*[.]mjs$|^test/(?:simulation|compatibility)/|^test/docs/under-jest[.]ts$',
+        pathNot: '^(?:test|src/.*/test-support)/.*[.]mjs$|^test/(?:simulation|compatibility)/|^test/docs/under-jest[.]ts$',
       },
       to: { path: '^dist/' },
     },
@@ -149,7 +169,7 @@ module.exports = {
         'Benches import headrace and its subpaths, so that figures are of what users run. The servers that they start, the streams that they draw and what fills a home may come from src.',
       severity: 'error',
       from: { path: '^bench/', pathNot: `${test}|^bench/day/fill\\.ts$` },
-      to: { path: '^src/', pathNot: '^src/testing/' },
+      to: { path: '^src/', pathNot: '^src/(?:testing|dev-servers)/' },
     },
     {
       name: 'imports-resolve',

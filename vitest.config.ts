@@ -64,7 +64,11 @@ export default defineConfig({
   test: {
     include: ['{src,examples,bench,scripts,test}/**/*.test.ts'],
     exclude: [...configDefaults.exclude, ...leftOut, ...(namesTests ? [] : ['**/*.long.test.ts'])],
-    globalSetup: ['./test/support/authorities.ts', './test/support/shared-servers-setup.ts', './test/support/state-folder-setup.ts'],
+    globalSetup: [
+      './test/support/certificate-authorities.ts',
+      './test/support/shared-servers-setup.ts',
+      './test/support/state-folder-setup.ts',
+    ],
     setupFiles: ['./test/support/no-defects.ts', './test/support/seeded-properties.ts'],
     reporters: [namesTests ? 'default' : new FailuresOnly(), './scripts/summary-reporter.mjs'],
     // Modules are loaded once for all files of a worker: half of the time of short tests is loading.

@@ -4,7 +4,7 @@ import { accept, command, type DatabaseHandle, defineApp } from 'headrace'
 import { postgres } from 'headrace/postgres'
 import { sqlite } from 'headrace/sqlite'
 import { z } from 'zod'
-import { startPostgres } from '../src/testing/servers/index.ts'
+import { startPostgres } from '../src/dev-servers/test-support/servers.ts'
 import { bench, comparison, type Opening, shared, timedInLanes } from './harness.ts'
 
 const callers = 64

@@ -1,5 +1,5 @@
 /** A command beside an old endpoint that locks the same rows in the opposite order: each alone, and both. `npm run bench -- neighbours`. */
-import { startMariadb, startPostgres } from '../src/testing/servers/index.ts'
+import { startMariadb, startPostgres } from '../src/dev-servers/test-support/servers.ts'
 import { bench, comparison, type Opening, shared } from './harness.ts'
 import { openShop, type Shape } from './neighbours/shop.ts'
 

@@ -11,8 +11,8 @@ import { build } from 'rolldown'
 process.chdir(process.argv[2] ?? '.')
 await bundleOwnerAndReader()
 await bundleEdge()
-// This file reports its own location, from which `package.ts` finds the entry points.
-fs.copyFileSync('dist/node/here.cjs', 'dist/bundle/node/here.cjs')
+// This file reports its own location, from which `process/package.ts` finds the entry points.
+fs.copyFileSync('dist/process/here.cjs', 'dist/bundle/process/here.cjs')
 
 /**
  * The app runs in these processes too, and must share their modules. So the bundle also has every entry point, at the
@@ -21,12 +21,19 @@ fs.copyFileSync('dist/node/here.cjs', 'dist/bundle/node/here.cjs')
 function bundleOwnerAndReader() {
   const { exports } = JSON.parse(fs.readFileSync('package.json', 'utf8'))
   const entries = Object.values(exports).flatMap((target) => target.default ?? [])
-  const files = ['./dist/node/owner-main.js', './dist/node/reader-main.js', ...entries]
+  const files = ['./dist/process/owner-main.js', './dist/process/reader-main.js', ...entries]
   // Each chunk has these files and what they import, except for what an earlier chunk has. Without this list, there would
   // be about 100 chunks. The client comes first, so that an app's worker thread can load the client without the rest.
   const chunks = {
     client: ['client/index.js'],
-    node: ['index.js', 'entries/sqlite.js', 'node/obey.js', 'node/order.js', 'node/reader.js', 'observe/process-metrics.js'],
+    node: [
+      'index.js',
+      'entries/sqlite.js',
+      'process/child-runtime.js',
+      'process/launch-config.js',
+      'process/reader.js',
+      'observe/process-metrics.js',
+    ],
   }
   const groups = Object.entries(chunks).map(([name, roots]) => ({
     name,
@@ -38,8 +45,8 @@ function bundleOwnerAndReader() {
 
 /** The edge loads no app, so its bundle shares nothing with the other bundle. Of the commands, it has only `start`. */
 function bundleEdge() {
-  const input = { 'main': './dist/cli/program.js', 'edge-main': './dist/cli/edge-main.js' }
-  return bundle(input, 'dist/bundle/cli', {}, (id) => /^\.\/commands\/(?!start\.js)/.test(id))
+  const input = { 'main': './dist/cli/program.js', 'edge-main': './dist/cli/start/edge-main.js' }
+  return bundle(input, 'dist/bundle/cli', {}, (id) => /^\.\/(?!start\/)\w+\/command\.js$/.test(id))
 }
 
 function bundle(input, dir, output, isLeftOut = (_id) => false) {

@@ -75,9 +75,13 @@ function plantsOf(pattern, plant) {
 
 /** One violation a rule: the file that must be refused, and what it imports. */
 const plants = {
-  ...plantsOf(/(.+)-imports-what-it-may$/, ([, folder]) => [
+  ...plantsOf(/(.+)-imports-downwards$/, ([, folder]) => [
     `src/${folder}/planted.ts`,
     `import type { Target } from '${path.posix.relative(folder, 'cli')}/target.ts'`,
+  ]),
+  ...plantsOf(/(.+)-imports-contracts-as-types$/, ([, folder]) => [
+    `src/${folder}/planted-value.ts`,
+    `import { target } from '${path.posix.relative(folder, 'cli')}/contract.ts'`,
   ]),
   ...plantsOf(/(.+)-has-its-client$/, ([, engine], { to }) => [
     `src/queue/no${engine}.ts`,
@@ -86,6 +90,7 @@ const plants = {
   'policy-loads-no-engine': ['src/lock/policy.ts', "import { target } from './redis/target.ts'"],
   'engines-stand-alone': ['src/queue/sqlite/planted.ts', "import { target } from '../target.ts'"],
   'no-circles': ['src/queue/circle.ts', "import type { Other } from './circle-back.ts'\nexport type Circle = Other"],
+  'test-support-is-for-tests': ['src/queue/uses-support.ts', "import { target } from './test-support/target.ts'"],
   'tests-are-not-imported': ['src/queue/uses-test.ts', "import { target } from './target.test.ts'"],
   'published-code-imports-published-code': ['src/cli/uses-bench.ts', "import { target } from '../../bench/target.ts'"],
   'published-code-has-its-packages': ['src/cli/tool.ts', "import { describe } from 'vitest'"],
@@ -106,9 +111,10 @@ async function blindRules() {
       fs.mkdirSync(path.dirname(path.join(baseDir, file)), { recursive: true })
       fs.writeFileSync(path.join(baseDir, file), `${text}\n`)
     }
-    const targets = ['cli', 'queue', 'owner', 'lock/redis']
+    const targets = ['cli', 'queue', 'owner', 'lock/redis', 'queue/test-support']
     for (const folder of targets) write(`src/${folder}/target.ts`, 'export const target = 1\nexport type Target = 1')
-    for (const file of ['src/queue/target.test.ts', 'bench/target.ts', 'dist/target.js']) write(file, 'export const target = 1')
+    for (const file of ['src/cli/contract.ts', 'src/queue/target.test.ts', 'bench/target.ts', 'dist/target.js'])
+      write(file, 'export const target = 1')
     write('src/queue/circle-back.ts', "import type { Circle } from './circle.ts'\nexport type Other = Circle")
     for (const [file, text] of Object.values(plants)) write(file, text)
     const { violations } = await read(baseDir, folders)

@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { expect, test } from 'vitest'
 import { temporaryFolder } from '../test/support/apps.ts'
-import { findProgram } from '../src/testing/servers/binaries.ts'
+import { findProgram } from '../src/dev-servers/binaries.ts'
 import { seedOfRun } from './commit-seed.ts'
 
 const missing = findProgram('git') === null ? 'git not found; on Debian: apt-get install git' : null

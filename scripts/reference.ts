@@ -2,10 +2,10 @@
  * The pages of the documentation that are written by the code itself: what they
  * say stands once, in the tables that the code reads.
  */
-import { errorTable } from '../src/std/error-table.ts'
+import { errorTable } from '../src/std/errors/error-table.ts'
 import { environmentName, flagName, limitTable } from '../src/app/options.ts'
 import { edgeTable, serverTable } from '../src/edge/options.ts'
-import type { NumberOption } from '../src/std/bounds.ts'
+import type { NumberOption } from '../src/std/options/bounds.ts'
 import { enginesPage } from './engines-page.ts'
 
 export interface Page {
@@ -33,7 +33,7 @@ function errorsPage(): string {
     title,
     remedy,
   ])
-  return `${notice('src/std/error-table.ts')}
+  return `${notice('src/std/errors/error-table.ts')}
 
 # Errors
 

@@ -41,11 +41,11 @@ function build() {
   if (!fs.existsSync('dist')) console.error('Building …')
   run(process.execPath, compiler, '-p', 'tsconfig.build.json')
   // The compiler leaves JavaScript where it is.
-  for (const file of ['node/here.cjs', 'home/sqlite/page-check.cjs'])
+  for (const file of ['process/here.cjs', 'home/sqlite/backup/page-check.cjs'])
     if (changedAt(`src/${file}`) > changedAt(`dist/${file}`)) fs.copyFileSync(`src/${file}`, `dist/${file}`)
   if (changedAt('dist/.tsbuildinfo') > changedAt('dist/commonjs/package.json')) copyTypesForCommonJs()
   // The bundler writes this file last.
-  if (Math.max(...['dist/.tsbuildinfo', 'package.json', bundler].map(changedAt)) > changedAt('dist/bundle/node/here.cjs'))
+  if (Math.max(...['dist/.tsbuildinfo', 'package.json', bundler].map(changedAt)) > changedAt('dist/bundle/process/here.cjs'))
     run(process.execPath, bundler)
 }
 

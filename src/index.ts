@@ -3,7 +3,7 @@ import type { AnyCommand } from './app/command.ts'
 import type { App } from './app/contract.ts'
 import { type AppDefinition, checkedDefinition } from './app/definition.ts'
 import type { AnyQuery } from './app/query.ts'
-import { HeadraceApp } from './node/app.ts'
+import { HeadraceApp } from './process/define-app.ts'
 
 export type { App, DeadLetterBox, Enqueued, Outcome, StartOptions, SubmitOptions } from './app/contract.ts'
 export type {
@@ -33,7 +33,7 @@ export type { CallerRequest, IdentifyOptions } from './app/identify.ts'
 export type { AppOptions, LimitName, Limits, ResolvedOptions } from './app/options.ts'
 export type { AnyQuery, Query, QueryDefinition, TableQueryDefinition } from './app/query.ts'
 export { query } from './app/query.ts'
-export type { Rate, Rates } from './app/rates.ts'
+export type { Rate, Rates } from './app/rate-limits.ts'
 export type {
   KeylessTable,
   Table,
@@ -65,9 +65,9 @@ export type { AppStatus, Gateway, InPartition, LedgerCounts, OutcomeState, Recei
 export type { OldLimits } from './deprecated/app/options.ts'
 export type { BlockedKey, DeadLetter, HomeCounts, OutcomeStatus } from './home/contract.ts'
 export type { OwnerStatus, Settled } from './link/contract.ts'
-export type { ErrorCode, ErrorEntry } from './std/error-table.ts'
-export { errorTable } from './std/error-table.ts'
-export { HeadraceError } from './std/errors.ts'
+export type { ErrorCode, ErrorEntry } from './std/errors/error-table.ts'
+export { errorTable } from './std/errors/error-table.ts'
+export { HeadraceError } from './std/errors/errors.ts'
 
 /**
  * Defines an app: commands and queries over databases. Nothing is opened until

@@ -2,10 +2,10 @@
 import { postgres } from '../../src/databases/postgres/database.ts'
 import { sqlite } from '../../src/databases/sqlite/database.ts'
 import type { Home, StoredOutcome } from '../../src/home/contract.ts'
-import { commitOf, entryOf } from '../../src/home/harness.ts'
+import { commitOf, entryOf } from '../../src/home/test-support/harness.ts'
 import { openHome } from '../../src/home/open.ts'
 import { outcomeOf, scopedId } from '../../src/owner/outcome.ts'
-import { digestOfJson } from '../../src/std/json-digest.ts'
+import { digestOfJson } from '../../src/std/json/json-digest.ts'
 import { buyerOf, buyers, postgresSchema, schemas } from '../embedded/shop.ts'
 
 /** A data directory of the shop; with a url, its home is in that database. */

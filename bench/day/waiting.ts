@@ -11,7 +11,7 @@ import { postgres } from 'headrace/postgres'
 import { sqlite, sqliteQueue } from 'headrace/sqlite'
 import pg from 'pg'
 import { z } from 'zod'
-import { fillBacklogs } from '../../src/testing/backlog-harness.ts'
+import { fillBacklogs } from '../../test/support/seed-backlog.ts'
 import { type Comparison, comparison, inLanes, type Opening, timedInLanes } from '../harness.ts'
 import { newDatabase, postgresql, type Shared } from '../queue/servers.ts'
 

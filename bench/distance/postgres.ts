@@ -4,8 +4,8 @@ import path from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import pg from 'pg'
-import { type Server, startPostgres } from '../../src/testing/servers/index.ts'
-import { startServer } from '../../src/testing/servers/server-process.ts'
+import { type Server, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
+import { startServer } from '../../src/dev-servers/server-process.ts'
 import { type Opening, shared, timedInLanes } from '../harness.ts'
 
 /** The relay's two wake-ups take another 0.1 to 0.3 ms per round trip, so the relay adds about a millisecond in all. */

@@ -6,9 +6,9 @@
  * all of them wait when the clock starts, and their producer takes no core.
  */
 import { randomUUID } from 'node:crypto'
-import { kafkaArtifacts, startKafka } from '../../src/testing/servers/kafka.ts'
-import { nodeForKafka } from '../../src/testing/servers/kafka-node.ts'
-import { javaMissing } from '../../src/testing/servers/maven.ts'
+import { kafkaArtifacts, startKafka } from '../../src/dev-servers/kafka.ts'
+import { nodeForKafka } from '../../src/dev-servers/test-support/kafka-node.ts'
+import { javaMissing } from '../../src/dev-servers/maven.ts'
 import { endChild, forkChild, nextMessage, startNode } from '../embedded/child.ts'
 import { load } from '../embedded/load.ts'
 import { type Comparison, comparison, type Opening, shared } from '../harness.ts'

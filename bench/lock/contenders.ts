@@ -4,7 +4,7 @@ import { Mutex } from 'redis-semaphore'
 import { createLock, IoredisAdapter } from 'redlock-universal'
 import { redisLocks } from 'headrace/redis'
 import { createLocks } from 'headrace/lock'
-import { type Server, startRedis } from '../../src/testing/servers/index.ts'
+import { type Server, startRedis } from '../../src/dev-servers/test-support/servers.ts'
 
 export interface BenchLocks {
   /** Takes a key, waiting as long as it takes; resolves with the way to give it back. */

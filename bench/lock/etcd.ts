@@ -2,7 +2,7 @@
 import { connect } from 'node:http2'
 import { etcdLocks } from 'headrace/etcd'
 import { createLocks } from 'headrace/lock'
-import { etcdctl, type Server, startEtcd } from '../../src/testing/servers/index.ts'
+import { etcdctl, type Server, startEtcd } from '../../src/dev-servers/test-support/servers.ts'
 import { comparison, type Opening, perSecond, recordLatencies } from '../harness.ts'
 import type { BenchLocks } from './contenders.ts'
 

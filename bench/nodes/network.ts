@@ -1,6 +1,6 @@
 /** The ways between callers, nodes and PostgreSQL. Each is a proxy that can fall silent, and is named by its ends, as in 'a>home'. */
 import type { ChildProcess } from 'node:child_process'
-import { freePort, type Server } from '../../src/testing/servers/index.ts'
+import { freePort, type Server } from '../../src/dev-servers/test-support/servers.ts'
 import { endChild, forkChild, nextMessage } from '../embedded/child.ts'
 import { names } from './group.ts'
 import type { Order } from './proxies.ts'

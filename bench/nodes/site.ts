@@ -1,7 +1,7 @@
 /** Three nodes and their PostgreSQL on a network that can fail, and the faults that strike them under load. */
 import { setTimeout as pause } from 'node:timers/promises'
 import pg from 'pg'
-import { type Server, startPostgres } from '../../src/testing/servers/index.ts'
+import { type Server, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
 import type { Sample } from '../harness.ts'
 import { newPostgres } from '../servers/database.ts'
 import { Group, names } from './group.ts'

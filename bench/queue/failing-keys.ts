@@ -9,7 +9,7 @@
  * healthy message is handled. Publishing is not in that time.
  *
  * The order of every key is checked message by message, and that nothing comes
- * twice; `src/queue/processes/failing-keys.long.test.ts` checks the rest.
+ * twice; `src/queue/consumer/failing-keys.long.test.ts` checks the rest.
  */
 import { rm } from 'node:fs/promises'
 import path from 'node:path'

@@ -1,6 +1,6 @@
 /** Private servers for the bench of the queue: started with the first contender that enters, stopped with the last that leaves. */
 import pg from 'pg'
-import { startPostgres, startRabbitmq, startRedis } from '../../src/testing/servers/index.ts'
+import { startPostgres, startRabbitmq, startRedis } from '../../src/dev-servers/test-support/servers.ts'
 
 export interface Shared {
   /** The url of the server. */

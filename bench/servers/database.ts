@@ -1,6 +1,6 @@
 import { postgres } from 'headrace/postgres'
 import pg from 'pg'
-import { type Server, startPostgres } from '../../src/testing/servers/index.ts'
+import { type Server, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
 import { accounts, buyerOf, buyers, plenty, postgresSchema } from '../embedded/shop.ts'
 
 /** A PostgreSQL of its own, filled with plenty. */

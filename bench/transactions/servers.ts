@@ -8,7 +8,7 @@
  */
 import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
-import { type Server, startMariadb, startPostgres } from '../../src/testing/servers/index.ts'
+import { type Server, startMariadb, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
 
 export interface Urls {
   readonly stock: string

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { accept, command, reject } from './command.ts'
 import { query } from './query.ts'

@@ -8,14 +8,14 @@
  *   command, in order of position per key.
  */
 import type { StandardSchemaV1 } from '@standard-schema/spec'
-import { checkNames, checkWhole } from '../std/bounds.ts'
+import { checkNames, checkWhole } from '../std/options/bounds.ts'
 import type { Database, DatabaseHandle } from '../databases/contract.ts'
-import { HeadraceError } from '../std/errors.ts'
-import { nearest } from '../std/nearest.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { nearest } from '../std/text/nearest-word.ts'
 import { type MessageHeaders, type Priority, sharedPartitions } from '../queue/contract.ts'
-import type { Optional } from '../std/optional.ts'
+import type { Optional } from '../std/options/optional.ts'
 import { limitTable } from './options.ts'
-import { checkRates, type Rates } from './rates.ts'
+import { checkRates, type Rates } from './rate-limits.ts'
 import { checkTables, type Tables, type TableWriters } from './table.ts'
 
 export interface Accepted<Result> {

@@ -2,7 +2,7 @@
 import type { AppStatus, InPartition, OldApp, Receipt } from '../deprecated/app/contract.ts'
 import type { BlockedKey, DeadLetter } from '../home/contract.ts'
 import type { Link, NodeAddress } from '../link/contract.ts'
-import type { LogEngine } from '../log/contract.ts'
+import type { LogEngine } from '../command-log/contract.ts'
 import type { QueueEngine } from '../queue/contract.ts'
 import type { AnyCommand, Command } from './command.ts'
 import type { Definition } from './definition.ts'

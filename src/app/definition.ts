@@ -1,14 +1,14 @@
 /** The definition of an app: what `defineApp` is given, checked as a whole. */
 import type { DatabaseHandle } from '../databases/contract.ts'
-import { isLog, type LogEngine } from '../log/contract.ts'
+import { isLog, type LogEngine } from '../command-log/contract.ts'
 import { checkQueueName, checkTopic, type QueueEngine } from '../queue/contract.ts'
-import { checkNames } from '../std/bounds.ts'
-import { HeadraceError } from '../std/errors.ts'
+import { checkNames } from '../std/options/bounds.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 import { type AnyCommand, checkName } from './command.ts'
 import { checkedIdentify, type IdentifyOptions } from './identify.ts'
 import { type AppOptions, deprecationsOf, type ResolvedOptions, resolveOptions } from './options.ts'
 import type { AnyQuery } from './query.ts'
-import { checkRates, type Rates } from './rates.ts'
+import { checkRates, type Rates } from './rate-limits.ts'
 import { databasesIn } from './table.ts'
 
 /** How a topic is made that commands emit to. */

@@ -5,12 +5,12 @@
  */
 import type { FastifyRequest } from 'fastify'
 import type { IdentityRule, Sender } from '../link/contract.ts'
-import { checkNames } from '../std/bounds.ts'
-import { HeadraceError } from '../std/errors.ts'
-import { errorMessage } from '../std/thrown.ts'
+import { checkNames } from '../std/options/bounds.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { errorMessage } from '../std/errors/thrown.ts'
 import type { Rejected } from './command.ts'
 import type { Limits } from './options.ts'
-import { withinTime } from './within-time.ts'
+import { withinTime } from './user-code-timeout.ts'
 
 export interface CallerRequest {
   /** The header fields that the app asked for, as far as they were sent. */

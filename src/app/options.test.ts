@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 import { environmentName, type LimitName, type Limits, limitTable, resolveOptions } from './options.ts'
 
 function refusal(action: () => unknown): HeadraceError {

@@ -2,11 +2,11 @@
  * The options of an app: one definition that gives type, default, bounds,
  * environment variable, flag and documentation.
  */
-import { checkNames, checkOrder, type NumberOption, numberOption as number } from '../std/bounds.ts'
-import { HeadraceError } from '../std/errors.ts'
-import { deprecationsIn, renamed } from '../std/deprecation.ts'
+import { checkNames, checkOrder, type NumberOption, numberOption as number } from '../std/options/bounds.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { deprecationsIn, renamed } from '../std/options/deprecation.ts'
 import { type OldLimits, oldLimits, spelled } from '../deprecated/app/options.ts'
-import type { Optional } from '../std/optional.ts'
+import type { Optional } from '../std/options/optional.ts'
 
 /** Every limit of the write path, with its unit in its name. */
 export const limitTable = Object.freeze({

@@ -1,8 +1,8 @@
 /** A query: one kind of read, outside of any transaction, on committed data. */
 import type { StandardSchemaV1 } from '@standard-schema/spec'
-import { checkNames, checkWhole } from '../std/bounds.ts'
+import { checkNames, checkWhole } from '../std/options/bounds.ts'
 import type { DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
-import { HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 import { checkCaller, checkDatabases, checkName, type Handles, type Identity } from './command.ts'
 import { limitTable } from './options.ts'
 import { checkTables, type TableReaders, type Tables } from './table.ts'

@@ -1,7 +1,7 @@
 /** `table()`: a table that commands and queries declare, so that Headrace can batch their reads and writes. */
 import type { DatabaseHandle, Row, RowOf } from '../databases/contract.ts'
-import { checkNames } from '../std/bounds.ts'
-import { HeadraceError } from '../std/errors.ts'
+import { checkNames } from '../std/options/bounds.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 
 export interface TableOptions<R = Record<string, unknown>> {
   /** If true, commands only read the table, and do not lock its rows. Default: false. */

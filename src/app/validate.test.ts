@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { codeOf } from '../../test/support/apps.ts'
-import { HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 import { validated } from './validate.ts'
 
 test.each([

@@ -1,11 +1,11 @@
 /** Checks an input against the schema of a command or a query, within a bound on time. */
 import type { StandardSchemaV1 } from '@standard-schema/spec'
-import { HeadraceError } from '../std/errors.ts'
-import { isThenable } from '../std/thenable.ts'
-import { errorMessage } from '../std/thrown.ts'
-import { answerOf } from './answer-of-schema.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { isThenable } from '../std/async/thenable.ts'
+import { errorMessage } from '../std/errors/thrown.ts'
+import { answerOf } from './run-schema.ts'
 import type { AnyCommand } from './command.ts'
-import { withinTime } from './within-time.ts'
+import { withinTime } from './user-code-timeout.ts'
 
 /** Issues told to the caller; a hostile input could make thousands. */
 const issuesMax = 20

@@ -10,11 +10,11 @@
  */
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
-import { HeadraceError } from '../std/errors.ts'
-import { Lifetime } from '../std/lifetime.ts'
-import { addressOf } from '../std/address.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { Lifetime } from '../std/async/lifetime.ts'
+import { addressOf } from '../std/net/address.ts'
 import type { Algorithm, Balancer, Endpoint, Shape, Target } from './contract.ts'
-import { type ListedNode, type Listing, Nodes } from './nodes.ts'
+import { type ListedNode, type Listing, Nodes } from './node-discovery.ts'
 
 /** Between two looks at the list of the nodes, in milliseconds. */
 const lookMs = 500

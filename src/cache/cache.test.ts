@@ -1,10 +1,10 @@
 import { runInNewContext } from 'node:vm'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { rounds } from '../../test/support/sample.ts'
-import { deferred } from '../std/deferred.ts'
+import { deferred } from '../std/async/deferred.ts'
 import { createRandom } from '../std/random.ts'
 import { testSeed } from '../testing/seed.ts'
-import { keepsNothingOld } from './coherence-harness.ts'
+import { keepsNothingOld } from './test-support/coherence-harness.ts'
 import { type Cache, type CacheOptions, createCache, type Load, cached } from './index.ts'
 
 const open: Cache[] = []

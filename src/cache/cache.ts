@@ -1,8 +1,8 @@
 /** A cache: L1 in process, a store that processes share, a bus between them; any of the three can be left out. */
 import { savedHotKeys, saveHotKeys } from '../deprecated/cache/hot-keys.ts'
-import { HeadraceError } from '../std/errors.ts'
-import { within } from '../std/within.ts'
-import { Core } from './core.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { within } from '../std/async/timeout.ts'
+import { Core } from './shared-state.ts'
 import type { HotKey } from './hot-keys.ts'
 import { checkNamespace, type CacheOptions, type NamespaceOptions, namespaceNames } from './options.ts'
 import { Namespace } from './namespace.ts'

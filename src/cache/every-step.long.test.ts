@@ -1,8 +1,8 @@
 /** The calls of a cache against close(), their signal, and a connection that is cut or silent, at every step, on every store. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { sampled } from '../../test/support/sample.ts'
-import { atEveryStep, type Scene, type Strike } from '../testing/every-step.ts'
-import { type Server, serverMissing, startMemcached, startRedis } from '../testing/servers/index.ts'
+import { atEveryStep, type Scene, type Strike } from '../../test/support/every-step.ts'
+import { type Server, serverMissing, startMemcached, startRedis } from '../dev-servers/test-support/servers.ts'
 import { type Cache, type CacheOptions, createCache } from './index.ts'
 import { memcachedCache } from './memcached/store.ts'
 import { redisCacheBus } from './redis/bus.ts'

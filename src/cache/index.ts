@@ -1,12 +1,12 @@
 /** `headrace/cache`: a cache of up to three tiers that never serves a value older than its floor. */
 export { type Cache, createCache } from './cache.ts'
 export type { HotKey } from './hot-keys.ts'
-export { type Cached, cached, type Load, type LoadContext, type LoadMany, type LoadManyContext } from './load.ts'
+export { type Cached, cached, type Load, type LoadContext, type LoadMany, type LoadManyContext } from './loading/load-context.ts'
 export type { Namespace } from './namespace.ts'
 export type { About, CacheOptions, GetOptions, NamespaceOptions, SetOptions } from './options.ts'
 export { json, type Serializer } from './l2/codec.ts'
 export type { CacheStats } from './stats.ts'
-export type { WarmOptions, WarmProgress, WarmReport } from './warm.ts'
+export type { WarmOptions, WarmProgress, WarmReport } from './warm-up.ts'
 
 export { type CachePlan, type CachePrediction, predictCache, type Workload } from '../deprecated/cache/model.ts'
 export { type CacheRun, type CacheRunPrediction, type DrawnKey, predictCacheRun } from '../deprecated/cache/model-run.ts'

@@ -1,18 +1,18 @@
 /**
  * A namespace of a cache: keys with the same defaults and the same serializer.
  *
- * A hit in L1 is synchronous and short; everything else is in `fill.ts`.
+ * A hit in L1 is synchronous and short; everything else is in `loading/fill.ts`.
  */
 import type { Change } from './contract.ts'
 import { getNames } from './options.ts'
-import { unknownName } from '../std/option-names.ts'
-import { checkNames } from '../std/bounds.ts'
-import { HeadraceError } from '../std/errors.ts'
-import { BatchLoad, type Load, type Loaded, type Loader, type LoadMany } from './load.ts'
-import { handedOut } from './copies.ts'
-import type { Core } from './core.ts'
+import { unknownName } from '../std/options/option-names.ts'
+import { checkNames } from '../std/options/bounds.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { BatchLoad, type Load, type Loaded, type Loader, type LoadMany } from './loading/load-context.ts'
+import { handedOut } from './defensive-copies.ts'
+import type { Core } from './shared-state.ts'
 import { type Content, type Entry, isDueEarly } from './l1/entry.ts'
-import { Flight, takesStale } from './single-flight.ts'
+import { Flight, takesStale } from './loading/single-flight.ts'
 import { sampleEvery } from './hot-keys.ts'
 import {
   checkKey,
@@ -26,14 +26,14 @@ import {
   type Settings,
   ttlOf,
 } from './options.ts'
-import { Local } from './local.ts'
-import { PatternWarnings } from './patterns.ts'
-import { Filler } from './fill.ts'
+import { Local } from './local-state.ts'
+import { PatternWarnings } from './wildcard-warning.ts'
+import { Filler } from './loading/fill.ts'
 import { frequencyMax } from './l1/s3-fifo.ts'
-import type { Shared } from './l2/shared.ts'
-import { everyTag, sealsHold } from './tags.ts'
+import type { Shared } from './l2/shared-namespace.ts'
+import { everyTag, sealsHold } from './invalidation/tags.ts'
 import type { Tiers } from './tiers.ts'
-import { type WarmOptions, type WarmReport, warm } from './warm.ts'
+import { type WarmOptions, type WarmReport, warm } from './warm-up.ts'
 
 export class Namespace {
   readonly name: string
@@ -230,7 +230,7 @@ export class Namespace {
     return this.#local.floors.get(key)
   }
 
-  /** Loads keys before they are asked for. See `warm.ts`. */
+  /** Loads keys before they are asked for. See `warm-up.ts`. */
   warm<T>(keys: Iterable<string> | AsyncIterable<string>, load: Load<T>, options: WarmOptions = {}): Promise<WarmReport> {
     return warm((key, signal) => this.get(key, load, { signal }), keys, options, this.#core)
   }

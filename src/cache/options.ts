@@ -2,10 +2,10 @@
  * The options of the cache: one definition that gives type, default, bounds and
  * documentation. Unknown names are refused with the nearest known one.
  */
-import { checkBounds, checkNames, checkWhole, numberOption as whole } from '../std/bounds.ts'
-import type { Optional } from '../std/optional.ts'
+import { checkBounds, checkNames, checkWhole, numberOption as whole } from '../std/options/bounds.ts'
+import type { Optional } from '../std/options/optional.ts'
 import { type CacheBus, type CacheStore, floorKeepMsDefault } from './contract.ts'
-import { HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 import type { Serializer } from './l2/codec.ts'
 
 const yearMs = 365 * 24 * 3_600_000

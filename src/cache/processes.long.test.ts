@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { Redis } from 'ioredis'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { type Server, serverMissing, startRedis } from '../testing/servers/index.ts'
+import { type Server, serverMissing, startRedis } from '../dev-servers/test-support/servers.ts'
 
 const missing = serverMissing('redis')
 /** How long a process that is paused, or dies, holds up the others. */

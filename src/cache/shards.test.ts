@@ -1,11 +1,11 @@
 import fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { redisCache } from './redis/store.ts'
-import { type Server, serverMissing, startRedis } from '../testing/servers/index.ts'
+import { type Server, serverMissing, startRedis } from '../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
-import { Breaker } from './l2/safe-store.ts'
+import { Breaker } from './l2/circuit-breaker.ts'
 import { type Cache, type CacheOptions, createCache } from './index.ts'
-import { Ring } from './l2/ring.ts'
+import { Ring } from './l2/rendezvous-hash.ts'
 
 const missing = serverMissing('redis')
 

@@ -1,7 +1,7 @@
 /** A cache whose store answers late, or not at all. */
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { deferred } from '../std/deferred.ts'
-import { type Server, serverMissing, startRedis } from '../testing/servers/index.ts'
+import { deferred } from '../std/async/deferred.ts'
+import { type Server, serverMissing, startRedis } from '../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
 import type { CacheStore } from './contract.ts'
 import { type Cache, type CacheOptions, createCache } from './index.ts'

@@ -1,15 +1,15 @@
 /** The tiers beyond this process: the shared stores behind their breakers, and the bus. */
 import type { CacheBus, CacheStore, Change } from './contract.ts'
 import { tell } from '../std/diagnostics.ts'
-import { HeadraceError } from '../std/errors.ts'
-import type { Core } from './core.ts'
-import { Delivery } from './invalidation.ts'
-import { SafeStore } from './l2/safe-store.ts'
-import type { Local } from './local.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import type { Core } from './shared-state.ts'
+import { Delivery } from './invalidation/invalidator.ts'
+import { SafeStore } from './l2/circuit-breaker.ts'
+import type { Local } from './local-state.ts'
 import type { CacheOptions, NamespaceOptions } from './options.ts'
-import { Ring } from './l2/ring.ts'
+import { Ring } from './l2/rendezvous-hash.ts'
 import { typedJson } from './l2/typed-json.ts'
-import { Shared } from './l2/shared.ts'
+import { Shared } from './l2/shared-namespace.ts'
 
 export class Tiers {
   readonly #core: Core

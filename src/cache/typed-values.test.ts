@@ -1,7 +1,7 @@
 import { runInNewContext } from 'node:vm'
 import fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import { type Server, serverMissing, startMemcached, startRedis } from '../testing/servers/index.ts'
+import { type Server, serverMissing, startMemcached, startRedis } from '../dev-servers/test-support/servers.ts'
 import { type Cache, type CacheOptions, createCache, json } from './index.ts'
 import { memcachedCache } from './memcached/store.ts'
 import { redisCache } from './redis/store.ts'

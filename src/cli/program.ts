@@ -1,10 +1,10 @@
-/** The command line. Each command has a file of its own in `commands/`. */
+/** The command line. Each subcommand has its own folder, in which `command.ts` defines its flags. */
 import { Command, CommanderError } from 'commander'
-import { leave, report } from './action.ts'
-import { CliError, exitCodes, exitCodesHelp } from './exit.ts'
-import { withProgramArguments } from './program-arguments.ts'
-import { version } from '../node/package.ts'
-import { createTerminal, outliveReaders, withTimes } from './terminal.ts'
+import { leave, report } from './shell/action.ts'
+import { CliError, exitCodes, exitCodesHelp } from './shell/exit-codes.ts'
+import { withProgramArguments } from './run/program-arguments.ts'
+import { version } from '../process/package.ts'
+import { createTerminal, outliveReaders, withTimes } from './shell/terminal.ts'
 
 const help = `
 Examples:
@@ -29,25 +29,25 @@ ${exitCodesHelp}`
 
 /** The commands, in the order of the help. */
 const commands: Readonly<Record<string, () => Promise<(program: Command) => void>>> = {
-  new: async () => (await import('./commands/new.ts')).addNew,
-  start: async () => (await import('./commands/start.ts')).addStart,
-  run: async () => (await import('./commands/run.ts')).addRun,
-  demo: async () => (await import('./commands/demo.ts')).addDemo,
-  load: async () => (await import('./commands/load.ts')).addLoad,
-  balance: async () => (await import('./commands/balance.ts')).addBalance,
-  plan: async () => (await import('./commands/plan.ts')).addPlan,
-  dlq: async () => (await import('./commands/dlq.ts')).addDlq,
-  outcomes: async () => (await import('./commands/outcomes.ts')).addOutcomes,
-  backup: async () => (await import('./commands/backup.ts')).addBackup,
-  restore: async () => (await import('./commands/restore.ts')).addRestore,
-  migrate: async () => (await import('./commands/migrate.ts')).addMigrate,
-  nodes: async () => (await import('./commands/nodes.ts')).addNodes,
-  tx: async () => (await import('./commands/tx.ts')).addTx,
-  saga: async () => (await import('./commands/saga.ts')).addSaga,
-  lock: async () => (await import('./commands/lock.ts')).addLock,
-  queue: async () => (await import('./commands/queue.ts')).addQueue,
-  doctor: async () => (await import('./commands/doctor.ts')).addDoctor,
-  version: async () => (await import('./commands/version.ts')).addVersion,
+  new: async () => (await import('./new/command.ts')).addNew,
+  start: async () => (await import('./start/command.ts')).addStart,
+  run: async () => (await import('./run/command.ts')).addRun,
+  demo: async () => (await import('./demo/command.ts')).addDemo,
+  load: async () => (await import('./load/command.ts')).addLoad,
+  balance: async () => (await import('./balance/command.ts')).addBalance,
+  plan: async () => (await import('./plan/command.ts')).addPlan,
+  dlq: async () => (await import('./dlq/command.ts')).addDlq,
+  outcomes: async () => (await import('./outcomes/command.ts')).addOutcomes,
+  backup: async () => (await import('./backup/command.ts')).addBackup,
+  restore: async () => (await import('./restore/command.ts')).addRestore,
+  migrate: async () => (await import('./migrate/command.ts')).addMigrate,
+  nodes: async () => (await import('./nodes/command.ts')).addNodes,
+  tx: async () => (await import('./tx/command.ts')).addTx,
+  saga: async () => (await import('./saga/command.ts')).addSaga,
+  lock: async () => (await import('./lock/command.ts')).addLock,
+  queue: async () => (await import('./queue/command.ts')).addQueue,
+  doctor: async () => (await import('./doctor/command.ts')).addDoctor,
+  version: async () => (await import('./version/command.ts')).addVersion,
 }
 
 outliveReaders()

@@ -1,14 +1,14 @@
 /** One call of an app: a command until its outcome, or a query. */
 import type { Outcome } from '../app/contract.ts'
-import { pause } from '../std/backoff.ts'
+import { pause } from '../std/async/backoff.ts'
 import { ClientError, type ClientErrorOptions } from './error.ts'
-import type { Reply } from './exchange.ts'
-import { fieldIn, without } from './fields.ts'
+import type { Reply } from './single-request.ts'
+import { fieldIn, without } from './header-fields.ts'
 import { reasonOf } from './network-error.ts'
-import type { Parameters } from './parameters.ts'
-import { documentOf, type Problem, problemOf } from './problem.ts'
+import type { Parameters } from './query-parameters.ts'
+import { documentOf, type Problem, problemOf } from './problem-document.ts'
 import { redirectAdvice, spoils } from './redirect.ts'
-import type { Effort, Ended, Requests } from './requests.ts'
+import type { Effort, Ended, Requests } from './retry-loop.ts'
 import type { HeaderFields } from './types.ts'
 
 export interface Call extends Effort {

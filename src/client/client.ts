@@ -1,16 +1,16 @@
 /** `createClient`: an app as an object, whose calls go to its nodes over HTTP. */
 import type { App } from '../app/contract.ts'
-import { unknownName, unknownNameMessage } from '../std/option-names.ts'
-import { fieldOf } from '../std/thrown.ts'
+import { unknownName, unknownNameMessage } from '../std/options/option-names.ts'
+import { fieldOf } from '../std/errors/thrown.ts'
 import { type Call, sendCommand, sendQuery, waitAborted } from './call.ts'
 import { ClientError } from './error.ts'
-import type { Fetch } from './exchange.ts'
-import { fieldsOf, overridden } from './fields.ts'
+import type { Fetch } from './single-request.ts'
+import { fieldsOf, overridden } from './header-fields.ts'
 import { checkedId, newId } from './ids.ts'
-import { Limit } from './limit.ts'
-import { parametersOf } from './parameters.ts'
+import { Limit } from './deadline.ts'
+import { parametersOf } from './query-parameters.ts'
 import { platformFetch } from './platform-fetch.ts'
-import { Requests } from './requests.ts'
+import { Requests } from './retry-loop.ts'
 import type { CallOptions, Client, CommandOptions, GivenHeaders, HeadersOption, WithAnyHeaders } from './types.ts'
 
 export interface ClientOptions {

@@ -1,5 +1,5 @@
 /** What a call throws when it has no outcome and no answer to give. */
-import type { ErrorCode } from '../std/error-table.ts'
+import type { ErrorCode } from '../std/errors/error-table.ts'
 
 export interface ClientErrorOptions {
   readonly id?: string | undefined

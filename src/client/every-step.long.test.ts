@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import { type Shop, type shop, startShop } from '../../test/http/fixture.ts'
 import { afterTest } from '../../test/support/apps.ts'
 import { sampled } from '../../test/support/sample.ts'
-import { atEveryStep, type Ending, type Scene } from '../testing/every-step.ts'
+import { atEveryStep, type Ending, type Scene } from '../../test/support/every-step.ts'
 import { type Client, ClientError, createClient } from './index.ts'
 
 type ShopClient = Client<ReturnType<typeof shop>>

@@ -1,5 +1,5 @@
 /** What the errors of `fetch` mean. Browsers tell no more than that it failed; Node.js, Bun and Deno name the reason. */
-import { errorMessage, fieldOf, textFieldOf } from '../std/thrown.ts'
+import { errorMessage, fieldOf, textFieldOf } from '../std/errors/thrown.ts'
 
 /** Causes that are followed: a `fetch` of the user may throw a ring of them. */
 const causesMax = 8

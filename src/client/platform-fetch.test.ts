@@ -9,8 +9,8 @@ import { afterTest } from '../../test/support/apps.ts'
 import { nowhere } from '../../test/support/nowhere.ts'
 import { useSteppedClock } from '../../test/support/stepped-clock.ts'
 import { createClient } from './client.ts'
-import { exchange, type Reply } from './exchange.ts'
-import { Limit } from './limit.ts'
+import { exchange, type Reply } from './single-request.ts'
+import { Limit } from './deadline.ts'
 import { platformFetch } from './platform-fetch.ts'
 
 interface Heard {
@@ -100,7 +100,7 @@ test('a query asks for compression, and a server that compresses is understood, 
 test('the client loads where there is no TextDecoder', async () => {
   vi.stubGlobal('TextDecoder', undefined)
   afterTest(() => vi.unstubAllGlobals())
-  expect(await import(`${new URL('dispatch.ts', import.meta.url).pathname}?anew`)).toHaveProperty('dispatch')
+  expect(await import(`${new URL('undici-dispatch.ts', import.meta.url).pathname}?anew`)).toHaveProperty('dispatch')
 })
 
 test('of several global dispatchers it takes that of fetch, and gives it the names of fields as they were spelt', async () => {

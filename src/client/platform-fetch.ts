@@ -10,10 +10,10 @@
  *
  * `npm run bench -- balance` measures it beside `fetch`. When it no longer pays, it goes.
  */
-import { fieldOf, textFieldOf } from '../std/thrown.ts'
-import { type Dispatcher, dispatch } from './dispatch.ts'
-import type { Fetch, FetchInit } from './exchange.ts'
-import { replyBytesMax } from './reply-text.ts'
+import { fieldOf, textFieldOf } from '../std/errors/thrown.ts'
+import { type Dispatcher, dispatch } from './undici-dispatch.ts'
+import type { Fetch, FetchInit } from './single-request.ts'
+import { replyBytesMax } from './response-body.ts'
 
 /** Where `fetch` finds its dispatcher, by the version of undici in Node.js. With another version nothing is passed by. */
 const dispatcherKeys: Readonly<Record<number, symbol>> = {

@@ -4,7 +4,7 @@ import { expect, test, vi } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
 import { nowhere } from '../../test/support/nowhere.ts'
 import { createClient, type FetchReply } from './index.ts'
-import { replyBytesMax } from './reply-text.ts'
+import { replyBytesMax } from './response-body.ts'
 
 const urls = `http://${nowhere}`
 const outcome = '{"id":"1","status":"committed","result":"ä"}'

@@ -5,7 +5,7 @@ import { createRandom } from '../std/random.ts'
 import { testSeed } from '../testing/seed.ts'
 import { sendCommand, sendQuery } from './call.ts'
 import type { Fetch } from './index.ts'
-import { Requests } from './requests.ts'
+import { Requests } from './retry-loop.ts'
 
 beforeEach(() => {
   vi.useFakeTimers()

@@ -6,7 +6,7 @@
  * its name are checked unless a parameter says otherwise; a value that is not known,
  * and two parameters that contradict each other, are refused.
  */
-import { HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 import type { Tls, TlsCheck, TlsFiles } from './tls.ts'
 
 export interface Parameter {

@@ -12,19 +12,19 @@ import { z } from 'zod'
 import { temporaryFolder } from '../../test/support/apps.ts'
 import { startBalancer } from '../balance/start.ts'
 import { MemcachedConnection } from '../cache/memcached/connection.ts'
-import { readServer } from '../cli/demo/databases.ts'
-import { probe } from '../cli/load/probe.ts'
+import { readServer } from '../cli/demo/read-databases.ts'
+import { probe } from '../cli/load/preflight.ts'
 import { createTransport } from '../cli/load/transport.ts'
-import { askNode } from '../cli/remote.ts'
+import { askNode } from '../cli/shell/node-requests.ts'
 import { mysql } from '../databases/mysql/database.ts'
 import type { ParticipantHandle } from '../databases/participant-contract.ts'
 import { postgres } from '../databases/postgres/database.ts'
-import { untilItAnswers } from '../home/take-over.ts'
+import { untilItAnswers } from '../home/servers/recovery.ts'
 import { accept, command, defineApp } from '../index.ts'
 import { postgresLocks } from '../lock/postgres/engine.ts'
 import { postgresQueue } from '../queue/postgres/engine.ts'
 import { rabbitmqQueue } from '../queue/rabbitmq/engine.ts'
-import type { HeadraceError } from '../std/errors.ts'
+import type { HeadraceError } from '../std/errors/errors.ts'
 import {
   freePort,
   type Server,
@@ -34,7 +34,7 @@ import {
   startPostgres,
   startRabbitmq,
   startRedis,
-} from '../testing/servers/index.ts'
+} from '../dev-servers/test-support/servers.ts'
 import { createHttpClient } from '../transaction/http/client.ts'
 import { ConnectionPool } from './postgres/pool.ts'
 import { postgresSettings } from './postgres/url.ts'

@@ -2,8 +2,8 @@
 import { readFileSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { type ConnectionOptions, createSecureContext } from 'node:tls'
-import { HeadraceError } from '../std/errors.ts'
-import { errorMessage } from '../std/thrown.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { errorMessage } from '../std/errors/thrown.ts'
 
 /** What is checked of the certificate of the server: nothing, who signed it, or also whether it is for the host. */
 export type TlsCheck = 'none' | 'authority' | 'name'

@@ -7,8 +7,8 @@
  * be harmless; any other is refused. No message shows a value: it may be a password.
  */
 import { unescape as decoded } from 'node:querystring'
-import { HeadraceError } from '../std/errors.ts'
-import { nearest } from '../std/nearest.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { nearest } from '../std/text/nearest-word.ts'
 import type { Tls } from './tls.ts'
 import { folded, isAboutTls, type Parameter, tlsNames, tlsOf } from './tls-parameters.ts'
 

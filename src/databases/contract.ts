@@ -8,7 +8,7 @@
  * A table of another schema is named `billing.Invoice`.
  *
  * Two values are one key when the column says so, by its type and its collation.
- * Rows count one by one, in their order. `key-conformance.ts` holds both.
+ * Rows count one by one, in their order. `test-support/key-conformance.ts` holds both.
  */
 export type SqlValue = string | number | bigint | boolean | null | Uint8Array | Date
 

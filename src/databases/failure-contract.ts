@@ -1,6 +1,6 @@
 /** What an error of a database tells beyond its code: of its server, which no command is to blame for, or of the data of a statement. */
-import { HeadraceError } from '../std/errors.ts'
-import { textFieldOf } from '../std/thrown.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { textFieldOf } from '../std/errors/thrown.ts'
 import type { Database } from './contract.ts'
 
 /** How PostgreSQL and MySQL say that the server, or an account, has all the connections or statements that it may have. */

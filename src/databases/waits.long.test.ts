@@ -1,11 +1,11 @@
 /** What waits in a participant, and who waits behind it: on every engine. */
 import type { Socket } from 'node:net'
 import { describe, expect, it, onTestFinished } from 'vitest'
-import { codeOf } from '../home/harness.ts'
-import { pause } from '../std/backoff.ts'
-import { within } from '../std/within.ts'
+import { codeOf } from '../testing/assertions.ts'
+import { pause } from '../std/async/backoff.ts'
+import { within } from '../std/async/timeout.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
-import { engines, newGid, ownPools, type Place, titleOf } from './engines-harness.ts'
+import { engines, newGid, ownPools, type Place, titleOf } from './test-support/engines.ts'
 import type { Branch, BranchStart, Participant } from './participant-contract.ts'
 
 /** No test waits for it: a call that ends was ended by something else. */

@@ -1,7 +1,7 @@
 /** What a server serves, whoever applies the commands. */
 import type { Limits } from '../app/options.ts'
 import type { Link, NodeAddress } from '../link/contract.ts'
-import type { HeadraceError } from '../std/errors.ts'
+import type { HeadraceError } from '../std/errors/errors.ts'
 
 export interface Served {
   readonly link: Link

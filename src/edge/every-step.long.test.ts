@@ -6,10 +6,10 @@ import { shop } from '../../test/http/fixture.ts'
 import { afterTest, temporaryFolder } from '../../test/support/apps.ts'
 import { sampled } from '../../test/support/sample.ts'
 import type { App } from '../app/contract.ts'
-import { pause } from '../std/backoff.ts'
-import { atEveryStep, type Scene } from '../testing/every-step.ts'
+import { pause } from '../std/async/backoff.ts'
+import { atEveryStep, type Scene } from '../../test/support/every-step.ts'
 import { headrace } from './plugin.ts'
-import { serve, serveShort } from './serve.ts'
+import { serve, serveShort } from './server/serve.ts'
 
 interface Door {
   readonly url: string

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 import { environmentName } from '../app/options.ts'
 import { edgeTable, resolveEdgeOptions, resolveServerOptions, serverTable } from './options.ts'
 

@@ -5,12 +5,12 @@
  * `edgeTable` holds what the routes need, wherever they live; `serverTable`
  * adds what only a server of our own can set.
  */
-import { checkNames, checkOrder, numberOption as number } from '../std/bounds.ts'
-import { HeadraceError } from '../std/errors.ts'
+import { checkNames, checkOrder, numberOption as number } from '../std/options/bounds.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 import { type Environment, resolveNumbers } from '../app/options.ts'
 import { type OldEdgeOptions, oldEdgeOptions } from '../deprecated/edge/options.ts'
-import { renamedWithWarning } from '../std/deprecation.ts'
-import type { Optional } from '../std/optional.ts'
+import { renamedWithWarning } from '../std/options/deprecation.ts'
+import type { Optional } from '../std/options/optional.ts'
 
 const KiB = 1024
 const MiB = 1024 * KiB

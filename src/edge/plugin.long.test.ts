@@ -3,15 +3,15 @@ import { writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { fastify as createFastify } from 'fastify'
 import { beforeEach, expect, test, vi } from 'vitest'
-import { partsOf } from '../../test/node/processes.ts'
+import { partsOf } from '../../test/process/processes.ts'
 import { afterTest, temporaryFolder } from '../../test/support/apps.ts'
-import { Node } from '../node/node.ts'
-import { deferred } from '../std/deferred.ts'
-import { HeadraceError } from '../std/errors.ts'
+import { Node } from '../process/node-processes.ts'
+import { deferred } from '../std/async/deferred.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 import { headrace } from './plugin.ts'
-import { serve } from './serve.ts'
+import { serve } from './server/serve.ts'
 
-const app = fileURLToPath(new URL('../../test/node/app.mjs', import.meta.url))
+const app = fileURLToPath(new URL('../../test/process/app.mjs', import.meta.url))
 
 beforeEach(() => {
   vi.stubEnv('HEADRACE_DATA_DIR', temporaryFolder())

@@ -13,7 +13,7 @@
  */
 import type { Database, DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
 import type { Decision, DecisionLog } from '../databases/participant-contract.ts'
-import type { DeadItem, Refusal } from '../queue/feed-contract.ts'
+import type { DeadItem, Refusal } from '../queue/outbox/feed-contract.ts'
 
 /** A command that was accepted and has no outcome yet. */
 export interface Entry {

@@ -2,7 +2,7 @@
  * How every home keeps an event that is set aside: in its row, as JSON that begins with its
  * refusal. So it needs no column, and a release that knows no refusals takes it for one that waits.
  */
-import type { DeadItem, Refusal } from '../queue/feed-contract.ts'
+import type { DeadItem, Refusal } from '../queue/outbox/feed-contract.ts'
 import type { QueuedEvent, StoredEvent } from './contract.ts'
 
 const mark = '{"refusal":'

@@ -9,11 +9,11 @@
  * A lookup reads one bucket and one slot, whatever the size:
  *
  *   10 bits of the fingerprint choose one of 1,024 parts, so that no rebuild takes long;
- *   a part keeps the other 30 bits and the place in about 5 bytes (fingerprint-part.ts).
+ *   a part keeps the other 30 bits and the place in about 5 bytes (fingerprint-shard.ts).
  */
 import { crc32 } from 'node:zlib'
 import { hash53 } from '../std/hash.ts'
-import { Part, restBits } from './fingerprint-part.ts'
+import { Part, restBits } from './fingerprint-shard.ts'
 
 /** Fingerprints are whole numbers below this. */
 export const fingerprintEnd = 2 ** 40

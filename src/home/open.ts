@@ -2,13 +2,13 @@
 import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { tell } from '../std/diagnostics.ts'
-import { homeOfData } from './choice.ts'
+import { homeOfData } from './choose-home.ts'
 import type { DecidingHome, Home, HomeOptions, OpenHome } from './contract.ts'
-import { appFilesOf, filesOf, homeFileOf, homeServerOf, isOnServer, serverNamesOf } from './files.ts'
-import type { BatchMemory, Life, SharedHome } from './nodes-contract.ts'
-import { glanceAt } from './sqlite/look.ts'
+import { appFilesOf, filesOf, homeFileOf, homeServerOf, isOnServer, serverNamesOf } from './file-locations.ts'
+import type { BatchMemory, Life, SharedHome } from './cluster-contract.ts'
+import { glanceAt } from './sqlite/inspect.ts'
 import { openSqliteHome } from './sqlite/start.ts'
-import { withServers } from './with-servers.ts'
+import { withServers } from './servers/two-phase-batch.ts'
 
 export interface HomeSeeker {
   /** Whether the app names its home. */
@@ -22,11 +22,11 @@ export interface HomeSeeker {
 export async function findHome(options: HomeOptions, { named, commands, outcomesMax }: HomeSeeker): Promise<string | null> {
   const path = resolve(options.dataDir, 'journal.sqlite')
   const mayHave = (existsSync(path) || existsSync(`${path}-wal`)) && !filesOf(options).some((file) => file.path === path)
-  const hasJournal = mayHave && (await (await import('./journal/whose.ts')).hasJournal(options, commands))
+  const hasJournal = mayHave && (await (await import('./journal/ownership.ts')).hasJournal(options, commands))
   // A journal stays in a file. In PostgreSQL the app could have no further database, and the database no other app.
   const fresh = hasJournal && homeServerOf(options) !== undefined ? null : options.home
   const home = named ? options.home : await homeOfData({ ...options, home: fresh })
-  if (hasJournal) await (await import('./journal/take-over.ts')).takeOverJournal({ ...options, home }, outcomesMax)
+  if (hasJournal) await (await import('./journal/import.ts')).takeOverJournal({ ...options, home }, outcomesMax)
   return home
 }
 
@@ -53,7 +53,7 @@ export const openHome: OpenHome = async (options) => {
 export async function shareHome(options: HomeOptions, life: Life, memory?: BatchMemory): Promise<SharedHome | null> {
   const handle = homeServerOf(options)
   if (handle === undefined) return null
-  const { sharePostgresHome } = await import('./postgres/nodes.ts')
+  const { sharePostgresHome } = await import('./postgres/cluster.ts')
   return sharePostgresHome(options, handle, life, memory)
 }
 

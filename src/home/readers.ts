@@ -1,8 +1,8 @@
 /** Opens the read-only connections on which queries read the databases of an app. */
 import type { ReadDatabase } from '../databases/contract.ts'
-import { HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 import type { OpenReaders } from './contract.ts'
-import { fileOf, isOnServer } from './files.ts'
+import { fileOf, isOnServer } from './file-locations.ts'
 import { openFileReader } from './sqlite/reader.ts'
 
 export const openReaders: OpenReaders = async ({ dataDir, databases }) => {

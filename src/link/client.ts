@@ -12,10 +12,10 @@
  */
 import type { Socket } from 'node:net'
 import type { Limits } from '../app/options.ts'
-import { type Deferred, deferred } from '../std/deferred.ts'
-import { detach, tellDefect } from '../std/detach.ts'
-import { HeadraceError } from '../std/errors.ts'
-import { Numbered } from '../std/numbered.ts'
+import { type Deferred, deferred } from '../std/async/deferred.ts'
+import { detach, tellDefect } from '../std/async/detach.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { Numbered } from '../std/collections/sequence-map.ts'
 import {
   type AppDescription,
   type Caller,
@@ -35,11 +35,11 @@ import {
   type Taken,
 } from './contract.ts'
 import { broken, fitsFrame, type Frame, FrameWriter, textBytesMax } from './frames.ts'
-import { Line } from './line.ts'
-import { operationsBy } from './pass-on.ts'
+import { Line } from './reconnecting-socket.ts'
+import { operationsBy } from './forward.ts'
 import { errorOf, nobody, signOfLife, statuses, toEdge, toOwner } from './protocol.ts'
-import { endedBefore, type Sent, SentCommand, SentRequest } from './sent.ts'
-import { traced } from './traced.ts'
+import { endedBefore, type Sent, SentCommand, SentRequest } from './outbound-calls.ts'
+import { traced } from './tracing.ts'
 
 export interface LinkClientOptions {
   /** Connects to the owner; each owner is found there after the last. Null while nobody knows where. */

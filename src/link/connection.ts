@@ -1,15 +1,15 @@
 /** The owner's end of the link to one edge. */
 import type { Socket } from 'node:net'
-import { type Deferred, deferred } from '../std/deferred.ts'
-import { HeadraceError } from '../std/errors.ts'
-import { Numbered } from '../std/numbered.ts'
-import { within } from '../std/within.ts'
-import { type CheckWatch, checking, type PastMessages } from './check-watch.ts'
+import { type Deferred, deferred } from '../std/async/deferred.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { Numbered } from '../std/collections/sequence-map.ts'
+import { within } from '../std/async/timeout.ts'
+import { type CheckWatch, checking, type PastMessages } from './validation-tracker.ts'
 import { carriageOf, isOperation, isRequest, type Link, type Settled } from './contract.ts'
 import { broken, type Frame, FrameReader, FrameWriter } from './frames.ts'
-import { type Heard, RemoteCaller, RemoteRequest, type WayBack } from './heard.ts'
-import { Outlet } from './outlet.ts'
-import { operate, request } from './pass-on.ts'
+import { type Heard, RemoteCaller, RemoteRequest, type WayBack } from './inbound-calls.ts'
+import { Outlet } from './reply-writer.ts'
+import { operate, request } from './forward.ts'
 import { linkVersion, nobody, signOfLife, statuses, toEdge, toOwner } from './protocol.ts'
 
 /** Longest wait for the newest figures of another edge, in milliseconds. */

@@ -14,11 +14,11 @@
  *   'outcome-unknown', never that nothing was written.
  */
 import type { Limits } from '../app/options.ts'
-import type { HeadraceError } from '../std/errors.ts'
+import type { HeadraceError } from '../std/errors/errors.ts'
 import type { BlockedKey, DeadLetter, HomeCounts, KnownId, LetterPage, OutcomeStatus } from '../home/contract.ts'
-import type { DeadItem } from '../queue/feed-contract.ts'
+import type { DeadItem } from '../queue/outbox/feed-contract.ts'
 import type { Finding } from './finding-contract.ts'
-import type { Vitals } from './vitals-contract.ts'
+import type { Vitals } from './health-contract.ts'
 
 /** Longest time without an owner for which edges and nodes keep what they sent to the last one, in milliseconds. */
 export const awayMsMax = 30_000

@@ -6,12 +6,12 @@ import { afterTest, notes, started, take, temporaryFolder } from '../../test/sup
 import { Remote } from '../../test/support/server-homes.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { type App, accept, command, defineApp } from '../index.ts'
-import { HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 import type { NodeStatus } from './contract.ts'
 import { diagnose, type Examined } from './diagnosis.ts'
 import type { Finding } from './finding-contract.ts'
 import { nodeFindings } from './node-findings.ts'
-import { passOn } from './pass-on.ts'
+import { passOn } from './forward.ts'
 
 const examined = (app: App): Examined => passOn(() => app.link).operations
 const troubles = async (node: Examined): Promise<Finding[]> => (await diagnose(node)).findings.filter(({ remedy }) => remedy !== undefined)

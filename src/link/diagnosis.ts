@@ -6,9 +6,9 @@
  * finding itself.
  */
 import type { DeadLetter } from '../home/contract.ts'
-import { pluralize } from '../std/format.ts'
-import { fieldOf } from '../std/thrown.ts'
-import { late } from '../std/within.ts'
+import { pluralize } from '../std/text/format.ts'
+import { fieldOf } from '../std/errors/thrown.ts'
+import { late } from '../std/async/timeout.ts'
 import type { NodeStatus, Operations, OwnerStatus } from './contract.ts'
 import { type Asked, asked, type Finding, finding, type Level, quotedMax, type Report, reportOf, sentence } from './finding-contract.ts'
 import { nodeFindings } from './node-findings.ts'

@@ -2,7 +2,7 @@
 import { connect } from 'node:net'
 import { expect, onTestFinished, test } from 'vitest'
 import { sampled } from '../../test/support/sample.ts'
-import { atEveryStep, type Scene, type Strike } from '../testing/every-step.ts'
+import { atEveryStep, type Scene, type Strike } from '../../test/support/every-step.ts'
 import { LinkClient } from './client.ts'
 import type { CommandMessage, Link, Settled } from './contract.ts'
 import { LinkServer } from './server.ts'

@@ -1,7 +1,7 @@
 /** What a check of `headrace doctor` says, of a machine or of a running node. */
-import { formatElapsed } from '../std/format.ts'
-import { errorMessage } from '../std/thrown.ts'
-import { late, within } from '../std/within.ts'
+import { formatElapsed } from '../std/text/format.ts'
+import { errorMessage } from '../std/errors/thrown.ts'
+import { late, within } from '../std/async/timeout.ts'
 
 /** 'unknown': the check could not find out. That never counts as well. */
 export type Level = 'ok' | 'info' | 'warn' | 'error' | 'unknown'

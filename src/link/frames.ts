@@ -12,7 +12,7 @@
  * Texts that were cut out of a frame keep the whole frame in memory; writers
  * therefore begin a new one after `frameUnits`.
  */
-import { HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 
 const headBytes = 8
 /** Bytes of one frame; a longer one is taken for garbage. */

@@ -1,5 +1,5 @@
 /** What the list of nodes tells a doctor, and the log: whether home has an owner, and which nodes are gone. */
-import { formatElapsed, pluralize } from '../std/format.ts'
+import { formatElapsed, pluralize } from '../std/text/format.ts'
 import type { NodeStatus } from './contract.ts'
 import { type Finding, finding } from './finding-contract.ts'
 

@@ -2,9 +2,9 @@
  * The messages of the link, in both directions. Each begins with its kind; those
  * about a command or a request go on with the number that the edge gave it.
  */
-import { type ErrorCode, errorTable } from '../std/error-table.ts'
-import { HeadraceError } from '../std/errors.ts'
-import { errorMessage } from '../std/thrown.ts'
+import { type ErrorCode, errorTable } from '../std/errors/error-table.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { errorMessage } from '../std/errors/thrown.ts'
 
 /** Changes with every change of a message: an edge and an owner of different versions do not understand each other. */
 export const linkVersion = 5

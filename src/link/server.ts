@@ -2,7 +2,7 @@
  * The owner's end of the link: hands what edges send to the owner, and its
  * answers back to the edge that asked.
  *
- * An edge that sends garbage, or reads none of its answers (`outlet.ts`), loses its
+ * An edge that sends garbage, or reads none of its answers (`reply-writer.ts`), loses its
  * connection, and nothing else: it connects again, and asks again.
  *
  * Answers go out once a turn of the event loop, and before a batch is applied
@@ -10,9 +10,9 @@
  */
 import { createServer, type ListenOptions, type Server, type Socket } from 'node:net'
 import { Connection, type ConnectionParts } from './connection.ts'
-import { Lifetime } from '../std/lifetime.ts'
-import { followFile } from '../std/private-files.ts'
-import { within } from '../std/within.ts'
+import { Lifetime } from '../std/async/lifetime.ts'
+import { followFile } from '../std/os/private-files.ts'
+import { within } from '../std/async/timeout.ts'
 import type { Link } from './contract.ts'
 
 /** How long an edge has to read its last answers, in milliseconds: one that stands still never does. */

@@ -4,7 +4,7 @@
  * It counts the time for which the machine slept, since the clock of the engine has gone on.
  */
 import { uptime } from 'node:os'
-import { answerLimit } from '../std/answer-limit.ts'
+import { answerLimit } from '../std/async/io-timeout.ts'
 
 export interface LockClock {
   /** Milliseconds since some moment in the past; monotonic. */

@@ -19,8 +19,8 @@
  *   call changes nothing and answers what is true now.
  * - No call waits without a bound, and no error carries a password.
  */
-import { HeadraceError } from '../std/errors.ts'
-import { errorMessage } from '../std/thrown.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { errorMessage } from '../std/errors/thrown.ts'
 
 /** The limit of locks that are exclusive or shared: exclusive takes all of it, shared takes one. */
 export const wholeLimit = 1_048_576

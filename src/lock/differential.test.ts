@@ -16,7 +16,7 @@ import { sqliteLocks } from './sqlite/engine.ts'
 import { createRandom, type Random } from '../std/random.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { testSeed as seed } from '../testing/seed.ts'
-import { type Server, serverMissing, startEtcd, startRedis } from '../testing/servers/index.ts'
+import { type Server, serverMissing, startEtcd, startRedis } from '../dev-servers/test-support/servers.ts'
 
 const missing = serverMissing('redis') ?? serverMissing('postgres') ?? serverMissing('etcd')
 const steps = rounds({ some: 150, all: 400 })

@@ -1,5 +1,5 @@
 /** What an operator sees and does: which locks are held and waited for, and taking one away. */
-import { checkNames, checkWhole } from '../std/bounds.ts'
+import { checkNames, checkWhole } from '../std/options/bounds.ts'
 import { type LockEngine, type LockStatus, wholeLimit } from './contract.ts'
 import { checkKey } from './options.ts'
 

@@ -1,7 +1,7 @@
 /** What a caller holds: one or several keys, together. */
-import { HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 import type { Fenceable } from './contract.ts'
-import type { Hold } from './hold.ts'
+import type { Hold } from './held-lock.ts'
 
 export interface Lease extends Fenceable, AsyncDisposable {
   /** The keys, in the order in which they were taken. */

@@ -7,21 +7,21 @@
  * No lock alone is safe: a holder that was stopped past its lease writes when
  * it runs again. Give `lease` to the fence of each database that is written to.
  */
-import { Totals } from '../std/totals.ts'
-import { detach } from '../std/detach.ts'
+import { Totals } from '../std/collections/totals.ts'
+import { detach } from '../std/async/detach.ts'
 import { tell } from '../std/diagnostics.ts'
-import { HeadraceError } from '../std/errors.ts'
-import { Lifetime } from '../std/lifetime.ts'
-import { checkWhole } from '../std/bounds.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { Lifetime } from '../std/async/lifetime.ts'
+import { checkWhole } from '../std/options/bounds.ts'
 import { type LockEngine, type LockRequest, semaphoreLimitMax, wholeLimit } from './contract.ts'
 import { type LockClock, monotonicClock } from './clock.ts'
-import { Releases } from './give-back.ts'
-import { type Grant, Hold, type HoldOwner } from './hold.ts'
+import { Releases } from './release-retry.ts'
+import { type Grant, Hold, type HoldOwner } from './held-lock.ts'
 import { breakLock, listLocks, type ListLocksOptions, type LockListing } from './inspect.ts'
 import { KeysLease, type Lease, NestedLease } from './lease.ts'
 import { type Acquisition, type AcquireOptions, checkAcquire, checkKeys, checkLocks, type LocksOptions } from './options.ts'
-import { heldHere, runHolding } from './reentry.ts'
-import { Waiters } from './waiting.ts'
+import { heldHere, runHolding } from './reentrancy.ts'
+import { Waiters } from './waiters.ts'
 
 export interface SemaphoreOptions extends Omit<AcquireOptions, 'mode'> {
   /** How many to take at once. Default: 1. */

@@ -1,6 +1,6 @@
 /** What a caller may ask for, and the check of it: bad input ends here, before an engine sees it. */
-import { checkFlag, checkNames, checkWhole } from '../std/bounds.ts'
-import { HeadraceError } from '../std/errors.ts'
+import { checkFlag, checkNames, checkWhole } from '../std/options/bounds.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 import { lockKeyBytesMax, tokenFloorMax, ttlMsMax, ttlMsMin, waitMsMax } from './contract.ts'
 import type { LockClock } from './clock.ts'
 

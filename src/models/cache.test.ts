@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { zipf } from '../testing/traces.ts'
+import { zipf } from '../testing/request-traces.ts'
 import { createCache } from '../cache/index.ts'
 import { type CacheRun, type DrawnKey, predictCache } from './cache.ts'
 

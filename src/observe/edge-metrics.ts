@@ -1,7 +1,7 @@
 /** What only an edge can tell for alerts: its connections, its failures, and how its owner stands while that does not answer. */
 import type { Server } from 'node:net'
 import { Gauge, type Registry, type RegistryContentType } from 'prom-client'
-import { commitAgeGauge, hasOwnerGauge } from './vital-metrics.ts'
+import { commitAgeGauge, hasOwnerGauge } from './health-metrics.ts'
 
 /** An owner whose last sign is younger is at work, and only too busy to answer, in milliseconds. */
 const workingMsMax = 2_000

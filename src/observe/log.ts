@@ -8,10 +8,10 @@
  * or why it was refused. Others pay nothing for that.
  */
 import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
-import { logThrown } from '../std/thrown.ts'
-import { errorTable } from '../std/error-table.ts'
-import { isSameInput } from '../std/json-digest.ts'
-import { shellOperand } from '../std/shell.ts'
+import { logThrown } from '../std/errors/thrown.ts'
+import { errorTable } from '../std/errors/error-table.ts'
+import { isSameInput } from '../std/json/json-digest.ts'
+import { shellOperand } from '../std/text/shell-quoting.ts'
 import type { AppEventName } from './app-events.ts'
 
 /** The part of a pino logger that is used. */

@@ -4,22 +4,22 @@
  *
  * Every app has a registry of its own. Names begin with `headrace_` and end
  * with the unit; label values are names of the app, never input of a caller
- * (but for the tenants of a flood: `vital-metrics.ts`).
+ * (but for the tenants of a flood: `health-metrics.ts`).
  */
 import { Gauge, Registry } from 'prom-client'
 import { addOldMetrics } from '../deprecated/observe/metrics.ts'
 import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
 import type { OwnerStatus } from '../link/contract.ts'
-import type { Vitals } from '../link/vitals-contract.ts'
+import type { Vitals } from '../link/health-contract.ts'
 import type { AppEventName } from './app-events.ts'
-import { countBusyTime } from './busy.ts'
+import { countBusyTime } from './utilization.ts'
 import { type CacheFigures, listenToCache } from './cache-metrics.ts'
 import { addProcessMetrics } from './process-metrics.ts'
 import { listenToQueues } from './queue-metrics.ts'
 import { listenToSagas } from './saga-metrics.ts'
 import { Counters, Histograms } from './series.ts'
 import { listenToTransactions } from './transaction-metrics.ts'
-import { vitalMetrics } from './vital-metrics.ts'
+import { vitalMetrics } from './health-metrics.ts'
 
 export interface MetricsSource {
   readonly name: string

@@ -1,6 +1,6 @@
 /** What Node.js tells of the process: memory, CPU, the event loop. */
 import { collectDefaultMetrics, type Metric, Registry } from 'prom-client'
-import { countBusyTime } from './busy.ts'
+import { countBusyTime } from './utilization.ts'
 
 /** Made once: nothing can end the monitors that prom-client starts for them. */
 let shared: Registry | undefined

@@ -9,7 +9,7 @@
  */
 import { Gauge, type Registry } from 'prom-client'
 import { listen, tell } from '../std/diagnostics.ts'
-import { within } from '../std/within.ts'
+import { within } from '../std/async/timeout.ts'
 import { type GroupCounts, type PartitionCounts, partitionName } from '../queue/contract.ts'
 import { Counters, Histograms, seriesMax } from './series.ts'
 

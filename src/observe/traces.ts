@@ -25,7 +25,7 @@ import {
 import type { Entry, StoredOutcome } from '../home/contract.ts'
 import type { Caller, Settled } from '../link/contract.ts'
 import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
-import type { HeadraceError } from '../std/errors.ts'
+import type { HeadraceError } from '../std/errors/errors.ts'
 
 /** Makes spans of all commands that this process sends or applies, for the tracer provider that is registered; returns the way to stop. */
 export function traceCommands(): () => void {

@@ -1,13 +1,13 @@
 /**
  * One command on its way through the owner. Those who apply it see a `Command`,
- * which they cannot change; its state is changed in `waiting.ts` alone.
+ * which they cannot change; its state is changed in `backlog/backlog.ts` alone.
  */
 import type { AnyCommand } from '../app/command.ts'
 import { databasesIn } from '../app/table.ts'
 import type { Entry } from '../home/contract.ts'
 import type { Caller, CommandMessage, Taken } from '../link/contract.ts'
-import type { Accepted, Given } from './accept.ts'
-import { Awaiting } from './callers.ts'
+import type { Accepted, Given } from './admission/validate.ts'
+import { Awaiting } from './backlog/callers.ts'
 
 export interface Command {
   readonly entry: Entry

@@ -4,8 +4,8 @@ import { z } from 'zod'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import { accept, command, defineApp } from '../index.ts'
-import { pause } from '../std/backoff.ts'
-import { serverMissing } from '../testing/servers/index.ts'
+import { pause } from '../std/async/backoff.ts'
+import { serverMissing } from '../dev-servers/test-support/servers.ts'
 
 const missing = serverMissing('postgres')
 

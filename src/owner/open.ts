@@ -3,11 +3,11 @@ import type { DatabaseHandle } from '../databases/contract.ts'
 import type { ConnectOptions, ParticipantHandle } from '../databases/participant-contract.ts'
 import type { Home, HomeOptions, OpenHome } from '../home/contract.ts'
 import { awayMsMax, type PastOwner } from '../link/contract.ts'
-import { commandTopic } from '../log/contract.ts'
+import { commandTopic } from '../command-log/contract.ts'
 import { Owner, type OwnerParts } from './owner.ts'
-import type { Queries } from './queries.ts'
-import { openQueues } from './queue/open.ts'
-import { Waiting } from './waiting.ts'
+import type { Queries } from './queries/queries.ts'
+import { openQueues } from './command-queue/open.ts'
+import { Waiting } from './backlog/backlog.ts'
 
 export interface OpenOwnerOptions extends Omit<OwnerParts, 'home' | 'queries' | 'queues' | 'lateMs'> {
   readonly openHome: OpenHome

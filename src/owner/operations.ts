@@ -1,14 +1,14 @@
 /** What operators ask that only the owner of home can answer. */
 import type { Home } from '../home/contract.ts'
 import type { Operations, OwnerOperationName } from '../link/contract.ts'
-import { HeadraceError } from '../std/errors.ts'
-import { shared } from '../std/shared.ts'
-import { listOf } from './blocked-keys.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { shared } from '../std/async/single-flight.ts'
+import { listOf } from './backlog/blocked-keys.ts'
 import type { Loop } from './loop.ts'
-import type { EventRelay } from './queue/event-relay.ts'
-import type { Redrives } from './redrives.ts'
-import type { Troubles } from './troubles.ts'
-import type { Waiting } from './waiting.ts'
+import type { EventRelay } from './command-queue/event-relay.ts'
+import type { Redrives } from './backlog/redrives.ts'
+import type { Troubles } from './health/health-checks.ts'
+import type { Waiting } from './backlog/backlog.ts'
 
 /** What only the node around an owner can tell. */
 export type Services = Omit<Required<Operations>, OwnerOperationName | 'status' | 'readiness' | 'vitals'>

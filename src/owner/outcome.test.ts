@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { entryFor } from '../../test/support/commands.ts'
 import { accept, reject } from '../app/command.ts'
-import { HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 import { callerId, failedOutcome, outcomeOf, scopedId } from './outcome.ts'
 
 const bytesMax = 1_000

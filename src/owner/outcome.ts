@@ -1,9 +1,9 @@
 /** Outcome documents: what is stored, and answered byte for byte. */
 import type { Decision } from '../app/command.ts'
 import type { Entry, OutcomeStatus, StoredOutcome } from '../home/contract.ts'
-import { type ErrorCode, errorTable } from '../std/error-table.ts'
-import { HeadraceError } from '../std/errors.ts'
-import { errorMessage } from '../std/thrown.ts'
+import { type ErrorCode, errorTable } from '../std/errors/error-table.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { errorMessage } from '../std/errors/thrown.ts'
 
 /** Unique in all of home: neither the name of a command nor a tenant can hold a slash. */
 export function scopedId(command: string, tenant: string, id: string): string {

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { notes, started } from '../../test/support/apps.ts'
-import { HeadraceApp } from '../node/app.ts'
+import { HeadraceApp } from '../process/define-app.ts'
 
 it('the status is told while home does not tell its counts', async () => {
   const n = notes()

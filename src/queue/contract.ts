@@ -24,9 +24,9 @@
  *
  * What an engine cannot do is a flag of `QueueCapabilities`.
  */
-import { HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 import type { OldCapabilities } from '../deprecated/queue/capabilities.ts'
-import type { ScheduleRule } from './schedule-contract.ts'
+import type { ScheduleRule } from './schedules/schedule-contract.ts'
 
 export interface QueueCapabilities extends OldCapabilities {
   /** A lease ends `ttlMs` after its last extension. Without it (RabbitMQ) a lease ends with the connection of its holder. */
@@ -108,7 +108,7 @@ export interface TopicOptions {
   readonly groups: readonly string[]
   /** Messages that one partition holds for its slowest group, delayed ones included; past it 'full'. A repeated declaration sets it anew. */
   readonly messagesMax: number
-  /** Whether each message is a job of its own (`job.ts`). A declaration without it keeps what is stored; false for a new topic. */
+  /** Whether each message is a job of its own (`job-identity.ts`). A declaration without it keeps what is stored; false for a new topic. */
   readonly reusesIds?: boolean | undefined
 }
 
@@ -207,7 +207,7 @@ export interface Standing {
   readonly queued: Queued | 'gone' | 'unseen'
 }
 
-/** Tells a message from others of its id (`job.ts`). */
+/** Tells a message from others of its id (`job-identity.ts`). */
 export interface Queued {
   readonly job: string
   readonly stay: string

@@ -11,18 +11,18 @@ export type {
   QueueMessage,
   Upgraded,
 } from './contract.ts'
-export type { Consumption, ConsumptionStats } from './consumption.ts'
-export type { DeadItem } from './feed-contract.ts'
-export { createInbox, type Inbox, type InboxEngine, type InboxOptions, inboxSchema, type Transact } from './inbox.ts'
+export type { Consumption, ConsumptionStats } from './consumer/consumer.ts'
+export type { DeadItem } from './outbox/feed-contract.ts'
+export { createInbox, type Inbox, type InboxEngine, type InboxOptions, inboxSchema, type Transact } from './outbox/inbox.ts'
 export type { Delivery, PublishOptions } from './message.ts'
-export { addToOutbox, type OutboxMessage, type OutboxRelay, outboxSchema, type RelayOptions, startOutboxRelay } from './outbox.ts'
+export { addToOutbox, type OutboxMessage, type OutboxRelay, outboxSchema, type RelayOptions, startOutboxRelay } from './outbox/outbox.ts'
 export { partitionOf } from './partition.ts'
-export type { Schedule } from './schedules.ts'
-export type { MessageStatus } from './status-contract.ts'
-export type { StatusOptions } from './status.ts'
-export { Unprocessable } from './failure.ts'
-export type { OnFull } from './append-lane.ts'
-export type { Published } from './producer.ts'
+export type { Schedule } from './schedules/schedules.ts'
+export type { MessageStatus } from './status/status-contract.ts'
+export type { StatusOptions } from './status/status.ts'
+export { Unprocessable } from './consumer/handler-failure.ts'
+export type { OnFull } from './producer/append-lane.ts'
+export type { Published } from './producer/producer.ts'
 export {
   type Consumer,
   createQueue,

@@ -6,10 +6,10 @@
  * and the user's own. https://github.com/cloudevents/spec
  */
 import { randomFillSync } from 'node:crypto'
-import { checkNames } from '../std/bounds.ts'
+import { checkNames } from '../std/options/bounds.ts'
 import { isDate } from '../std/date.ts'
-import { HeadraceError } from '../std/errors.ts'
-import { parseJson } from '../std/json-input.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { parseJson } from '../std/json/json-input.ts'
 import {
   headerBytesMax,
   type MessageHeaders,
@@ -21,9 +21,9 @@ import {
   type QueueTopic,
   sharedPartitions,
 } from './contract.ts'
-import { isStorable } from '../std/text.ts'
-import { errorMessage } from '../std/thrown.ts'
-import { asJob } from './job.ts'
+import { isStorable } from '../std/text/storable-text.ts'
+import { errorMessage } from '../std/errors/thrown.ts'
+import { asJob } from './job-identity.ts'
 import { type Partitioning, placeOf, priorityHeader, trackHeader } from './partition.ts'
 
 export interface PublishOptions {

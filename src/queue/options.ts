@@ -1,6 +1,6 @@
 /** The options of a queue: every bound, with its unit in its name, and the check of them. */
-import { checkBounds, checkOrder, numberOption as number } from '../std/bounds.ts'
-import type { Optional } from '../std/optional.ts'
+import { checkBounds, checkOrder, numberOption as number } from '../std/options/bounds.ts'
+import type { Optional } from '../std/options/optional.ts'
 import { leaseTtlMsMax, leaseTtlMsMin, messageBytesLimit } from './contract.ts'
 
 const hour = 3_600_000

@@ -17,7 +17,7 @@ export const lowestPartition = Math.min(...withoutKey)
 
 /** The header with the priority, where it is not 'normal'. Users set none with a colon. */
 export const priorityHeader = 'headrace:priority'
-/** The header that asks the consumer to tell how the message stands (`status.ts`). */
+/** The header that asks the consumer to tell how the message stands (`status/status.ts`). */
 export const trackHeader = 'headrace:track'
 export const isTracked = ({ headers }: { readonly headers: MessageHeaders }): boolean => headers[trackHeader] !== undefined
 

@@ -12,15 +12,15 @@ import {
   oldRunOptions,
   withLeased,
 } from '../deprecated/queue/options.ts'
-import { renamedWithWarning } from '../std/deprecation.ts'
+import { renamedWithWarning } from '../std/options/deprecation.ts'
 import { listen, tell } from '../std/diagnostics.ts'
-import { isLog } from '../log/contract.ts'
-import { HeadraceError } from '../std/errors.ts'
-import { detach } from '../std/detach.ts'
-import { Lifetime } from '../std/lifetime.ts'
-import type { Optional } from '../std/optional.ts'
-import { unless } from '../std/within.ts'
-import type { OnFull } from './append-lane.ts'
+import { isLog } from '../command-log/contract.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { detach } from '../std/async/detach.ts'
+import { Lifetime } from '../std/async/lifetime.ts'
+import type { Optional } from '../std/options/optional.ts'
+import { unless } from '../std/async/timeout.ts'
+import type { OnFull } from './producer/append-lane.ts'
 import {
   checkQueueName,
   groupUnknown,
@@ -31,10 +31,10 @@ import {
   topicFull,
   standardGroup,
 } from './contract.ts'
-import { DepthLooks } from './depth-looks.ts'
-import { checkBounds, checkNames } from '../std/bounds.ts'
-import { Consumption } from './consumption.ts'
-import { tellError } from './failure.ts'
+import { DepthLooks } from './depth-poller.ts'
+import { checkBounds, checkNames } from '../std/options/bounds.ts'
+import { Consumption } from './consumer/consumer.ts'
+import { tellError } from './consumer/handler-failure.ts'
 import { type Delivery, newMessage, publication, type PublishOptions } from './message.ts'
 import {
   checkConsumerLimits,
@@ -46,10 +46,10 @@ import {
   topicLimitTable,
 } from './options.ts'
 import { placeOf } from './partition.ts'
-import type { BatchHandler } from './run-options.ts'
-import type { ScheduleRule } from './schedule-contract.ts'
-import { type Schedule, Schedules } from './schedules.ts'
-import { type Published, TopicProducer } from './producer.ts'
+import type { BatchHandler } from './consumer/partition-options.ts'
+import type { ScheduleRule } from './schedules/schedule-contract.ts'
+import { type Schedule, Schedules } from './schedules/schedules.ts'
+import { type Published, TopicProducer } from './producer/producer.ts'
 import { admin, type TopicAdmin } from './topic-admin.ts'
 
 export interface QueueOptions extends Optional<QueueLimits>, OldQueueOptions {

@@ -2,7 +2,7 @@
  * In the first format of a queue a redriven message can wait beside another one of its id. Today's
  * tables have one message for each id, so the upgrade makes dead letters of the later ones.
  */
-import { hasHeaderSql, jobHeader } from './job.ts'
+import { hasHeaderSql, jobHeader } from './job-identity.ts'
 
 const code = 'id-repeated'
 

@@ -1,10 +1,10 @@
 /** What an operator sees of a topic and does to it: the calls of the engine, with their defaults. */
-import { checkNames } from '../std/bounds.ts'
+import { checkNames } from '../std/options/bounds.ts'
 import { type LeasedCounts, withLeased } from '../deprecated/queue/options.ts'
 import { type DeadMessage, type QueueMessage, type QueueTopic, sharedPartition, standardGroup } from './contract.ts'
 import { timeOf } from './message.ts'
-import type { MessageStatus } from './status-contract.ts'
-import { statusOf, type StatusOptions } from './status.ts'
+import type { MessageStatus } from './status/status-contract.ts'
+import { statusOf, type StatusOptions } from './status/status.ts'
 
 /** What an operator sees of a topic, and does to it. Groups default to 'default'. */
 export interface TopicAdmin {

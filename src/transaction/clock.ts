@@ -1,8 +1,8 @@
 /** Time as the coordinator uses it: for bounds and pauses, never to decide anything. A simulation hands in its own. */
-import { answerLimit } from '../std/answer-limit.ts'
-import { pause } from '../std/backoff.ts'
-import { detach } from '../std/detach.ts'
-import { bounded } from '../std/within.ts'
+import { answerLimit } from '../std/async/io-timeout.ts'
+import { pause } from '../std/async/backoff.ts'
+import { detach } from '../std/async/detach.ts'
+import { bounded } from '../std/async/timeout.ts'
 
 export interface TransactionClock {
   /** Milliseconds since some moment in the past; monotonic. */

@@ -1,13 +1,13 @@
 /** A transaction, struck at every step, is in all of its databases or in none, and its caller is told the truth. */
 import { randomBytes } from 'node:crypto'
 import { expect, test } from 'vitest'
-import { type Engine, isServer, newFile, sampledCases, serverDatabase, skipped } from '../../test/support/struck-databases.ts'
+import { type Engine, isServer, newFile, sampledCases, serverDatabase, skipped } from '../../test/support/faulty-databases.ts'
 import type { ParticipantHandle } from '../databases/participant-contract.ts'
 import { memory } from '../entries/memory.ts'
 import { sqlite } from '../entries/sqlite.ts'
-import { fieldOf } from '../std/thrown.ts'
-import { atEveryStep, type Ending, type Scene } from '../testing/every-step.ts'
-import { createCoordinator } from './coordinator.ts'
+import { fieldOf } from '../std/errors/thrown.ts'
+import { atEveryStep, type Ending, type Scene } from '../../test/support/every-step.ts'
+import { createCoordinator } from './coordinator/coordinator.ts'
 
 const schema = 'create table if not exists item (id varchar(40) primary key)'
 const tables = { item: { key: 'id' } }

@@ -1,6 +1,6 @@
 /** What `coordinator.begin()` returns: a transaction without callback and retries. */
 import type { Database } from '../databases/contract.ts'
-import type { Plan } from './planner.ts'
+import type { Plan } from './coordinator/planner.ts'
 
 export interface PreparedTransaction {
   readonly gid: string

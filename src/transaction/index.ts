@@ -2,10 +2,10 @@
 
 // Databases that commit together.
 export type { BranchEnd, Decision, DecisionLog } from '../databases/participant-contract.ts'
-export { createCoordinator } from './coordinator.ts'
+export { createCoordinator } from './coordinator/coordinator.ts'
 export type { Coordinator, CoordinatorOptions, Transaction } from './coordinator-contract.ts'
-export type { Deployment } from './deployment.ts'
-export type { Doubt, DoubtVerdict } from './doubts.ts'
+export type { Deployment } from './coordinator/deployment.ts'
+export type { Doubt, DoubtVerdict } from './coordinator/in-doubt.ts'
 export type { CommitReceipt, GlobalTransaction } from './global-transaction-contract.ts'
 
 // Sagas, TCC and three-phase commit, and what runs them.
@@ -27,10 +27,10 @@ export { type EnqueueOptions, enqueueSaga } from './orchestrator/new-run.ts'
 export { createOrchestrator } from './orchestrator/orchestrator.ts'
 export type { Orchestrator, OrchestratorOptions, RunEnd, RunView, StartedRun } from './orchestrator/orchestrator-contract.ts'
 export { participantSagaLog, type ParticipantSagaLogOptions } from './orchestrator/participant-log.ts'
-export { type Decision as RunDecision, StepRefused } from './orchestrator/records.ts'
+export { type Decision as RunDecision, StepRefused } from './orchestrator/journal.ts'
 export { mysqlSagaSql, postgresSagaSql } from './orchestrator/tables.ts'
-export type { NumberOption } from '../std/bounds.ts'
-export type { Optional } from '../std/optional.ts'
+export type { NumberOption } from '../std/options/bounds.ts'
+export type { Optional } from '../std/options/optional.ts'
 
 // Services over HTTP: calling them, and being one.
 export { createHttpClient, type HttpClient, type HttpClientOptions } from './http/client.ts'

@@ -1,15 +1,15 @@
 /**
  * The rules of docs/alerts.yml at their real times, in `promtool`: each story is an app
  * of its own, and all are in one job. That nodes tell what these series say,
- * `troubles.long.test.ts` shows.
+ * `problems.long.test.ts` shows.
  */
 import { spawnSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { parse } from 'yaml'
-import { programPath } from '../../src/testing/servers/binaries.ts'
-import { serverMissing } from '../../src/testing/servers/index.ts'
+import { programPath } from '../../src/dev-servers/binaries.ts'
+import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { because } from '../crash/disk.ts'
 import { root } from '../structure/tree.ts'
 import { temporaryFolder } from '../support/apps.ts'

@@ -1,6 +1,6 @@
 /** Real nodes behind real balancers, under load, while nodes come, go, die and hang. */
 import { describe, expect, it } from 'vitest'
-import { serverMissing } from '../../src/testing/servers/index.ts'
+import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { because } from '../crash/disk.ts'
 import { rounds, sampled } from '../support/sample.ts'
 import { Fleet, Load, timeoutMs } from './fleet.ts'

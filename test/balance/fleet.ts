@@ -2,15 +2,15 @@
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { Agent } from 'undici'
-import { askAdmin } from '../../src/admin/ask.ts'
+import { askAdmin } from '../../src/admin/request.ts'
 import { postgres } from '../../src/entries/postgres.ts'
-import { pause } from '../../src/std/backoff.ts'
-import { freePort } from '../../src/testing/servers/index.ts'
+import { pause } from '../../src/std/async/backoff.ts'
+import { freePort } from '../../src/dev-servers/test-support/servers.ts'
 import { get, type Node, type Running, spawnHeadrace, startNode } from '../cli/headrace.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 
-const app = fileURLToPath(new URL('../node/postgres-app.mjs', import.meta.url))
+const app = fileURLToPath(new URL('../process/postgres-app.mjs', import.meta.url))
 /** Without a key, so that a command that was applied twice can be seen. */
 const schema = 'create table if not exists note (id text not null, n bigint not null)'
 /** Longest life of a process of a test, in milliseconds. */

@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { poll, trackConcurrentTests } from '../support/concurrent.ts'
 import { type Balance, type BalanceOptions, configurationOf, startBalancer } from '../../src/balance/start.ts'
-import { freePort, serverMissing, startBalancerProgram } from '../../src/testing/servers/index.ts'
+import { freePort, serverMissing, startBalancerProgram } from '../../src/dev-servers/test-support/servers.ts'
 import { spawnHeadrace } from '../cli/headrace.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { Answerers, answersOf } from './answering.ts'

@@ -5,13 +5,13 @@ import { fastify as createFastify } from 'fastify'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { poll, trackConcurrentTests } from '../support/concurrent.ts'
-import { Nodes } from '../../src/balance/nodes.ts'
+import { Nodes } from '../../src/balance/node-discovery.ts'
 import { configurationOf } from '../../src/balance/start.ts'
 import { createServer, headrace, serve } from '../../src/edge/index.ts'
 import { postgres } from '../../src/entries/postgres.ts'
 import { type App, accept, command, defineApp } from '../../src/index.ts'
-import { migrated } from '../../src/nodes/nodes-harness.ts'
-import { freePort, serverMissing, startBalancerProgram } from '../../src/testing/servers/index.ts'
+import { migrated } from '../../src/cluster/test-support/harness.ts'
+import { freePort, serverMissing, startBalancerProgram } from '../../src/dev-servers/test-support/servers.ts'
 import { get, social, spawnHeadrace, startNode } from '../cli/headrace.ts'
 import { because } from '../crash/disk.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
@@ -49,7 +49,7 @@ function newApp(database?: string): App {
   return app
 }
 
-const notes = join(import.meta.dirname, '../node/postgres-app.mjs')
+const notes = join(import.meta.dirname, '../process/postgres-app.mjs')
 const session = { cookie: 'session=1' }
 const answering = async (url: string): Promise<string[]> => [...(await answersOf(url, 20, session)).keys()].sort()
 const listed = async ({ operations }: Pick<Inside, 'operations'>): Promise<unknown> =>

@@ -5,7 +5,7 @@ import { fileURLToPath } from 'node:url'
 import { createConnection } from 'mysql2/promise'
 import { Client } from 'pg'
 import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
-import { endByHand } from '../../src/testing/mysql-by-hand.ts'
+import { endByHand } from '../support/mysql-client.ts'
 
 /** Two databases on servers, and one in a file. Their urls come from the environment. */
 export const appText = `
@@ -89,7 +89,7 @@ export async function appKilledAt(
   { file, dataDir, id, environment }: { file: string; dataDir: string; id: string; environment: Readonly<Record<string, string>> },
 ): Promise<void> {
   const program = `
-    import { loadApp } from ${JSON.stringify(new URL('../../dist/node/app-file.js', import.meta.url).href)}
+    import { loadApp } from ${JSON.stringify(new URL('../../dist/process/app-file.js', import.meta.url).href)}
     const [, file, dataDir, id] = process.argv
     const app = await loadApp(file)
     await app.start({ dataDir })
@@ -113,7 +113,7 @@ export async function killedAt(point: string, number: number, urls: { readonly s
       { name: 'wallet', engine: 'mysql', url: urls.wallet },
     ],
   }
-  const worker = fileURLToPath(new URL('../../src/transaction/processes/worker.mjs', import.meta.url))
+  const worker = fileURLToPath(new URL('../../src/transaction/test-support/worker.mjs', import.meta.url))
   const child = spawn(process.execPath, [worker, JSON.stringify(work)], {
     env: { ...process.env, HEADRACE_CRASH_POINT: `${point}:1` },
     stdio: ['ignore', 'ignore', 'inherit'],

@@ -5,7 +5,7 @@ import { z } from 'zod'
 import { mysql } from '../../src/entries/mysql.ts'
 import { postgres } from '../../src/entries/postgres.ts'
 import { sqliteSagaLog } from '../../src/entries/sqlite.ts'
-import { serverMissing } from '../../src/testing/servers/index.ts'
+import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import {
   createOrchestrator,
   defineSaga,

@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
-import { freePort } from '../../src/testing/servers/index.ts'
+import { freePort } from '../../src/dev-servers/test-support/servers.ts'
 import { root } from '../structure/tree.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { get, headrace, main, post, type Running, spawnHeadrace } from './headrace.ts'
@@ -201,7 +201,7 @@ test.each(['@/db', 'src/db', '#db'])('nobody is told to install %s', async (name
 test.each(['SIGINT', 'SIGTERM'])('a %s that npm hands on, too, is no second signal', async (signal) => {
   const { cwd } = project({
     'probe.ts': `
-      import { endOfLife } from '${join(root, 'src/cli/end-of-life.ts')}'
+      import { endOfLife } from '${join(root, 'src/cli/shell/shutdown-signals.ts')}'
       performance.now = () => 0
       const { first, second } = endOfLife()
       process.emit('${signal}')

@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { type Client, createClient } from '../../src/client/index.ts'
-import { pause } from '../../src/std/backoff.ts'
+import { pause } from '../../src/std/async/backoff.ts'
 import type social from '../../examples/social/app.ts'
 import { social as app, startNode, temporaryFolder } from '../cli/headrace.ts'
 import { afterTest } from '../support/apps.ts'

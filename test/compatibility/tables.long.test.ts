@@ -1,6 +1,6 @@
 /** The tables that each release had on servers are still made, with all their columns. `surface.long.test.ts` checks the rest. */
 import { beforeAll, describe, expect, test } from 'vitest'
-import { serverMissing } from '../../src/testing/servers/index.ts'
+import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { root } from '../structure/tree.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 import { releases } from './releases.ts'

@@ -8,9 +8,9 @@
  */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { ErrorCode } from '../../src/std/error-table.ts'
+import type { ErrorCode } from '../../src/std/errors/error-table.ts'
 import type { DeadLetter } from '../../src/home/contract.ts'
-import { pause } from '../../src/std/backoff.ts'
+import { pause } from '../../src/std/async/backoff.ts'
 import type { Random } from '../../src/std/random.ts'
 import type { Answer, AppProcess, Submission } from './process.ts'
 import { world } from './world.ts'

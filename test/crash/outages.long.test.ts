@@ -4,7 +4,7 @@
  * written, and whatever was in doubt has ended within seconds after they are back.
  */
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest'
-import { pause } from '../../src/std/backoff.ts'
+import { pause } from '../../src/std/async/backoff.ts'
 import { createRandom, type Random } from '../../src/std/random.ts'
 import { testSeed } from '../../src/testing/seed.ts'
 import { sampled } from '../support/sample.ts'

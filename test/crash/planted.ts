@@ -9,7 +9,7 @@ export const crashFaults = {
   // One node with SQLite files: test/crash/planted.long.test.ts
   'an outcome is told before home has committed': [
     [
-      'owner/batch.js',
+      'owner/batch/batch.js',
       'const committed = await batch.commit(read === null ? record : { ...record, ...read.record });',
       `const committed = { version: 1, shown: null }; setTimeout(() => batch.commit(record), ${earlyMs});`,
     ],
@@ -23,14 +23,14 @@ export const crashFaults = {
   ],
   'a command that has an outcome is applied again': [
     [
-      'owner/batch.js',
+      'owner/batch/batch.js',
       'if (outcome !== undefined)\n            found.outcomes.set(command, outcome);\n        else if (known !== undefined)',
       'if (known !== undefined)',
     ],
   ],
   'the other files are committed before home has decided': [
     ['home/sqlite/commits.js', "crashPoint('commit.before-decision');", "sides.commit(); crashPoint('commit.before-decision');"],
-    ['home/sqlite/side-files.js', 'side.file.commit();', 'if (side.file.inTransaction) side.file.commit();'],
+    ['home/sqlite/redo/secondary-files.js', 'side.file.commit();', 'if (side.file.inTransaction) side.file.commit();'],
   ],
   'the redo is not applied at the start': [['home/sqlite/start.js', 'await side.redo(missing);', ';']],
   'outcomes are stored in a commit of their own': [
@@ -45,8 +45,8 @@ export const crashFaults = {
       "crashPoint('commit.after-files'); setTimeout(() => this.write(() => this.#records.outcomes.insert(record.outcomes, this.openMs)), 0);",
     ],
   ],
-  'the lock of the owner is ignored': [['connections/sqlite/lock.js', "database.exec('begin exclusive');", "database.exec('begin');"]],
-  'the epoch is not checked': [['home/sqlite/mark.js', 'where one = 1 and epoch = ? and batch = ?', 'where one = 1 and ? + ? > 0']],
+  'the lock of the owner is ignored': [['connections/sqlite/file-lock.js', "database.exec('begin exclusive');", "database.exec('begin');"]],
+  'the epoch is not checked': [['home/sqlite/file-marker.js', 'where one = 1 and epoch = ? and batch = ?', 'where one = 1 and ? + ? > 0']],
   'home commits without fsync': [['home/sqlite/file.js', "synchronous: 'full'", "synchronous: 'off'"]],
 
   // Databases on servers: test/crash/servers-planted.long.test.ts
@@ -57,39 +57,39 @@ export const crashFaults = {
       "'prepared', [plain('savepoint unmarked'),",
     ],
   ],
-  'home commits without the decision': [['home/with-servers.js', '[decision, ...this.#ends', '[...this.#ends']],
+  'home commits without the decision': [['home/servers/two-phase-batch.js', '[decision, ...this.#ends', '[...this.#ends']],
   'branches are committed before it is decided': [
     [
-      'transaction/global-transaction.js',
+      'transaction/coordinator/global-transaction.js',
       'const decided = await this.#decide(plan, deciding);',
       'const early = await this.#finish(plan); const decided = await this.#decide(plan, deciding);',
     ],
   ],
   'recovery takes what is not decided for committed': [
     [
-      'transaction/recovery.js',
+      'transaction/coordinator/recovery.js',
       'return this.#asked(log.name, pass, () => log.decideAbort(gid, names));',
       "return { gid, verdict: 'commit', participants: names, decidedAt: 0 };",
     ],
   ],
   'markers are never dropped': [
-    ['transaction/forgetter.js', 'this.#dropAt(undecided, othersOf, away)', 'this.#dropAt(undecided, () => [], away)'],
+    ['transaction/coordinator/decision-cleaner.js', 'this.#dropAt(undecided, othersOf, away)', 'this.#dropAt(undecided, () => [], away)'],
   ],
-  'a start does not raise the epochs': [['home/take-over.js', 'patient(() => participant.raiseEpochs([epoch], true))', 'epoch']],
+  'a start does not raise the epochs': [['home/servers/recovery.js', 'patient(() => participant.raiseEpochs([epoch], true))', 'epoch']],
 
   // Commands that come through a queue: test/crash/queue.long.test.ts
   'a message is acknowledged before its commit': [
     [
-      'owner/queue/partition.js',
+      'owner/command-queue/partition.js',
       'const admitting = this.#context.admit(message, delivery);',
       // The acknowledgement is waited for: one that is only asked for may come after the commit, and then nothing is wrong.
       'const admitting = turn.lease.acknowledge(message.position).then(() => this.#context.admit(message, delivery));',
     ],
   ],
 
-  // Several nodes: test/nodes/planted.long.test.ts
+  // Several nodes: test/cluster/planted.long.test.ts
   'a node answers from its cache without asking what is old': [
-    ['nodes/freshness.js', 'return this.isSure && isSameServer ?', 'return this !== null ?'],
+    ['cluster/cache-freshness.js', 'return this.isSure && isSameServer ?', 'return this !== null ?'],
   ],
   'a batch does not tell other nodes what it made old': [
     ['home/postgres/home.js', 'if (record.stale.length > 0)', 'if (record.stale.length < 0)'],

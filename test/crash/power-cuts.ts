@@ -1,7 +1,7 @@
 /** Lives of a node whose disk loses power under it. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { pause } from '../../src/std/backoff.ts'
+import { pause } from '../../src/std/async/backoff.ts'
 import type { Disk } from './disk.ts'
 import type { AppProcess } from './process.ts'
 import type { Life, Story } from './story.ts'

@@ -7,7 +7,7 @@
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
-import { type Deferred, deferred } from '../../src/std/deferred.ts'
+import { type Deferred, deferred } from '../../src/std/async/deferred.ts'
 import type { CrashPointName, QueueCrashPointName, TransactionCrashPointName } from '../../src/std/crash-point.ts'
 import { builtDist, type Places, world } from './world.ts'
 

@@ -1,7 +1,7 @@
 /**
  * The stories over servers find the faults they are for: each is planted into a
  * copy of the build. Those that no story can see, since something else still
- * holds, are planted by name in src/home/with-servers.test.ts instead.
+ * holds, are planted by name in src/home/servers/two-phase-batch.test.ts instead.
  */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { sampled } from '../support/sample.ts'

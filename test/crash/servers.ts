@@ -8,9 +8,9 @@ import pg from 'pg'
 import type { ParticipantHandle } from '../../src/databases/participant-contract.ts'
 import { mysql } from '../../src/entries/mysql.ts'
 import { postgres } from '../../src/entries/postgres.ts'
-import { deploymentOf } from '../../src/home/take-over.ts'
-import { type Server, serverMissing, startMariadb, startPostgres } from '../../src/testing/servers/index.ts'
-import { parseGid } from '../../src/transaction/gid.ts'
+import { deploymentOf } from '../../src/home/servers/recovery.ts'
+import { type Server, serverMissing, startMariadb, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
+import { parseGid } from '../../src/transaction/coordinator/gid.ts'
 import { type DatabaseName, databaseNames, type Places, world } from './world.ts'
 
 export interface Mark {

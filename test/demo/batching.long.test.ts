@@ -1,7 +1,7 @@
 /** People copy the examples, so no command of an example may fall back to round trips of its own. */
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { App } from '../../src/index.ts'
-import { Costs } from '../../src/owner/costs.ts'
+import { Costs } from '../../src/owner/costs/accounting.ts'
 import { createRandom, type Random } from '../../src/std/random.ts'
 import { createTestApp } from '../../src/testing/test-app.ts'
 import { temporaryFolder } from '../support/apps.ts'

@@ -1,6 +1,6 @@
 /** The flags of the flash sale that the demo refuses, and databases that the user provides. */
 import { describe, expect, it } from 'vitest'
-import { serverMissing } from '../../src/testing/servers/index.ts'
+import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { onlyDocument } from '../cli/headrace.ts'
 import { because } from '../crash/disk.ts'
 import { nowhere } from '../support/nowhere.ts'

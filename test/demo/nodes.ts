@@ -5,7 +5,7 @@
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { expect, onTestFinished } from 'vitest'
-import { serverMissing } from '../../src/testing/servers/index.ts'
+import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { onPostgres } from '../cli/databases.ts'
 import { headrace, post, startNode } from '../cli/headrace.ts'
 import { because } from '../crash/disk.ts'

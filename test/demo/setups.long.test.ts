@@ -1,6 +1,6 @@
 /** The flash sale with queues, database servers and several nodes. The app and the verdict are the same, whatever is killed. */
 import { describe, expect, it } from 'vitest'
-import { serverMissing } from '../../src/testing/servers/index.ts'
+import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { onlyDocument } from '../cli/headrace.ts'
 import { because } from '../crash/disk.ts'
 import { sampled } from '../support/sample.ts'

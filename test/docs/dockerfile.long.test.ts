@@ -5,7 +5,7 @@ import path from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, expect, test } from 'vitest'
 import { get, spawnHeadrace, temporaryFolder } from '../cli/headrace.ts'
-import { installingEnvironment } from '../support/authorities.ts'
+import { installingEnvironment } from '../support/certificate-authorities.ts'
 import { root } from '../structure/tree.ts'
 
 const dockerfile = readFileSync(path.join(root, 'examples/deploy/Dockerfile'), 'utf8')

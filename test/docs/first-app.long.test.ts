@@ -5,7 +5,7 @@
 import { readFileSync, symlinkSync } from 'node:fs'
 import path from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { serverMissing } from '../../src/testing/servers/index.ts'
+import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { because } from '../crash/disk.ts'
 import { root } from '../structure/tree.ts'
 import { newDatabase } from '../support/shared-servers.ts'

@@ -5,7 +5,7 @@ import path from 'node:path'
 import { promisify } from 'node:util'
 import { expect } from 'vitest'
 import { spawnHeadrace, temporaryFolder } from '../cli/headrace.ts'
-import { installingEnvironment } from '../support/authorities.ts'
+import { installingEnvironment } from '../support/certificate-authorities.ts'
 import { root } from '../structure/tree.ts'
 import { programsOf } from './page.ts'
 

@@ -4,9 +4,9 @@ import { copyFileSync, mkdirSync, readFileSync, renameSync, rmSync, symlinkSync,
 import path from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { freePort } from '../../src/testing/servers/index.ts'
+import { freePort } from '../../src/dev-servers/test-support/servers.ts'
 import { post, spawnHeadrace, temporaryFolder } from '../cli/headrace.ts'
-import { installingEnvironment } from '../support/authorities.ts'
+import { installingEnvironment } from '../support/certificate-authorities.ts'
 import { root } from '../structure/tree.ts'
 
 const cliVersion = '11.0.24'

@@ -1,7 +1,14 @@
 /** What a page shows compiles in a new project, runs, and prints what the page says. */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import path from 'node:path'
-import { type Server, type ServerKind, serverMissing, startEtcd, startMemcached, startRedis } from '../../src/testing/servers/index.ts'
+import {
+  type Server,
+  type ServerKind,
+  serverMissing,
+  startEtcd,
+  startMemcached,
+  startRedis,
+} from '../../src/dev-servers/test-support/servers.ts'
 import { type Node, startNode } from '../cli/headrace.ts'
 import { newDatabase, newVirtualHost } from '../support/shared-servers.ts'
 import { type CompiledPage, compile, run } from './run.ts'

@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { sqlite, sqliteLocks, sqliteSagaLog, sqliteTransactions } from '../../src/entries/sqlite.ts'
 import { createLocks } from '../../src/lock/index.ts'
-import { freePort, serverMissing } from '../../src/testing/servers/index.ts'
+import { freePort, serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { Answerers } from '../balance/answering.ts'
 import { headrace, onlyDocument, post, spawnHeadrace, startNode } from '../cli/headrace.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
@@ -128,7 +128,7 @@ describe('the operator', () => {
   it.runIf(isRoot)(asRoot('is told to run a command as the user who owns the files'), () => {
     const data = temporaryFolder()
     // It becomes the other user when it is loaded, wherever the package lies.
-    const program = `const { requireReadableData } = await import(${JSON.stringify(new URL('../../dist/cli/rights.js', import.meta.url).href)})
+    const program = `const { requireReadableData } = await import(${JSON.stringify(new URL('../../dist/cli/shell/file-permissions.js', import.meta.url).href)})
       process.setuid(${nobody})
       try { requireReadableData(process.argv[1]) } catch ({ code, message }) { console.log(code, message) }`
     const told = (): string => execFileSync(process.execPath, ['--input-type=module', '--eval', program, data], { encoding: 'utf8' })

@@ -4,7 +4,7 @@ import { cpSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { describe, expect, test } from 'vitest'
-import { newFolder, openOn, put, rowsIn, tamper } from '../../src/home/sqlite/files-harness.ts'
+import { newFolder, openOn, put, rowsIn, tamper } from '../../src/home/sqlite/test-support/homes.ts'
 import { headrace, main } from '../cli/headrace.ts'
 import { because, Disk, whyNoPowerCut, whyNoStrace } from '../crash/disk.ts'
 

@@ -1,10 +1,10 @@
 /** A home in PostgreSQL whose server has no disk space left: what is answered is there, and it goes on once there is space. */
 import { tmpdir } from 'node:os'
 import { describe, expect, test, vi } from 'vitest'
-import { entryOf, outcomeOf, recordOf } from '../../src/home/harness.ts'
-import { newStore } from '../../src/home/postgres/database-harness.ts'
-import { HeadraceError } from '../../src/std/errors.ts'
-import { serverMissing, startPostgres } from '../../src/testing/servers/index.ts'
+import { entryOf, outcomeOf, recordOf } from '../../src/home/test-support/harness.ts'
+import { newStore } from '../../src/home/postgres/test-support/homes.ts'
+import { HeadraceError } from '../../src/std/errors/errors.ts'
+import { serverMissing, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
 import { because, fill, smallDisk, whyNoSmallDisk } from '../crash/disk.ts'
 
 const diskBytes = 400 * 1024 ** 2

@@ -8,7 +8,7 @@ import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { memoryLog } from './memory-log.ts'
 import { chunk, postHead, rawClient } from './raw.ts'
 import { changed, withLink } from './wrapped-app.ts'
-import { serve } from './way.ts'
+import { serve } from './path-selection.ts'
 
 const key = { 'idempotency-key': 'k1' }
 

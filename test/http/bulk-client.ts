@@ -5,7 +5,7 @@ import type { CreateServerOptions } from '../../src/edge/index.ts'
 import { type Answer, call, shop } from './fixture.ts'
 import { afterTest, Gates, temporaryFolder } from '../support/apps.ts'
 import { withLink } from './wrapped-app.ts'
-import { serve } from './way.ts'
+import { serve } from './path-selection.ts'
 
 export const ndjson = { 'content-type': 'application/x-ndjson' }
 

@@ -1,8 +1,8 @@
 /** POST /commands/:name with application/x-ndjson: what bounds it, and how it ends early. */
 import { describe, expect, test, vi } from 'vitest'
 import type { Caller } from '../../src/link/contract.ts'
-import { pause } from '../../src/std/backoff.ts'
-import { deferred } from '../../src/std/deferred.ts'
+import { pause } from '../../src/std/async/backoff.ts'
+import { deferred } from '../../src/std/async/deferred.ts'
 import { afterTest } from '../support/apps.ts'
 import { freezeFor, useSteppedClock } from '../support/stepped-clock.ts'
 import { bulk, countingShop, gaugeOf, ndjson } from './bulk-client.ts'

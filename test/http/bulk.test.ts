@@ -6,7 +6,7 @@ import { blockEcho, call, post, shop, startShop } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { chunk, postHead, rawClient } from './raw.ts'
 import { delayKept } from './wrapped-app.ts'
-import { serve } from './way.ts'
+import { serve } from './path-selection.ts'
 
 describe('a bulk request', () => {
   test('is answered line by line, in the same order, with the outcomes that single requests would get', async () => {

@@ -3,14 +3,14 @@ import { createServer as createTcpServer } from 'node:net'
 import { once } from 'node:events'
 import { describe, expect, test, vi } from 'vitest'
 import { closeOnSignals, createServer } from '../../src/edge/index.ts'
-import { deferred } from '../../src/std/deferred.ts'
+import { deferred } from '../../src/std/async/deferred.ts'
 import { bulk, countingShop } from './bulk-client.ts'
 import { call, post, shop, startShop } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { freezeFor, useSteppedClock } from '../support/stepped-clock.ts'
 import { listeningUrl, memoryLog } from './memory-log.ts'
 import { chunk, postHead, rawClient } from './raw.ts'
-import { serve } from './way.ts'
+import { serve } from './path-selection.ts'
 
 const key = { 'idempotency-key': 'k1' }
 

@@ -1,8 +1,8 @@
 /** A line for each command in the log, for whoever asks for the level 'debug'. */
 import { fastify as createFastify } from 'fastify'
 import { expect, test } from 'vitest'
-import { createLog } from '../../src/cli/log.ts'
-import { createTerminal } from '../../src/cli/terminal.ts'
+import { createLog } from '../../src/cli/start/console-log.ts'
+import { createTerminal } from '../../src/cli/shell/terminal.ts'
 import { headrace } from '../../src/edge/index.ts'
 import { afterTest, type Notes, notes, started } from '../support/apps.ts'
 

@@ -4,7 +4,7 @@ import { blockEcho, call, post, shop, startShop } from './fixture.ts'
 import { afterTest, Gates, temporaryFolder } from '../support/apps.ts'
 import { freezeFor, useSteppedClock } from '../support/stepped-clock.ts'
 import { delayKept } from './wrapped-app.ts'
-import { serve } from './way.ts'
+import { serve } from './path-selection.ts'
 
 describe('the outcome of a command', () => {
   test('is answered with 200 when it was committed, and can be read from the database', async () => {

@@ -4,7 +4,7 @@ import { sqlite } from '../../src/entries/sqlite.ts'
 import { type App, type AppOptions, accept, command, defineApp, type IdentifyOptions, query, type Rates, reject } from '../../src/index.ts'
 import type { CreateServerOptions, RunningServer } from '../../src/edge/index.ts'
 import { afterTest, Gates, temporaryFolder } from '../support/apps.ts'
-import { serve } from './way.ts'
+import { serve } from './path-selection.ts'
 
 const stockSchema = `create table if not exists stock (sku text primary key, left integer not null check (left >= 0));
 create table if not exists sale (sku text not null, id text not null, number integer not null, primary key (sku, id));`

@@ -8,11 +8,11 @@ import { sqlite } from '../../src/entries/sqlite.ts'
 import { accept, type App, type AppOptions, command, defineApp, type IdentifyOptions, query, reject } from '../../src/index.ts'
 import { LinkClient } from '../../src/link/client.ts'
 import { LinkServer } from '../../src/link/server.ts'
-import { deferred } from '../../src/std/deferred.ts'
+import { deferred } from '../../src/std/async/deferred.ts'
 import { type Answer, call, post } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { useSteppedClock } from '../support/stepped-clock.ts'
-import { serve } from './way.ts'
+import { serve } from './path-selection.ts'
 
 const user = z.object({ id: z.string(), admin: z.boolean().default(false) })
 

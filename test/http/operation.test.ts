@@ -1,12 +1,12 @@
 /** Queries, health, metrics, and what a node tells of itself. */
 import { describe, expect, test } from 'vitest'
-import { deferred } from '../../src/std/deferred.ts'
+import { deferred } from '../../src/std/async/deferred.ts'
 import { call, post, shop, startShop } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { useSteppedClock } from '../support/stepped-clock.ts'
 import { listeningUrl, memoryLog } from './memory-log.ts'
 import { changed } from './wrapped-app.ts'
-import { serve } from './way.ts'
+import { serve } from './path-selection.ts'
 
 describe('a query', () => {
   test('takes its input from the query string, a repeated parameter as an array', async () => {

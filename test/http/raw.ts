@@ -1,6 +1,6 @@
 /** A client that writes bytes of its own choice: for what no well-behaved client sends. */
 import { connect, type Socket } from 'node:net'
-import { deferred } from '../../src/std/deferred.ts'
+import { deferred } from '../../src/std/async/deferred.ts'
 import { afterTest } from '../support/apps.ts'
 import { withDeadline } from '../support/deadline.ts'
 

@@ -1,7 +1,7 @@
 /** The real app with a fault or a delay put in at one place of its link. */
 import type { App } from '../../src/index.ts'
 import type { Link } from '../../src/link/contract.ts'
-import { deferred } from '../../src/std/deferred.ts'
+import { deferred } from '../../src/std/async/deferred.ts'
 
 export function withLink(app: App, changes: Partial<Link>): App {
   const link = new Proxy(app.link, { get: (target, name) => Reflect.get(name in changes ? changes : target, name) as unknown })

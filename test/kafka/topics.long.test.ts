@@ -2,8 +2,8 @@
 import { cpSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { leaderOf, describe as partitionsOf, partitionsIn } from '../../src/log/kafka/topics.ts'
-import { pause } from '../../src/std/backoff.ts'
+import { leaderOf, describe as partitionsOf, partitionsIn } from '../../src/command-log/kafka/topics.ts'
+import { pause } from '../../src/std/async/backoff.ts'
 import { heard, next, take } from '../support/apps.ts'
 import { expectOnceInOrder, logVitals, Scene, type Settings, skipped, steps, useKafka } from './harness.ts'
 

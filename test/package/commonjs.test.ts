@@ -1,4 +1,4 @@
-/** Jest turns the files that an entry loads into CommonJS, where `import.meta` is a syntax error. `src/node/here.cjs` stands in for it. */
+/** Jest turns the files that an entry loads into CommonJS, where `import.meta` is a syntax error. `src/process/here.cjs` stands in for it. */
 import { readFileSync } from 'node:fs'
 import path from 'node:path'
 import { expect, test } from 'vitest'
@@ -13,6 +13,6 @@ test('no file that an entry loads, at once or later, uses import.meta', () => {
   )
   for (const file of loaded)
     for (const [, imported = ''] of read(file).matchAll(relativeImport)) loaded.add(path.posix.join(path.posix.dirname(file), imported))
-  expect([...loaded]).toEqual(expect.arrayContaining(['dist/node/package.js', 'dist/home/postgres/start.js']))
+  expect([...loaded]).toEqual(expect.arrayContaining(['dist/process/package.js', 'dist/home/postgres/start.js']))
   expect([...loaded].filter((file) => /(?<!`)\bimport\.meta\b/.test(read(file)))).toEqual([])
 })

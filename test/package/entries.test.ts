@@ -64,12 +64,12 @@ test('headrace/client is for browsers, too: nothing of Node.js is in what it loa
   const dist = pathToFileURL(path.join(root, 'dist/')).href
   const others = loadedBy('headrace/client').filter((url) => !url.startsWith(`${dist}client/`))
   expect(others.map((url) => url.slice(dist.length)).sort()).toEqual([
-    'std/answer-limit.js',
-    'std/backoff.js',
-    'std/nearest.js',
-    'std/option-names.js',
-    'std/parameter-text.js',
-    'std/silence.js',
-    'std/thrown.js',
+    'std/async/backoff.js',
+    'std/async/heartbeat-age.js',
+    'std/async/io-timeout.js',
+    'std/errors/thrown.js',
+    'std/net/query-parameter-text.js',
+    'std/options/option-names.js',
+    'std/text/nearest-word.js',
   ])
 })

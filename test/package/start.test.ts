@@ -34,7 +34,7 @@ function loadedWith(main: string, lists: string): Loaded {
 // jiti resolves the imports of a TypeScript app, and Node.js those of a JavaScript app.
 test.each([
   ['TypeScript', social],
-  ['JavaScript', fileURLToPath(new URL('../node/app.mjs', import.meta.url))],
+  ['JavaScript', fileURLToPath(new URL('../process/app.mjs', import.meta.url))],
 ])('each process of a node loads only what it needs, and a %s app shares the bundle', async (_language, app) => {
   const lists = temporaryFolder()
   const node = await startNode(app, temporaryFolder(), [], { environment: listingIn(lists) })
@@ -46,8 +46,8 @@ test.each([
   expect(edge.packages).toContain('fastify')
   for (const name of ['ajv', 'jiti', 'undici', '@photostructure/sqlite']) expect(edge.packages).not.toContain(name)
 
-  const owner = loadedWith('bundle/node/owner-main.js', lists)
-  const reader = loadedWith('bundle/node/reader-main.js', lists)
+  const owner = loadedWith('bundle/process/owner-main.js', lists)
+  const reader = loadedWith('bundle/process/reader-main.js', lists)
   for (const { files, packages } of [owner, reader]) {
     expect(files.filter((file) => !file.startsWith('bundle/'))).toEqual([])
     expect(files.length).toBeLessThan(20)

@@ -7,7 +7,7 @@ import { postgres, postgresLocks, postgresQueue } from '../../src/entries/postgr
 import { lockTables, sharedLocks } from '../../src/lock/postgres/sql.ts'
 import { newMessage } from '../../src/queue/message.ts'
 import { queueTables, sharedQueue } from '../../src/queue/postgres/sql.ts'
-import { serverMissing } from '../../src/testing/servers/index.ts'
+import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 
 const missing = serverMissing('postgres')

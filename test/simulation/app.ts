@@ -1,4 +1,4 @@
-/** The app: counters, as in test/nodes/app.mjs. `step` has no key here, so that what is done twice is seen. */
+/** The app: counters, as in test/cluster/app.mjs. `step` has no key here, so that what is done twice is seen. */
 import { accept, type App, command, defineApp, query, type ReadDatabase, table } from 'headrace'
 import { z } from 'zod'
 import { databasesOf, type Layout } from './databases.ts'

@@ -1,9 +1,9 @@
 /** One history: nodes that share a home, callers, faults, then peace; and what must hold of it. */
 import { failures, keys, makeApp, schema } from './app.ts'
-import { type BesideName, besideIn } from './beside.ts'
+import { type BesideName, besideIn } from './components.ts'
 import { isShared, type Layout, layouts } from './databases.ts'
 import { lastingTrouble } from './faults/lasting.ts'
-import { faults, trouble } from './faults/trouble.ts'
+import { faults, trouble } from './faults/problems.ts'
 import type { Rows, Scene } from './faults/fault.ts'
 import { Disk } from './files/disk.ts'
 import { send } from './http.ts'

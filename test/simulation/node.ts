@@ -1,7 +1,7 @@
 /**
  * A node as `headrace start` runs it: an edge, the process that applies commands,
  * and the reader, which are started anew when they end. All run the code as it is
- * built; what src/node does with processes and files is done here.
+ * built; what src/process does with processes and files is done here.
  */
 import { connect } from 'node:net'
 import Fastify, { type FastifyInstance } from 'fastify'
@@ -9,16 +9,16 @@ import type { App } from 'headrace'
 import { headrace } from '../../dist/edge/index.js'
 import { LinkClient } from '../../dist/link/client.js'
 import { LinkServer } from '../../dist/link/server.js'
-import { openApp, type RunningApp } from '../../dist/nodes/open.js'
-import { pastMessages, pastOwner } from '../../dist/node/owner-watch.js'
-import { openReader } from '../../dist/node/reader.js'
-import { ReaderLink } from '../../dist/node/reader-link.js'
-import { HeadraceError } from '../../dist/std/errors.js'
+import { openApp, type RunningApp } from '../../dist/cluster/open.js'
+import { pastMessages, pastOwner } from '../../dist/process/owner-activity.js'
+import { openReader } from '../../dist/process/reader.js'
+import { ReaderLink } from '../../dist/process/reader-link.js'
+import { HeadraceError } from '../../dist/std/errors/errors.js'
 import type { Disk } from './files/disk.ts'
 import { serveHttp } from './net/fetch.ts'
 import { network } from './net/network.ts'
 import { hearNotices } from './notices.ts'
-import { QuerySigns, Signs, watch } from './signs.ts'
+import { QuerySigns, Signs, watch } from './heartbeats.ts'
 import { type Process, textOf, type World } from './world.ts'
 
 const quiet = (): void => {}

@@ -1,8 +1,8 @@
 /** The command line of `npm run simulate`. */
 import { parseArgs } from 'node:util'
-import { type BesideName, besides } from './beside.ts'
+import { type BesideName, besides } from './components.ts'
 import { type Layout, layouts } from './databases.ts'
-import { faults } from './faults/trouble.ts'
+import { faults } from './faults/problems.ts'
 import { wrapped } from './text.ts'
 
 export const usage = `npm run simulate -- [options]

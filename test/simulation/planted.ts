@@ -15,19 +15,19 @@ import { type Edit, plantedBuild } from '../support/planted-build.ts'
  */
 export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // A commit whose answer was lost counts as done.
-  'durable': [['home/postgres/hold.js', 'return committed;', 'return true;']],
+  'durable': [['home/postgres/fenced-writer.js', 'return committed;', 'return true;']],
   // Ids are not looked up before a batch is applied.
   'once': [['home/postgres/home.js', 'await this.#outcomes.find(ids, ask)', 'new Map()']],
   // What a command wrote before it failed stays.
   'all-or-none': [
     [
-      'owner/run-alone.js',
+      'owner/batch/run-in-savepoints.js',
       'await batch.rollbackToSavepoint();\n            work.outcomes.delete(command);',
       'await batch.releaseSavepoint();\n            work.outcomes.delete(command);',
     ],
   ],
   // A table command keeps its result although an earlier command of the batch has changed the row that it read.
-  'all-or-none/validation': [['owner/tables/run.js', 'this.#cache.peek(lookup) !== found', 'false']],
+  'all-or-none/validation': [['owner/tables/speculative-run.js', 'this.#cache.peek(lookup) !== found', 'false']],
   // Home keeps another result than the one that is told.
   'same-answer': [
     [
@@ -37,25 +37,25 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
     ],
   ],
   // A command whose key is blocked does not wait for it.
-  'order': [['owner/apply.js', 'context.waiting.isBlocked(entry.key)', 'false']],
+  'order': [['owner/batch/apply.js', 'context.waiting.isBlocked(entry.key)', 'false']],
   // A node believes for a minute that its cached answers are those of home.
-  'fresh': [['nodes/freshness.js', 'const sureMs = 500;', 'const sureMs = 60_000;']],
+  'fresh': [['cluster/cache-freshness.js', 'const sureMs = 500;', 'const sureMs = 60_000;']],
   // A load that began before a change puts what it has read into the cache.
-  'fresh/late-load': [['cache/local.js', 'return (!flight.cut && !flight.overtaken && ', 'return (true || ']],
+  'fresh/late-load': [['cache/local-state.js', 'return (!flight.cut && !flight.overtaken && ', 'return (true || ']],
   // Only the input says what a command makes old, and not its decision.
-  'fresh/decision': [['owner/work.js', 'if (invalidates !== undefined)\n        noteOld(work, invalidates);', '']],
+  'fresh/decision': [['owner/batch/attempt-state.js', 'if (invalidates !== undefined)\n        noteOld(work, invalidates);', '']],
   // An owner believes for nearly as long as the others wait that nobody has taken its place: true where all clocks go alike.
   'fresh/clocks': [
-    ['nodes/freshness.js', 'const sureMs = 500;', 'const sureMs = 1_950;'],
-    ['nodes/succession.js', 'const endedMs = 1_500;', 'const endedMs = 2_000;'],
-    ['nodes/succession.js', 'const endedBeforeMs = 750;', 'const endedBeforeMs = 2_000;'],
+    ['cluster/cache-freshness.js', 'const sureMs = 500;', 'const sureMs = 1_950;'],
+    ['cluster/election.js', 'const endedMs = 1_500;', 'const endedMs = 2_000;'],
+    ['cluster/election.js', 'const endedBeforeMs = 750;', 'const endedBeforeMs = 2_000;'],
   ],
   // A client forgets that one of its tries had no answer.
-  'final': [['client/requests.js', 'inDoubt ||= leavesDoubt(reply);', 'inDoubt = leavesDoubt(reply);']],
+  'final': [['client/retry-loop.js', 'inDoubt ||= leavesDoubt(reply);', 'inDoubt = leavesDoubt(reply);']],
   // A client sends a command again under another id.
   'once/client': [
     [
-      'client/requests.js',
+      'client/retry-loop.js',
       '{ ...request.headers, prefer: preferOf(limitMs) }',
       `{ ...request.headers, 'idempotency-key': String(Math.random()), prefer: preferOf(limitMs) }`,
     ],
@@ -69,23 +69,25 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
     ],
   ],
   // A node that stands by does not hear that there is somebody new to send commands to.
-  'ends': [['nodes/tenure.js', 'this.#standby.open();\n        this.#kept.release();', 'this.#standby.open();']],
+  'ends': [['cluster/ownership.js', 'this.#standby.open();\n        this.#kept.release();', 'this.#standby.open();']],
   // The others wait longer for an owner that is silent.
-  'patience': [['nodes/succession.js', 'const goneMs = 2_000;', 'const goneMs = 4_000;']],
+  'patience': [['cluster/election.js', 'const goneMs = 2_000;', 'const goneMs = 4_000;']],
   // Nobody looks for the reader that was started anew.
   'ends/reader': [
     [
-      'node/reader-link.js',
+      'process/reader-link.js',
       'connect: () => connect(this.#path)',
       'connect: () => (this.old ? null : ((this.old = true), connect(this.#path)))',
     ],
   ],
   // A command is acknowledged to its queue when it is taken, not when it is applied.
-  'taken+queue': [['owner/queue/intake.js', 'this.#waiting.deliver(checked', 'delivery.end();\n        this.#waiting.deliver(checked']],
+  'taken+queue': [
+    ['owner/command-queue/intake.js', 'this.#waiting.deliver(checked', 'delivery.end();\n        this.#waiting.deliver(checked'],
+  ],
   // An event is forgotten before it is on its way to the queue.
   'told+events': [
     [
-      'queue/relay.js',
+      'queue/outbox/relay.js',
       'this.#outlet.send(topic, items, until)',
       '(setTimeout(() => void this.#outlet.send(topic, items), 500), Promise.resolve({ published: items, refused: [], obstacle: null }))',
     ],
@@ -109,8 +111,8 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   ],
   // An owner asks neither whether home has still what it has committed, nor whether it is on the same server.
   'fresh/failover': [
-    ['home/postgres/nodes.js', 'census.batch < known', 'false'],
-    ['nodes/freshness.js', 'const isSameServer = this.#known?.server === this.#owned?.server;', 'const isSameServer = true;'],
+    ['home/postgres/cluster.js', 'census.batch < known', 'false'],
+    ['cluster/cache-freshness.js', 'const isSameServer = this.#known?.server === this.#owned?.server;', 'const isSameServer = true;'],
   ],
   // Home does not wait for the disk.
   'sync@two-files': [['home/sqlite/file.js', "synchronous: 'full'", "synchronous: 'normal'"]],
@@ -119,13 +121,13 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // Ids are not looked up before a batch is applied.
   'ids@two-files': [['home/sqlite/commits.js', 'outcomes: outcomes.find(ids)', 'outcomes: new Map()']],
   // What is prepared is undone after a crash, whatever home has decided.
-  'decision@two-servers': [['transaction/recovery.js', 'const verdict = decision?.verdict ??', "const verdict = 'abort' ??"]],
+  'decision@two-servers': [['transaction/coordinator/recovery.js', 'const verdict = decision?.verdict ??', "const verdict = 'abort' ??"]],
   // A database that could not prepare is no reason to undo the others.
-  'vote@two-servers': [['transaction/global-transaction.js', 'if (no !== undefined)', 'if (false)']],
+  'vote@two-servers': [['transaction/coordinator/global-transaction.js', 'if (no !== undefined)', 'if (false)']],
   // An outcome is told before every database shows it.
-  'shown@two-servers': [['home/with-servers.js', 'if (receipt.finished)', 'if (true)']],
+  'shown@two-servers': [['home/servers/two-phase-batch.js', 'if (receipt.finished)', 'if (true)']],
   // Nobody looks for what a crash has left prepared.
-  'prepared@two-servers': [['transaction/recovery.js', 'await this.#branches(pass, calls);', '']],
+  'prepared@two-servers': [['transaction/coordinator/recovery.js', 'await this.#branches(pass, calls);', '']],
 }
 
 /** Where other trouble would only make the search long. */

@@ -7,7 +7,7 @@ import { takeOver } from './globals.ts'
 import type { Tally } from './tally.ts'
 
 // What the code loads only when it needs it must be there before time is simulated.
-for (const module of ['pg', '../../dist/home/postgres/nodes.js', '../../dist/home/postgres/start.js']) await import(module)
+for (const module of ['pg', '../../dist/home/postgres/cluster.js', '../../dist/home/postgres/start.js']) await import(module)
 // Whoever reads may stop to, as `head` does.
 process.stdout.on('error', () => process.exit(2))
 process.on('disconnect', () => process.exit(2))

@@ -25,10 +25,10 @@ describe('an entry of the package', () => {
     expect(missing).toEqual([])
   })
 
-  test('is what an index.ts is for: every index.ts is one, but that of the servers for tests', () => {
+  test('is what an index.ts is for: every index.ts is one', () => {
     const indexes = sources()
       .filter(({ name }) => path.basename(name) === 'index.ts')
       .map(({ name }) => `./${name.replace('src/', 'dist/').replace(/\.ts$/, '.js')}`)
-    expect(indexes.filter((each) => !entries.includes(each))).toEqual(['./dist/testing/servers/index.js'])
+    expect(indexes.filter((each) => !entries.includes(each))).toEqual([])
   })
 })

@@ -3,12 +3,12 @@ import { sources } from './tree.ts'
 
 /** What is no data of Headrace, or is no part of the package. */
 const exempt = [
-  /^src\/std\/private-files\.ts$/,
+  /^src\/std\/os\/private-files\.ts$/,
   // Source code of the user.
-  /^src\/cli\/project\.ts$/,
+  /^src\/cli\/new\/project\.ts$/,
   // Servers of tests and of the demo, which run as other users in a folder that is private to them.
-  /^src\/testing\/(?:servers\/|redis-cluster)/,
-  /(?:conformance|harness)\.ts$|\/processes\//,
+  /^src\/dev-servers\//,
+  /conformance\.ts$|\/test-support\//,
 ]
 
 /** All of node:fs that makes nothing. `openSync` is looked at below. */
@@ -19,7 +19,7 @@ const files = sources().filter(({ name }) => !exempt.some((path) => path.test(na
 const having = (pattern: RegExp): string[] => files.filter(({ text }) => pattern.test(text)).map(({ name }) => name)
 
 describe('files, folders and sockets', () => {
-  test('are made by src/std/private-files.ts, and by nothing else of node:fs', () => {
+  test('are made by src/std/os/private-files.ts, and by nothing else of node:fs', () => {
     const found = files.flatMap(({ name, text }) =>
       [...text.matchAll(/(?:import \{([^}]*)\} from )?'(?:node:)?fs(?:\/promises)?'/g)]
         .flatMap(([whole, names = whole]) => names.split(',').map((each) => each.trim()))
@@ -28,7 +28,7 @@ describe('files, folders and sockets', () => {
     )
     expect(found).toEqual([])
     // That one opens a file once more that is open already, past the cache.
-    expect(having(/\bopenSync\((?![^\n]*, 'r\+?'\))/)).toEqual(['src/home/sqlite/piece-file.ts'])
+    expect(having(/\bopenSync\((?![^\n]*, 'r\+?'\))/)).toEqual(['src/home/sqlite/backup/direct-io-file.ts'])
     expect(having(/\bopenSync\((?![^\n]*, (?:'r\+?'\)|constants\.O_DIRECT\b))|\bO_CREAT\b/)).toEqual([])
     expect(having(/\bumask\(/)).toEqual([])
   })
@@ -43,7 +43,7 @@ describe('files, folders and sockets', () => {
     // A port is given as a number, or by the name `port`.
     expect(having(/(?:[sS]erver(?:\(\))?|reject\))\.listen\((?!\d|[^\n]*\bport\b)/)).toEqual([
       'src/link/server.ts',
-      'src/lock/sqlite/wake.ts',
+      'src/lock/sqlite/notifications.ts',
     ])
   })
 })

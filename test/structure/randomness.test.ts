@@ -5,8 +5,7 @@ import { testSeed } from '../../src/testing/seed.ts'
 import { filesOf } from './tree.ts'
 
 const isTestCode = (name: string): boolean =>
-  /\.(ts|mjs|cjs)$/.test(name) &&
-  (name.startsWith('test/') || /\.test\.ts$|conformance|harness|\/processes\/|^src\/testing\/|^src\/home\/model\.ts$/.test(name))
+  /\.(ts|mjs|cjs)$/.test(name) && (name.startsWith('test/') || /\.test\.ts$|\/test-support\/|^src\/(?:testing|dev-servers)\//.test(name))
 
 /** The simulation replaces `Math.random` with its seeded generator. */
 const isExempt = (name: string): boolean => name.startsWith('test/simulation/') || name === 'test/structure/randomness.test.ts'

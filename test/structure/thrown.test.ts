@@ -12,7 +12,7 @@ const ownWays = [
 ]
 
 describe('what was thrown', () => {
-  test('becomes a reason by errorMessage of src/std/thrown.ts, and in no other way', () => {
+  test('becomes a reason by errorMessage of src/std/errors/thrown.ts, and in no other way', () => {
     const found = sources()
       .filter(({ name }) => !name.endsWith('conformance.ts'))
       .flatMap(({ name, text }) =>

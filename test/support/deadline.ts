@@ -1,7 +1,7 @@
 /** A deadline for an event that a test awaits, so that the failure says what did not happen. */
 // Fake clocks do not replace these imports.
 import { clearTimeout, setTimeout } from 'node:timers'
-import type { Deferred } from '../../src/std/deferred.ts'
+import type { Deferred } from '../../src/std/async/deferred.ts'
 
 const deadlineMs = 60_000
 

@@ -1,5 +1,5 @@
 /** What happens to the leader of three members of etcd. Each fault returns what ends it. */
-import type { EtcdCluster, Server } from '../../src/testing/servers/index.ts'
+import type { EtcdCluster, Server } from '../../src/dev-servers/test-support/servers.ts'
 
 type Fault = (cluster: EtcdCluster, leader: Server) => Promise<() => unknown>
 

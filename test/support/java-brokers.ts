@@ -2,7 +2,7 @@
  * Tests of Kafka and RocketMQ are skipped if their brokers are not available, even in CI, because few machines reach
  * every registry. With HEADRACE_CASES=all, they fail instead.
  */
-import { classPath } from '../../src/testing/servers/maven.ts'
+import { classPath } from '../../src/dev-servers/maven.ts'
 
 /** For the name of a test: empty when the broker can start, else why it is skipped. Fetches its jars. */
 export async function brokerSkipped(missing: string | null, artifacts: readonly string[]): Promise<string> {

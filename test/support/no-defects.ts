@@ -4,7 +4,7 @@
  */
 import { fileURLToPath } from 'node:url'
 import { afterAll, afterEach, beforeAll } from 'vitest'
-import { defectCode } from '../../src/std/detach.ts'
+import { defectCode } from '../../src/std/async/detach.ts'
 import { isInvalidDelay } from '../simulation/timer-delay.ts'
 
 const defects: Error[] = []

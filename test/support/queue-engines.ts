@@ -7,7 +7,7 @@ import type { QueueEngine } from '../../src/queue/contract.ts'
 import { postgresQueue } from '../../src/queue/postgres/engine.ts'
 import { rabbitmqQueue } from '../../src/queue/rabbitmq/engine.ts'
 import { sqliteQueue } from '../../src/queue/sqlite/engine.ts'
-import { serverMissing } from '../../src/testing/servers/index.ts'
+import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { newDatabase, newVirtualHost } from './shared-servers.ts'
 
 const on = (name: string, missing: string | null, place: () => Promise<() => QueueEngine>) => ({

@@ -1,5 +1,5 @@
 import { it } from 'vitest'
-import type { TestRunner } from '../../src/lock/conformance.ts'
+import type { TestRunner } from '../../src/testing/lock-conformance.ts'
 import { sampled } from './sample.ts'
 
 /** Defines `count` tests of a conformance suite. Use it for a variation of a setup on which the whole suite runs on every commit. */

@@ -9,7 +9,7 @@ import { cpSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
-import { HeadraceError } from '../../src/std/errors.ts'
+import { HeadraceError } from '../../src/std/errors/errors.ts'
 import type {
   Batch,
   BatchDecisions,
@@ -23,10 +23,10 @@ import type {
 import type { Participant } from '../../src/databases/participant-contract.ts'
 import { type MemoryCall, type MemoryFault, type MemoryHandle, memory } from '../../src/entries/memory.ts'
 import { sqlite } from '../../src/entries/sqlite.ts'
-import { entryOf, outcomeOf, recordOf } from '../../src/home/harness.ts'
-import { isOnServer } from '../../src/home/files.ts'
+import { entryOf, outcomeOf, recordOf } from '../../src/home/test-support/harness.ts'
+import { isOnServer } from '../../src/home/file-locations.ts'
 import { openSqliteHome } from '../../src/home/sqlite/start.ts'
-import { withServers } from '../../src/home/with-servers.ts'
+import { withServers } from '../../src/home/servers/two-phase-batch.ts'
 
 const homes: Home[] = []
 const folders: string[] = []

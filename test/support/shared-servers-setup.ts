@@ -13,8 +13,8 @@ import { join } from 'node:path'
 import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
 import type { TestProject } from 'vitest/node'
-import { testCache } from '../../src/testing/servers/cache.ts'
-import { type Server, startMariadb, startPostgres, startRabbitmq } from '../../src/testing/servers/index.ts'
+import { testCache } from '../../src/dev-servers/cache-folder.ts'
+import { type Server, startMariadb, startPostgres, startRabbitmq } from '../../src/dev-servers/test-support/servers.ts'
 import { memoryFolder } from './memory-folder.ts'
 
 declare module 'vitest' {

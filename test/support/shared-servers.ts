@@ -1,7 +1,7 @@
 /**
  * A place of its own for a test on a server that all tests of the run share. A
  * test that stops, restarts or configures a server starts one of its own
- * instead: see `src/testing/servers`.
+ * instead: see `src/dev-servers`.
  */
 import pg from 'pg'
 import { inject } from 'vitest'

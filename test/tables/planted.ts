@@ -1,7 +1,7 @@
 /** The faults that the differential test must find. It runs the source in its own process, so each fault replaces a method. */
 import { type MockInstance, vi } from 'vitest'
-import { tableCatalog } from '../../src/databases/sqlite/table-catalog.ts'
-import { Run } from '../../src/owner/tables/run.ts'
+import { tableCatalog } from '../../src/databases/sqlite/catalog/declared-tables.ts'
+import { Run } from '../../src/owner/tables/speculative-run.ts'
 import { WriteLog } from '../../src/owner/tables/write-log.ts'
 import type { Write } from '../../src/owner/tables/writes.ts'
 import type { SchemaName } from './schemas.ts'

@@ -1,11 +1,11 @@
 /** The differential test of `tables` on PostgreSQL, MySQL and MariaDB. */
 import { describe } from 'vitest'
-import { serverMissing } from '../../src/testing/servers/index.ts'
+import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { because } from '../crash/disk.ts'
 import { sampled } from '../support/sample.ts'
 import { differentialOn, schemaNames } from './differential.ts'
 
-/** Every schema runs on SQLite on every commit, and so do the known traps on these servers (`traps.long.test.ts`). */
+/** Every schema runs on SQLite on every commit, and so do the known traps on these servers (`edge-cases.long.test.ts`). */
 const tried = process.env['HEADRACE_SEEDS'] === undefined ? sampled(schemaNames, 2) : schemaNames
 
 describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {

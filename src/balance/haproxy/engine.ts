@@ -10,14 +10,14 @@
 import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import { hash32 } from '../../std/hash.ts'
-import { makeTemporaryFolder, writeFile } from '../../std/private-files.ts'
-import { addressOf } from '../../std/address.ts'
+import { makeTemporaryFolder, writeFile } from '../../std/os/private-files.ts'
+import { addressOf } from '../../std/net/address.ts'
 import type { Balancer, Endpoint, Shape, Target } from '../contract.ts'
-import { ask, findProgram, RunningProgram } from '../program.ts'
+import { ask, findProgram, RunningProgram } from '../balancer-process.ts'
 import { configuration } from './configuration.ts'
-import { Runtime, type Slot } from './runtime.ts'
+import { Runtime, type Slot } from './runtime-socket.ts'
 
 /** Follows a HAProxy that runs already, and has the backend `name`. */
 export function adoptHaproxy(socket: string, name: string): Balancer {

@@ -3,7 +3,7 @@
  * when the nodes change, and, where the program is started here, all that stands
  * around it.
  */
-import { addressOf } from '../../std/address.ts'
+import { addressOf } from '../../std/net/address.ts'
 import { type Endpoint, headBytes, type Shape, type Target } from '../contract.ts'
 
 /** The file that is included where nginx has `http { … }`. */

@@ -1,5 +1,5 @@
 /** Asks nodes whether they take requests, since nginx only notices those that refuse or hang. */
-import { addressOf } from '../../std/address.ts'
+import { addressOf } from '../../std/net/address.ts'
 import type { Target } from '../contract.ts'
 
 /** Longest wait for an answer, in milliseconds. */

@@ -1,7 +1,7 @@
 /** One value in L1, and when it may be served. */
-import { Copies } from '../copies.ts'
+import { Copies } from '../defensive-copies.ts'
 import { QueueNode } from './s3-fifo.ts'
-import type { Seal } from '../tags.ts'
+import type { Seal } from '../invalidation/tags.ts'
 
 export interface Content {
   readonly value: unknown

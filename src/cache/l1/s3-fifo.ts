@@ -18,7 +18,7 @@
  * What must hold after every call: the sums of bytes and entries are those of
  * the nodes in the queues, and neither is above its bound.
  */
-import { Ghost } from './ghost.ts'
+import { Ghost } from './ghost-queue.ts'
 
 /** What an entry carries for its place in a queue. Only S3Fifo writes these, but for `frequency`. */
 export abstract class QueueNode {

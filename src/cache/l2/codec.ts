@@ -9,8 +9,8 @@
  *     the rest     the value, as the serializer wrote it
  */
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
-import { HeadraceError } from '../../std/errors.ts'
-import { errorMessage } from '../../std/thrown.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { errorMessage } from '../../std/errors/thrown.ts'
 
 const format = 1
 const nameAt = 11

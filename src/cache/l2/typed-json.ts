@@ -10,7 +10,7 @@
  * Not `node:v8`: it ignores `toJSON`, and its format changes with the version of Node.
  */
 import { types } from 'node:util'
-import { isBytes } from '../copies.ts'
+import { isBytes } from '../defensive-copies.ts'
 import { json, type Serializer } from './codec.ts'
 
 const mark = Buffer.from('!')

@@ -13,9 +13,9 @@ import { MemcacheClient } from 'memcache-client'
 import { serverName, tlsOptions, tlsFailure } from '../../connections/tls.ts'
 import { readUrl } from '../../connections/url.ts'
 import { type OldMemcachedOptions, withoutServer } from '../../deprecated/cache/memcached.ts'
-import { checkNames, checkWhole } from '../../std/bounds.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { errorMessage } from '../../std/thrown.ts'
+import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { errorMessage } from '../../std/errors/thrown.ts'
 
 export interface MemcachedOptions extends OldMemcachedOptions {
   /** With `?sslmode=require` for TLS. Default: memcached://127.0.0.1:11211 */

@@ -3,9 +3,9 @@ import { connect } from 'node:net'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { cached, createCache } from '../index.ts'
 import { nothingStored } from '../contract.ts'
-import { floorKeepMs } from '../conformance-client.ts'
-import { cacheConformance } from '../conformance.ts'
-import { type Server, serverMissing, startMemcached } from '../../testing/servers/index.ts'
+import { floorKeepMs } from '../test-support/conformance-client.ts'
+import { cacheConformance } from '../test-support/conformance.ts'
+import { type Server, serverMissing, startMemcached } from '../../dev-servers/test-support/servers.ts'
 import { memcachedCache } from './store.ts'
 
 const missing = serverMissing('memcached')

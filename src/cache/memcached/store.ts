@@ -24,7 +24,7 @@ import {
   type TagMark,
 } from '../contract.ts'
 import { type CacheRecord, decodeRecord, emptyRecord, encodeRecord, headBytes, newToken, noToken, viewRecord } from '../l2/record.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import { MemcachedConnection, type MemcachedOptions, type Stored } from './connection.ts'
 
 const emptyKeepMs = 60_000

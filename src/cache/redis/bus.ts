@@ -20,16 +20,16 @@
  * alone. A name without one is of any scope.
  */
 import { randomBytes } from 'node:crypto'
-import { checkNames, checkWhole } from '../../std/bounds.ts'
-import { detach } from '../../std/detach.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { detach } from '../../std/async/detach.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import { hash32 } from '../../std/hash.ts'
-import { Lifetime } from '../../std/lifetime.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
 import type { BusListener, BusMessage, CacheBus } from '../contract.ts'
-import { clientName } from '../../std/client-name.ts'
+import { clientName } from '../../std/os/client-name.ts'
 import { checkPrefix } from './store.ts'
 import { busScripts } from './bus-scripts.ts'
-import { BusWaits } from './bus-waits.ts'
+import { BusWaits } from './bus-acknowledgements.ts'
 import {
   RedisConnection,
   redisConnectionOptions,

@@ -2,9 +2,9 @@ import { inspect } from 'node:util'
 import { Redis } from 'ioredis'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { type CacheStore, nothingStored } from '../contract.ts'
-import { floorKeepMs, StoreClient } from '../conformance-client.ts'
-import { cacheConformance } from '../conformance.ts'
-import { type Server, serverMissing, startRedis } from '../../testing/servers/index.ts'
+import { floorKeepMs, StoreClient } from '../test-support/conformance-client.ts'
+import { cacheConformance } from '../test-support/conformance.ts'
+import { type Server, serverMissing, startRedis } from '../../dev-servers/test-support/servers.ts'
 import { redisCache, type RedisCacheOptions } from './store.ts'
 
 const missing = serverMissing('redis')

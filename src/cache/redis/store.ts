@@ -1,14 +1,14 @@
 /**
  * The shared store of the cache on Redis or Valkey, one server or a cluster. The
- * protocol is in `scripts.ts`, the pushes in `pushes.ts`.
+ * protocol is in `scripts.ts`, the pushes in `fill-notifications.ts`.
  *
  * Redis may evict, lose its last moments at a failover, or everything at a
  * restart. A key is lost as a whole, lease included, so that a load which began
  * before cannot fill; floors that are lost with it are known to the nodes for
  * as long as they keep them.
  */
-import { checkNames } from '../../std/bounds.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { checkNames } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import {
   type CacheStore,
   type Change,
@@ -20,9 +20,9 @@ import {
   type StoreRead,
   type TagMark,
 } from '../contract.ts'
-import { clientName } from '../../std/client-name.ts'
-import { ServerClock } from './clock.ts'
-import { CachePushes } from './pushes.ts'
+import { clientName } from '../../std/os/client-name.ts'
+import { ServerClock } from './server-clock.ts'
+import { CachePushes } from './fill-notifications.ts'
 import { newToken, viewRecord } from '../l2/record.ts'
 import { cacheScripts } from './scripts.ts'
 import {

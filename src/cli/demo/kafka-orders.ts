@@ -1,16 +1,16 @@
 /** The flash sale on a Kafka of its own: orders are published as another program would do it, and their outcomes are asked for over HTTP. */
-import { commandTopic } from '../../log/contract.ts'
-import { pause } from '../../std/backoff.ts'
-import { PlainProducer } from '../../testing/kafka-producer.ts'
-import { kafkaMissing, startKafka } from '../../testing/servers/index.ts'
-import { CliError, exitCodes } from '../exit.ts'
-import { answerIn } from '../load/answer.ts'
+import { commandTopic } from '../../command-log/contract.ts'
+import { pause } from '../../std/async/backoff.ts'
+import { PlainProducer } from '../../dev-servers/kafka-producer.ts'
+import { kafkaMissing, startKafka } from '../../dev-servers/kafka.ts'
+import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { answerIn } from '../load/response.ts'
 import type { Sender } from '../load/sender.ts'
 import type { Transport } from '../load/transport.ts'
-import { errorMessage } from '../../std/thrown.ts'
-import { unless } from '../../std/within.ts'
-import { mortal } from './places.ts'
-import type { QueuePlace } from './queue-place-contract.ts'
+import { errorMessage } from '../../std/errors/thrown.ts'
+import { unless } from '../../std/async/timeout.ts'
+import { mortal } from './database-setup.ts'
+import type { QueuePlace } from './queue-contract.ts'
 
 const topic = commandTopic('flash-sale')
 const partitions = 8

@@ -6,8 +6,8 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
-import { CliError, exitCodes } from '../exit.ts'
-import { mainFile } from '../../node/package.ts'
+import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { mainFile } from '../../process/package.ts'
 
 /** Longest time until a start answers, in milliseconds. */
 const startTimeoutMs = 60_000

@@ -1,12 +1,12 @@
 /** Asks /outcomes again for what the client was told, and looks up what it was not told. */
 import { hash53 } from '../../std/hash.ts'
-import { pause } from '../../std/backoff.ts'
+import { pause } from '../../std/async/backoff.ts'
 import type { Random } from '../../std/random.ts'
-import { answerIn, type Answer } from '../load/answer.ts'
+import { answerIn, type Answer } from '../load/response.ts'
 import type { Transport } from '../load/transport.ts'
-import { orderId, type SalePlan } from './plan.ts'
-import type { SaleRecord } from './record.ts'
-import type { OutcomeCheck } from './verdict.ts'
+import { orderId, type SalePlan } from './sale-plan.ts'
+import type { SaleRecord } from './order-records.ts'
+import type { OutcomeCheck } from './result-checks.ts'
 
 /** Orders that are asked for again; of more, a random choice of this many. */
 const outcomesAskedMax = 20_000

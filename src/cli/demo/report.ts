@@ -1,9 +1,9 @@
 /** Shows the flash sale to a person, and sums it up for a program. */
-import { formatCount, formatDuration, pluralize } from '../../std/format.ts'
-import { sending } from '../invitation.ts'
-import { amount, table, type Terminal } from '../terminal.ts'
+import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
+import { sending } from '../start/curl-examples.ts'
+import { amount, table, type Terminal } from '../shell/terminal.ts'
 import type { FlashSaleOptions, FlashSaleResult } from './flash-sale.ts'
-import type { Kill } from './killer.ts'
+import type { Kill } from './node-killer.ts'
 import type { SaleNodes } from './sale-nodes.ts'
 
 /** The one object that --json prints. */

@@ -4,9 +4,9 @@
  * again. New requests go to the other nodes meanwhile, as they do behind a balancer
  * that heeds /readyz. Then no request may fail.
  */
-import { pause } from '../../std/backoff.ts'
-import { unless } from '../../std/within.ts'
-import type { Answer } from '../load/answer.ts'
+import { pause } from '../../std/async/backoff.ts'
+import { unless } from '../../std/async/timeout.ts'
+import type { Answer } from '../load/response.ts'
 import type { NodeProcess } from './node-process.ts'
 import type { SaleNodes } from './sale-nodes.ts'
 

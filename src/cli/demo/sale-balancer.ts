@@ -1,7 +1,7 @@
 /** HAProxy or nginx in front of the nodes of the sale. */
 import { startBalancer } from '../../balance/start.ts'
-import { detach } from '../../std/detach.ts'
-import type { CliError } from '../exit.ts'
+import { detach } from '../../std/async/detach.ts'
+import type { CliError } from '../shell/exit-codes.ts'
 import type { SaleNodes } from './sale-nodes.ts'
 
 export interface SaleBalancer {

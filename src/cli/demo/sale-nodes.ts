@@ -3,10 +3,10 @@
  * a process with a port of its own, and takes orders; the owner applies them.
  */
 import type { NodeStatus } from '../../link/contract.ts'
-import { pause } from '../../std/backoff.ts'
-import { CliError, exitCodes } from '../exit.ts'
-import { askNodeJson } from '../remote.ts'
-import type { Mortal } from './killer.ts'
+import { pause } from '../../std/async/backoff.ts'
+import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { askNodeJson } from '../shell/node-requests.ts'
+import type { Mortal } from './node-killer.ts'
 import { type NodeOptions, NodeProcess } from './node-process.ts'
 
 /** Longest time for home to change its owner, in milliseconds. */

@@ -1,10 +1,10 @@
 /** Checks of a data directory with data in it: does a node use it, are its databases whole. */
 import { existsSync, readdirSync, statSync } from 'node:fs'
 import { join, resolve } from 'node:path'
-import { formatBytes, formatCount, pluralize } from '../../std/format.ts'
-import { closingAdvice } from '../../std/open-files.ts'
-import { isOpenToAll } from '../../std/private-files.ts'
-import { errorMessage } from '../../std/thrown.ts'
+import { formatBytes, formatCount, pluralize } from '../../std/text/format.ts'
+import { closingAdvice } from '../../std/os/permission-warnings.ts'
+import { isOpenToAll } from '../../std/os/private-files.ts'
+import { errorMessage } from '../../std/errors/thrown.ts'
 import { type Finding, finding } from '../../link/finding-contract.ts'
 
 export interface Contents {
@@ -61,7 +61,7 @@ async function checkDatabase(dataDir: string, file: string): Promise<Finding> {
   const name = `database ${file}`
   const repair = 'Restore all files of the app from one backup. Do not delete a single file, because home holds the acknowledged commands.'
   try {
-    const { homesIn, lookAtHome } = await import('../../home/sqlite/look.ts')
+    const { homesIn, lookAtHome } = await import('../../home/sqlite/inspect.ts')
     const home = homesIn(dataDir).includes(path) ? lookAtHome(path) : null
     const text = home === null ? '' : `; home of the app: ${contentsText(home.records.counts())}`
     home?.close()

@@ -1,9 +1,9 @@
 /** Checks of the disk under a data directory: can it be written, is there room, what file system, how long is an fsync. */
 import { closeSync, constants, existsSync, fdatasyncSync, accessSync, rmSync, statfsSync, statSync, writeSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import { formatBytes, formatCount, formatDuration } from '../../std/format.ts'
-import { diskOf } from '../../std/machine.ts'
-import { createFile } from '../../std/private-files.ts'
+import { formatBytes, formatCount, formatDuration } from '../../std/text/format.ts'
+import { diskOf } from '../../std/os/machine.ts'
+import { createFile } from '../../std/os/private-files.ts'
 import { type Finding, finding } from '../../link/finding-contract.ts'
 
 /** The directory itself, or the one it would be made in. */

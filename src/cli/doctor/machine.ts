@@ -1,9 +1,9 @@
 /** Checks of the machine: Node, SQLite, open files, memory, clock. */
 import { readFileSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
-import { formatBytes, formatCount } from '../../std/format.ts'
-import { memoryBytes } from '../../std/machine.ts'
-import { errorMessage } from '../../std/thrown.ts'
+import { formatBytes, formatCount } from '../../std/text/format.ts'
+import { memoryBytes } from '../../std/os/machine.ts'
+import { errorMessage } from '../../std/errors/thrown.ts'
 import { type Finding, finding } from '../../link/finding-contract.ts'
 
 const nodeMin = [20, 20, 0] as const

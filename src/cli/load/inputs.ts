@@ -1,16 +1,16 @@
 /** Where the inputs of a load run come from: an expression, a generator module, or lines of NDJSON. */
 import { createReadStream, existsSync } from 'node:fs'
 import type { Readable } from 'node:stream'
-import { LineForm } from '../../edge/line-form.ts'
-import { LineSplitter } from '../../edge/lines.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { jsonFault } from '../../std/json-fault.ts'
-import { decoded } from '../../std/json-input.ts'
+import { LineForm } from '../../edge/bulk/format-detection.ts'
+import { LineSplitter } from '../../edge/bulk/line-splitter.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { jsonFault } from '../../std/json/json-syntax-error.ts'
+import { decoded } from '../../std/json/json-input.ts'
 import type { Random } from '../../std/random.ts'
-import { isThenable } from '../../std/thenable.ts'
-import { errorMessage } from '../../std/thrown.ts'
-import { importFile } from '../../node/app-file.ts'
-import { CliError, exitCodes } from '../exit.ts'
+import { isThenable } from '../../std/async/thenable.ts'
+import { errorMessage } from '../../std/errors/thrown.ts'
+import { importFile } from '../../process/app-file.ts'
+import { CliError, exitCodes } from '../shell/exit-codes.ts'
 
 /** The input of command `index` as JSON text; null when there are no more. */
 export type NextInput = (index: number) => string | null | Promise<string | null>

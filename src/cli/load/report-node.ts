@@ -1,10 +1,10 @@
 /** Shows what a node did in a run to a person: what was measured, and beside it what the models say. */
-import { formatBytes, formatCount, formatDuration } from '../../std/format.ts'
-import { percent, table, type Terminal } from '../terminal.ts'
-import type { CacheFigures } from './cache-figures.ts'
-import type { CacheSample } from './node-watch.ts'
-import { type NodesFigures, whyUneven } from './nodes.ts'
-import type { QueueFigures } from './queue-figures.ts'
+import { formatBytes, formatCount, formatDuration } from '../../std/text/format.ts'
+import { percent, table, type Terminal } from '../shell/terminal.ts'
+import type { CacheFigures } from './cache-statistics.ts'
+import type { CacheSample } from './metrics-poller.ts'
+import { type NodesFigures, whyUneven } from './node-distribution.ts'
+import type { QueueFigures } from './backlog-statistics.ts'
 
 type Row = readonly [name: string, measured: string, predicted: string, remark?: string]
 

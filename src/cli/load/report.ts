@@ -1,7 +1,7 @@
 /** Shows the requests of a load run to a person: what was answered, how fast, and the shape of the latency. */
-import { formatCount, formatDuration } from '../../std/format.ts'
-import { percent, table, type Terminal } from '../terminal.ts'
-import { type CodeCounts, type HistogramBar, type Latency, type LoadSummary, type ReadSummary, total } from './tally.ts'
+import { formatCount, formatDuration } from '../../std/text/format.ts'
+import { percent, table, type Terminal } from '../shell/terminal.ts'
+import { type CodeCounts, type HistogramBar, type Latency, type LoadSummary, type ReadSummary, total } from './response-statistics.ts'
 
 const barWidth = 40
 

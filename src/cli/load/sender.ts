@@ -1,8 +1,8 @@
 /** Sends commands and queries by the client: one in a request, or many commands as the lines of one request. */
-import { documentOf } from '../../client/problem.ts'
-import { isPassingStatus, type Request } from '../../client/requests.ts'
-import { backoffMs, pause } from '../../std/backoff.ts'
-import { answerIn, answerOf, transportAnswer, type Answer, type Job } from './answer.ts'
+import { documentOf } from '../../client/problem-document.ts'
+import { isPassingStatus, type Request } from '../../client/retry-loop.ts'
+import { backoffMs, pause } from '../../std/async/backoff.ts'
+import { answerIn, answerOf, transportAnswer, type Answer, type Job } from './response.ts'
 import type { Transport } from './transport.ts'
 
 export interface Sending {

@@ -1,9 +1,9 @@
 /** The client's way to the nodes, on a `fetch` with the least work per request: kept connections, and undici's dispatch. */
 import { Pool } from 'undici'
-import { dispatch } from '../../client/dispatch.ts'
-import { exchange, type Fetch, type Reply } from '../../client/exchange.ts'
-import { Requests } from '../../client/requests.ts'
-import type { HeaderFields } from '../flags.ts'
+import { dispatch } from '../../client/undici-dispatch.ts'
+import { exchange, type Fetch, type Reply } from '../../client/single-request.ts'
+import { Requests } from '../../client/retry-loop.ts'
+import type { HeaderFields } from '../shell/flags.ts'
 
 export interface TransportOptions {
   readonly urls: readonly string[]

@@ -6,7 +6,7 @@
  * a process of one of them, applies them all.
  */
 import { type BatchTime, climbsFrom, predictLanes } from '../../models/batches.ts'
-import { successOfTry } from '../../models/success.ts'
+import { successOfTry } from '../../models/transaction-success.ts'
 
 export interface Rates {
   /** Commands a second that the HTTP of one node takes when it is busy all the time, with the queries that go with them; or queries, where there are no commands. */

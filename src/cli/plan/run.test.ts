@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { temporaryFolder } from '../../../test/support/apps.ts'
-import { createTerminal } from '../terminal.ts'
+import { createTerminal } from '../shell/terminal.ts'
 import { plan } from './run.ts'
 
 function planFrom(content: string | Buffer): Promise<number> {

@@ -9,16 +9,16 @@
  */
 import { spawn } from 'node:child_process'
 import { relative } from 'node:path'
-import { existing } from '../../node/app-file.ts'
-import { mainFile } from '../../node/package.ts'
-import { pause } from '../../std/backoff.ts'
-import { errorMessage } from '../../std/thrown.ts'
-import { late, unless, within } from '../../std/within.ts'
-import { endOfLife } from '../end-of-life.ts'
-import { exitCodes } from '../exit.ts'
-import type { Terminal } from '../terminal.ts'
-import { Sources } from './sources.ts'
-import { type Watched, watchedVariable, watcherFd } from './watched.ts'
+import { existing } from '../../process/app-file.ts'
+import { mainFile } from '../../process/package.ts'
+import { pause } from '../../std/async/backoff.ts'
+import { errorMessage } from '../../std/errors/thrown.ts'
+import { late, unless, within } from '../../std/async/timeout.ts'
+import { endOfLife } from '../shell/shutdown-signals.ts'
+import { exitCodes } from '../shell/exit-codes.ts'
+import type { Terminal } from '../shell/terminal.ts'
+import { Sources } from './source-files.ts'
+import { type Watched, watchedVariable, watcherFd } from './watched-process.ts'
 
 /** Between two looks at the files, in milliseconds. */
 const lookMs = 150

@@ -11,14 +11,14 @@
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants, type IncomingHttpHeaders } from 'node:http2'
 import { connect as connectPlain, type Socket } from 'node:net'
 import { connect as connectSecure } from 'node:tls'
-import { deferred } from '../../std/deferred.ts'
-import type { Lifetime } from '../../std/lifetime.ts'
-import { errorMessage, isInstance } from '../../std/thrown.ts'
+import { deferred } from '../../std/async/deferred.ts'
+import type { Lifetime } from '../../std/async/lifetime.ts'
+import { errorMessage, isInstance } from '../../std/errors/thrown.ts'
 import { frame, grpcHeaders, grpcStatus, readStatus } from '../grpc.ts'
 import { answered, Failure, failed, lost, unreachable } from './errors.ts'
 import { logIn, type Request } from './requests.ts'
 import type { Cluster, Member } from './url.ts'
-import { createFrameDecoder, Message, messageBytesMax } from './wire.ts'
+import { createFrameDecoder, Message, messageBytesMax } from './protobuf.ts'
 
 /** What Node may hold for the connection, in megabytes; past it, it refuses streams. */
 const sessionMegabytesMax = (2 * messageBytesMax) / 2 ** 20

@@ -1,6 +1,6 @@
 /** What it means when a request to one member of etcd fails, without anything secret in it. */
-import { HeadraceError } from '../../std/errors.ts'
-import { fieldOf } from '../../std/thrown.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { fieldOf } from '../../std/errors/thrown.ts'
 import { grpcStatus } from '../grpc.ts'
 import { tlsFailure } from '../tls.ts'
 

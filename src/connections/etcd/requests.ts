@@ -1,5 +1,5 @@
 /** The requests of etcd's API v3 that Headrace makes, and how their answers are read. The numbers are those of its `rpc.proto`. */
-import { encode, type Field, type Message } from './wire.ts'
+import { encode, type Field, type Message } from './protobuf.ts'
 
 /** Comparisons, and operations of each branch, in one transaction: the default of `--max-txn-ops`. */
 export const operationsMax = 128

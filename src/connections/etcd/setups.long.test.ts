@@ -6,8 +6,8 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vites
 import { temporaryFolder } from '../../../test/cli/headrace.ts'
 import { etcdDecisions, etcdLocks } from '../../entries/etcd.ts'
 import { createLocks, type Locks } from '../../lock/index.ts'
-import { pause } from '../../std/backoff.ts'
-import { etcdctl, type Server, serverMissing, startEtcd } from '../../testing/servers/index.ts'
+import { pause } from '../../std/async/backoff.ts'
+import { etcdctl, type Server, serverMissing, startEtcd } from '../../dev-servers/test-support/servers.ts'
 
 const missing = serverMissing('etcd') ?? serverMissing('openssl')
 const password = 's3cr@t/#'

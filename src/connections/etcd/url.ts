@@ -1,8 +1,8 @@
 /** The url of an etcd cluster: `etcd://user:password@host:port,host:port?sslmode=require`. No message shows a part of it. */
 import { unescape as decoded } from 'node:querystring'
 import type { ConnectionOptions } from 'node:tls'
-import { HeadraceError } from '../../std/errors.ts'
-import { type Address, addressIn, addressOf } from '../../std/address.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { type Address, addressIn, addressOf } from '../../std/net/address.ts'
 import { serverName, tlsOptions } from '../tls.ts'
 import { readUrl } from '../url.ts'
 

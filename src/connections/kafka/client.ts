@@ -1,7 +1,7 @@
 /** The client library, loaded at the first call: it needs a newer Node.js than all the rest. */
 import type * as Library from '@platformatic/kafka'
-import { HeadraceError } from '../../std/errors.ts'
-import { fieldOf } from '../../std/thrown.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { fieldOf } from '../../std/errors/thrown.ts'
 
 export type Client = typeof Library
 

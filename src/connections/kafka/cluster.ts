@@ -6,17 +6,17 @@
  * So each reader and each writer has a *session*: connections of its own, which end with it.
  */
 import type { Connection } from '@platformatic/kafka'
-import { clientName } from '../../std/client-name.ts'
-import { detach } from '../../std/detach.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { isPassing } from '../../std/insist.ts'
-import { Lifetime } from '../../std/lifetime.ts'
-import { fieldOf } from '../../std/thrown.ts'
-import { within } from '../../std/within.ts'
+import { clientName } from '../../std/os/client-name.ts'
+import { detach } from '../../std/async/detach.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { isPassing } from '../../std/async/retry.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
+import { fieldOf } from '../../std/errors/thrown.ts'
+import { within } from '../../std/async/timeout.ts'
 import { tlsOptions } from '../tls.ts'
 import { type Client, loadClient } from './client.ts'
 import { type Attempt, failureOf, refusalOf } from './errors.ts'
-import { addressOf } from '../../std/address.ts'
+import { addressOf } from '../../std/net/address.ts'
 import type { Broker, KafkaUrl } from './url.ts'
 
 /** For how long a broker that has failed is asked last, in milliseconds. */

@@ -1,6 +1,6 @@
 /** What a broker or the way to it fails with, as errors of Headrace. None has an error of the client as its cause: those hold requests. */
-import { HeadraceError } from '../../std/errors.ts'
-import { errorMessage, fieldOf } from '../../std/thrown.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { errorMessage, fieldOf } from '../../std/errors/thrown.ts'
 import { tlsFailure } from '../tls.ts'
 import type { Client } from './client.ts'
 import type { KafkaUrl } from './url.ts'

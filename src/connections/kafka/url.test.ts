@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { rounds } from '../../../test/support/sample.ts'
 import { kafkaLog } from '../../entries/kafka.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import { nodeUnfit } from './client.ts'
 import { kafkaUrl } from './url.ts'
 

@@ -1,6 +1,6 @@
 /** The url of a Kafka cluster: `kafka://user:password@host:9092,other:9092?mechanism=scram-sha-512&sslmode=verify-full`. */
-import { HeadraceError } from '../../std/errors.ts'
-import { type Address, addressIn } from '../../std/address.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { type Address, addressIn } from '../../std/net/address.ts'
 import type { Tls } from '../tls.ts'
 import { hasCutPassword, readUrl } from '../url.ts'
 

@@ -8,11 +8,11 @@
  * pool: it is closed, which ends what was open on it (but for what is prepared).
  */
 import type { PoolConnection } from 'mysql2/promise'
-import { answerLimit } from '../../std/answer-limit.ts'
-import { detach } from '../../std/detach.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { late, within } from '../../std/within.ts'
-import { readOnlyNow } from '../read-only.ts'
+import { answerLimit } from '../../std/async/io-timeout.ts'
+import { detach } from '../../std/async/detach.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { late, within } from '../../std/async/timeout.ts'
+import { readOnlyNow } from '../read-only-server.ts'
 import { coreOf, cutOff } from './driver.ts'
 import { errno, errnoOf, type ErrorContext, isLost, isReadOnly, mysqlError } from './errors.ts'
 import { execute, query, type Result, rowsOf } from './results.ts'

@@ -1,7 +1,7 @@
 /** The client library `mysql2`: an optional peer dependency, loaded when the first participant connects; and how its connections are closed. */
 import type { Connection, ConnectionOptions, Pool, PoolOptions, QueryOptions } from 'mysql2/promise'
-import { HeadraceError } from '../../std/errors.ts'
-import { errorMessage } from '../../std/thrown.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { errorMessage } from '../../std/errors/thrown.ts'
 
 export interface MysqlDriver {
   createPool(options: PoolOptions): Pool

@@ -6,10 +6,10 @@
  * `mysqlError` hands none of them on, not even as a cause. Passwords are in none.
  */
 import { tlsFailure } from '../tls.ts'
-import { notNullNames, violated } from '../violated.ts'
-import type { ErrorCode } from '../../std/error-table.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { errorMessage, fieldOf, isError, textFieldOf } from '../../std/thrown.ts'
+import { notNullNames, violated } from '../constraint-violation.ts'
+import type { ErrorCode } from '../../std/errors/error-table.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { errorMessage, fieldOf, isError, textFieldOf } from '../../std/errors/thrown.ts'
 
 /** What the client throws. */
 export interface MysqlClientError extends Error {

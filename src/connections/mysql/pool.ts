@@ -1,7 +1,7 @@
 /** Pools of `mysql2`: those that Headrace makes, and what it must know of one that it is handed. */
 import type { Connection, ConnectionOptions, Pool, PoolOptions } from 'mysql2/promise'
-import { detach } from '../../std/detach.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { detach } from '../../std/async/detach.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import { type CoreConnection, cutOff, type MysqlDriver } from './driver.ts'
 import type { MysqlTarget } from './url.ts'
 

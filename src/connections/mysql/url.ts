@@ -3,7 +3,7 @@ import { connect, isIP, type Socket } from 'node:net'
 import type { ConnectionOptions, SslOptions } from 'mysql2/promise'
 import { tlsOptions } from '../tls.ts'
 import { readUrl } from '../url.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { MysqlDriver } from './driver.ts'
 
 export interface MysqlTarget {

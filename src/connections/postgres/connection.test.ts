@@ -6,12 +6,12 @@ import { postgres } from '../../databases/postgres/database.ts'
 import { type PostgresPool, postgresLocks } from '../../lock/postgres/engine.ts'
 import { postgresFenced, postgresFenceSql } from '../../lock/postgres/fence.ts'
 import { postgresQueue } from '../../queue/postgres/engine.ts'
-import { meddled } from '../../queue/processes/meddler.ts'
-import { Lifetime } from '../../std/lifetime.ts'
-import { serverMissing } from '../../testing/servers/index.ts'
+import { meddled } from '../../queue/test-support/protocol-proxy.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { PostgresListener } from './listener.ts'
 import { ConnectionPool } from './pool.ts'
-import { trustedMs } from '../read-only.ts'
+import { trustedMs } from '../read-only-server.ts'
 
 const missing = serverMissing('postgres')
 const timeoutMs = 20_000

@@ -11,15 +11,15 @@
  * or answers too late, is lost: it takes no query any more.
  */
 import type { CustomTypesConfig, PoolClient } from 'pg'
-import { answerLimit } from '../../std/answer-limit.ts'
-import { detach } from '../../std/detach.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { within } from '../../std/within.ts'
+import { answerLimit } from '../../std/async/io-timeout.ts'
+import { detach } from '../../std/async/detach.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { within } from '../../std/async/timeout.ts'
 import { connectionLost, type Doing, isPlanTrouble, isRefusedAsReadOnly, postgresError, sqlState } from './errors.ts'
-import { readOnlyNow, trustedMs } from '../read-only.ts'
+import { readOnlyNow, trustedMs } from '../read-only-server.ts'
 import { requestCancel } from './cancel.ts'
-import { failedParts, flightClassOf, fly, noteFailedPart, type Part, type Result } from './flight.ts'
-import type { PreparedStatements } from './prepared.ts'
+import { failedParts, flightClassOf, fly, noteFailedPart, type Part, type Result } from './pipeline.ts'
+import type { PreparedStatements } from './prepared-statements.ts'
 
 /** How long a cancel request may take, in milliseconds; then the connection is destroyed. */
 const cancelTimeoutMs = 1_000

@@ -5,14 +5,14 @@
  * A message names the database, what was being done and the remedy. It never
  * holds a password: the client is never asked for its configuration.
  */
-import type { ErrorCode } from '../../std/error-table.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { errorMessage, textFieldOf } from '../../std/thrown.ts'
+import type { ErrorCode } from '../../std/errors/error-table.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { errorMessage, textFieldOf } from '../../std/errors/thrown.ts'
 import { refusedByPolicy } from './row-security.ts'
 import { rowSecurityWords } from './schema.ts'
-import { stepsRefused } from './steps.ts'
+import { stepsRefused } from './migration-steps.ts'
 import { tlsFailure } from '../tls.ts'
-import { notNullNames, violated } from '../violated.ts'
+import { notNullNames, violated } from '../constraint-violation.ts'
 
 /** What was under way: some codes mean another thing at `prepare`, and a lost connection another thing at `commit`. */
 export type Doing = 'connect' | 'statement' | 'prepare' | 'commit' | 'read' | 'call'
@@ -99,12 +99,12 @@ export function isPlanTrouble(error: unknown): boolean {
   )
 }
 
-/** How the line begins in which a statement names the types it was made for: see `databases/postgres/verbs.ts`. */
+/** How the line begins in which a statement names the types it was made for: see `databases/postgres/methods/methods.ts`. */
 export const typesCheck = 'where (true or exists (select from'
 /** What it compares arrays of the types with. */
 export const sameType = 'operator(pg_catalog.&&)'
 
-/** How the statement begins that fails when a declared table has changed: see `databases/postgres/table-catalog.ts`. */
+/** How the statement begins that fails when a declared table has changed: see `databases/postgres/catalog/declared-tables.ts`. */
 export const versionCheck = '/* table versions */ select (case when'
 
 const typesLine = /\nwhere \(true or exists \(select from .*\n(and)?/

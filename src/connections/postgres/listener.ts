@@ -7,8 +7,8 @@
  * is replaced, and then `gap` is called: what was notified meanwhile has reached nobody.
  * Its connection never goes back to a pool, for it would go on listening there.
  */
-import { backoffMs } from '../../std/backoff.ts'
-import { Lifetime } from '../../std/lifetime.ts'
+import { backoffMs } from '../../std/async/backoff.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
 import type { PostgresConnection } from './connection.ts'
 
 export interface ListenerOptions<Session> {

@@ -6,7 +6,7 @@ import { createLocks } from '../../lock/index.ts'
 import { postgresLocks } from '../../lock/postgres/engine.ts'
 import { postgresFenced } from '../../lock/postgres/fence.ts'
 import { postgresQueue } from '../../queue/postgres/engine.ts'
-import { serverMissing } from '../../testing/servers/index.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { ConnectionPool } from './pool.ts'
 

@@ -13,14 +13,14 @@
  */
 import { EventEmitter } from 'node:events'
 import { Client, type ClientConfig, Pool, type PoolClient, type PoolConfig } from 'pg'
-import { HeadraceError } from '../../std/errors.ts'
-import { Lifetime } from '../../std/lifetime.ts'
-import { Wakeup } from '../../std/wakeup.ts'
-import { within } from '../../std/within.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
+import { Wakeup } from '../../std/async/wakeup.ts'
+import { within } from '../../std/async/timeout.ts'
 import { noneFreeText, postgresError } from './errors.ts'
-import { Plans, PreparedStatements } from './prepared.ts'
+import { Plans, PreparedStatements } from './prepared-statements.ts'
 import { bytesReadBy, type ConnectionOptions, cutOff, type Memory, PostgresConnection, serverIsReadOnly } from './connection.ts'
-import { trustedMs } from '../read-only.ts'
+import { trustedMs } from '../read-only-server.ts'
 
 export interface PoolOptions extends ConnectionOptions {
   /** How long a connection may take to open, or to become free, in milliseconds. */

@@ -2,7 +2,7 @@
  * Row-level security on the tables that users make for inbox, outbox, fence, barrier and saga log. These are
  * found by the search path, and may have policies of the user's, as for tenants: only what cannot work is refused.
  */
-import { fieldOf } from '../../std/thrown.ts'
+import { fieldOf } from '../../std/errors/thrown.ts'
 
 /** One row with `hidden`, for `refuseRowSecurity`: those of the tables in which no policy shows this account any row. */
 export const closedSql = (tables: readonly string[]): string =>

@@ -1,10 +1,10 @@
 import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
-import { serverMissing } from '../../testing/servers/index.ts'
-import { type Movable, moveTables } from './move.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { type Movable, moveTables } from './move-tables.ts'
 import { type Placed, rowSecuritySql, whereOf, whereSql } from './schema.ts'
-import { postgresScript } from './steps.ts'
+import { postgresScript } from './migration-steps.ts'
 
 const missing = serverMissing('postgres')
 

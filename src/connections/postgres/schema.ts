@@ -12,8 +12,8 @@
  *
  * Only catalogs are read here, which every account may.
  */
-import { HeadraceError } from '../../std/errors.ts'
-import { sqlText } from '../steps.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { sqlText } from '../migration-steps.ts'
 
 /** Tables that stay together. */
 export interface Placed {

@@ -10,9 +10,9 @@
  *
  * The option `schema` is for a further set, apart from that one: it is neither found nor guarded.
  */
-import { HeadraceError } from '../../std/errors.ts'
-import { sqlText } from '../steps.ts'
-import { type Movable, moveTables, type Run } from './move.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { sqlText } from '../migration-steps.ts'
+import { type Movable, moveTables, type Run } from './move-tables.ts'
 import {
   checkSchemaName,
   doubtMessage,
@@ -25,7 +25,7 @@ import {
   schemasFor,
   twiceMessage,
 } from './schema.ts'
-import { makeSchema, stepsRefused } from './steps.ts'
+import { makeSchema, stepsRefused } from './migration-steps.ts'
 
 export interface SharedTables extends Movable {
   /** How the `application_name` of their users begins. */

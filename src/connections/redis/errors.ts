@@ -1,6 +1,6 @@
 /** What the errors of a Redis server mean, without anything secret in them. */
-import { HeadraceError } from '../../std/errors.ts'
-import { errorMessage, fieldOf } from '../../std/thrown.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { errorMessage, fieldOf } from '../../std/errors/thrown.ts'
 
 /** Our own error for what the server has answered; null when it is no answer of a server. `where` names the server. */
 export function redisRefusal(where: string, what: string, error: unknown): HeadraceError | null {

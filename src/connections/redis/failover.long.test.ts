@@ -8,8 +8,8 @@ import { redisCacheBus } from '../../cache/redis/bus.ts'
 import { redisCache } from '../../cache/redis/store.ts'
 import { createLocks } from '../../lock/index.ts'
 import { redisLocks } from '../../lock/redis/engine.ts'
-import { pause } from '../../std/backoff.ts'
-import { serverMissing, startRedis } from '../../testing/servers/index.ts'
+import { pause } from '../../std/async/backoff.ts'
+import { serverMissing, startRedis } from '../../dev-servers/test-support/servers.ts'
 
 const missing = serverMissing('redis')
 const until = <T>(holds: () => T | Promise<T>) => vi.waitFor(holds, { timeout: 40_000, interval: 20 })

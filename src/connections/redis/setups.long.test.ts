@@ -12,8 +12,8 @@ import { redisCache } from '../../cache/redis/store.ts'
 import { createLocks } from '../../lock/index.ts'
 import { redisLocks } from '../../lock/redis/engine.ts'
 import { lockScripts } from '../../lock/redis/scripts.ts'
-import { type RedisCluster, startRedisCluster } from '../../testing/redis-cluster.ts'
-import { type Server, serverMissing, startRedis } from '../../testing/servers/index.ts'
+import { type RedisCluster, startRedisCluster } from '../../../test/support/redis-cluster.ts'
+import { type Server, serverMissing, startRedis } from '../../dev-servers/test-support/servers.ts'
 import type { RedisClient, RedisConnectionOptions } from './connection.ts'
 
 const missing = serverMissing('redis')

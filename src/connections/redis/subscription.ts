@@ -9,8 +9,8 @@
  * each change of the state is told once.
  */
 import type { Redis } from 'ioredis'
-import { detach } from '../../std/detach.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { detach } from '../../std/async/detach.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { RedisClient, RedisConnection } from './connection.ts'
 
 /** How often a subscription is asked whether it lives, in milliseconds: a connection can be gone without a word. */

@@ -1,6 +1,6 @@
 /** The url of a Redis server, as options of `ioredis`. */
 import type { RedisOptions } from 'ioredis'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import { serverName, tlsOptions } from '../tls.ts'
 import { readUrl } from '../url.ts'
 

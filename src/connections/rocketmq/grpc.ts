@@ -9,7 +9,7 @@ import { connect as connectTcp, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import { FrameDecoder, frame, grpcHeaders, grpcStatus, readStatus } from '../grpc.ts'
 import { serverName, type Tls, tlsOptions } from '../tls.ts'
-import { type Address, addressOf } from '../../std/address.ts'
+import { type Address, addressOf } from '../../std/net/address.ts'
 
 /** Of one answer: 32 messages of 4 MiB, and room to spare. */
 const answerBytesMax = 160 * 1024 ** 2

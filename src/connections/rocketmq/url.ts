@@ -1,6 +1,6 @@
 /** The url of RocketMQ's proxies: `rocketmq://key:secret@host:8081,other:8081?sslmode=verify-full`. */
-import { HeadraceError } from '../../std/errors.ts'
-import { type Address, addressIn } from '../../std/address.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { type Address, addressIn } from '../../std/net/address.ts'
 import type { Tls } from '../tls.ts'
 import { hasCutPassword, readUrl } from '../url.ts'
 

@@ -1,8 +1,8 @@
 /** SQLite's result codes, as errors of the table. https://www.sqlite.org/rescode.html */
-import type { ErrorCode } from '../../std/error-table.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { errorMessage } from '../../std/thrown.ts'
-import { notNullNames, violated } from '../violated.ts'
+import type { ErrorCode } from '../../std/errors/error-table.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { errorMessage } from '../../std/errors/thrown.ts'
+import { notNullNames, violated } from '../constraint-violation.ts'
 
 interface SqliteError extends Error {
   readonly errcode?: number

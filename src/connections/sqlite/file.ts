@@ -8,9 +8,9 @@
  */
 import { existsSync } from 'node:fs'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
-import { HeadraceError } from '../../std/errors.ts'
-import { warnOfOpenFiles } from '../../std/open-files.ts'
-import { makeDatabaseFile } from '../../std/private-files.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { warnOfOpenFiles } from '../../std/os/permission-warnings.ts'
+import { makeDatabaseFile } from '../../std/os/private-files.ts'
 import { sqliteError } from './errors.ts'
 
 export type Synchronous = 'full' | 'normal'

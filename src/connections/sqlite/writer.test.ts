@@ -2,10 +2,10 @@ import { mkdtempSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest'
-import { pause } from '../../std/backoff.ts'
-import { Lifetime } from '../../std/lifetime.ts'
+import { pause } from '../../std/async/backoff.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
 import type { SetUp } from './file.ts'
-import { CommitGroups } from './groups.ts'
+import { CommitGroups } from './group-commit.ts'
 import { SqliteWriter, type WriterOptions } from './writer.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'headrace-test-writer-'))

@@ -4,7 +4,7 @@
  * A transaction begins with the write lock, so that it never fails later for
  * another's sake. One that does not await is `transaction`. One that stays open
  * across an `await` begins by `beginInTurn`: others of this process stand in line for it
- * (turn.ts). Other processes are waited for by timer (busy.ts).
+ * (write-queue.ts). Other processes are waited for by timer (busy-retry.ts).
  *
  * What must hold: after an fsync that failed, nothing is written. The kernel has
  * marked the pages clean, so that a later fsync would succeed and say nothing of
@@ -12,12 +12,12 @@
  * checkpoints keep such a failure to themselves, so the log is moved from here.
  */
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
-import { HeadraceError } from '../../std/errors.ts'
-import { Lifetime } from '../../std/lifetime.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
 import { type OpenOptions, openDatabase, type Synchronous } from './file.ts'
-import { retryWhileBusy } from './busy.ts'
+import { retryWhileBusy } from './busy-retry.ts'
 import { mayBeFailedSync, sqliteError } from './errors.ts'
-import { takeTurn, type TurnOptions, waitAborted } from './turn.ts'
+import { takeTurn, type TurnOptions, waitAborted } from './write-queue.ts'
 
 /** How long the thread itself waits for another process, in milliseconds; longer waits leave the event loop free. */
 const busyMs = 5

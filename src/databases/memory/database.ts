@@ -1,12 +1,12 @@
 /** The verbs of a database in memory, over the session of a branch or over what is committed. */
 import type { Database, ReadDatabase, Row, SqlParameter, SqlValue } from '../contract.ts'
-import { checkInsertOptions, checkSelectOptions, checkUpsertOptions } from '../sql/verb-options.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import type { Inserting, Upserting } from '../sql/calls.ts'
-import { partsOf } from '../sql/compiled.ts'
+import { checkInsertOptions, checkSelectOptions, checkUpsertOptions } from '../sql/method-options.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Inserting, Upserting } from '../sql/method-calls.ts'
+import { partsOf } from '../sql/compiled-queries.ts'
 import { keyText } from '../sql/key-text.ts'
-import { spreadLists } from '../sql/lists.ts'
-import { changedColumns, columnsBeside } from '../sql/rules.ts'
+import { spreadLists } from '../sql/list-parameters.ts'
+import { changedColumns, columnsBeside } from '../sql/validation.ts'
 import { keyOf, type MemoryStore, type Session, type StoredTable } from './store.ts'
 
 /** Stands in for SQL: gets the text with `?` for the values, also for each value of a list. */

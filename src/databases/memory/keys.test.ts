@@ -1,9 +1,9 @@
 import { isDeepStrictEqual } from 'node:util'
 import fc from 'fast-check'
 import { MemoryParticipant, MemoryStore } from '../../entries/memory.ts'
-import { keys, readAs, values } from '../columns-harness.ts'
+import { keys, readAs, values } from '../test-support/column-values.ts'
 import type { SqlValue } from '../contract.ts'
-import { keyConformance } from '../key-conformance.ts'
+import { keyConformance } from '../test-support/key-conformance.ts'
 import type { MemorySql } from './database.ts'
 
 /** Columns in memory have no types: they convert nothing, and compare numbers, moments and bytes by what they hold. */

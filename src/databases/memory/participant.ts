@@ -11,8 +11,8 @@
  * does not, or it arrives when the client has long given up.
  */
 import type { ReadDatabase } from '../contract.ts'
-import { checkNames } from '../../std/bounds.ts'
-import { HeadraceError, headraceErrorOf } from '../../std/errors.ts'
+import { checkNames } from '../../std/options/bounds.ts'
+import { HeadraceError, headraceErrorOf } from '../../std/errors/errors.ts'
 import type {
   Branch,
   BranchEnd,
@@ -25,12 +25,12 @@ import type {
   PreparedBranch,
 } from '../participant-contract.ts'
 import { gidPattern } from '../participant-contract.ts'
-import { pause as realPause } from '../../std/backoff.ts'
-import { detach } from '../../std/detach.ts'
+import { pause as realPause } from '../../std/async/backoff.ts'
+import { detach } from '../../std/async/detach.ts'
 import { branchDatabase, committedReader } from './database.ts'
 import type { MemoryCall, MemoryFault, MemoryOptions } from './options.ts'
 import { MemoryStore, type Session } from './store.ts'
-import { ended, untilFree } from './waits.ts'
+import { ended, untilFree } from './lock-waits.ts'
 
 export interface MemoryHandle<Name extends string = string> extends ParticipantHandle<Name> {
   readonly store: MemoryStore

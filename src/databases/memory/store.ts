@@ -7,11 +7,11 @@
  * prepared session outlives its client and a crash of the server.
  */
 import type { Row } from '../contract.ts'
-import { checkNames } from '../../std/bounds.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { checkNames } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BranchEnd, Decision, PartitionEpoch } from '../participant-contract.ts'
 import { keyText } from '../sql/key-text.ts'
-import { type Deferred, deferred } from '../../std/deferred.ts'
+import { type Deferred, deferred } from '../../std/async/deferred.ts'
 
 export interface MemoryTable {
   /** The columns of the primary key. Where it is one column, a new row that lacks it gets the next number. */

@@ -22,19 +22,19 @@
  *   waits for those that nobody awaited, and is held to their failures.
  */
 import type { Database, Row } from '../contract.ts'
-import { detach } from '../../std/detach.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { errorMessage } from '../../std/thrown.ts'
+import { detach } from '../../std/async/detach.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { errorMessage } from '../../std/errors/thrown.ts'
 import type { Branch, BranchStart, Decision } from '../participant-contract.ts'
-import { databaseOf, type Verb } from '../sql/calls.ts'
-import { lentClient, mysqlMethods } from '../../connections/lend.ts'
+import { databaseOf, type Verb } from '../sql/method-calls.ts'
+import { lentClient, mysqlMethods } from '../../connections/scoped-client.ts'
 import { errno, errnoOf } from '../../connections/mysql/errors.ts'
-import type { Layout } from './layout.ts'
-import { decisionInsert, markerInsert, xidOf } from './own-tables.ts'
+import type { Layout } from './system-tables/layout.ts'
+import { decisionInsert, markerInsert, xidOf } from './system-tables/statements.ts'
 import type { Result } from '../../connections/mysql/results.ts'
-import type { Quote } from './values.ts'
+import type { Quote } from './methods/values.ts'
 import type { Connection, RunOptions } from '../../connections/mysql/connection.ts'
-import { Verbs, type VerbsOptions } from './verbs.ts'
+import { Verbs, type VerbsOptions } from './methods/methods.ts'
 
 /** How long the end of an aborted branch may take before its connection is closed, in milliseconds. */
 const abortMs = 2_000

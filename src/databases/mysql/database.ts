@@ -1,15 +1,15 @@
 /** The handle of a MySQL or MariaDB database: its options, checked, and how it connects. */
 import type { Pool } from 'mysql2/promise'
-import { checkWhole } from '../../std/bounds.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { checkWhole } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ConnectOptions, Participant, ParticipantHandle } from '../participant-contract.ts'
-import { checkHandle } from '../sql/handle.ts'
+import { checkHandle } from '../sql/handle-options.ts'
 import { loadDriver } from '../../connections/mysql/driver.ts'
 import { addressOf, checkPool, limitOf, openPool, takesSeveral } from '../../connections/mysql/pool.ts'
 import { MysqlParticipant } from './participant.ts'
-import { checkDatabaseName } from './place.ts'
+import { checkDatabaseName } from './system-tables/location.ts'
 import { type MysqlTarget, mysqlTarget } from '../../connections/mysql/url.ts'
-import { tableCatalog } from './table-catalog.ts'
+import { tableCatalog } from './catalog/declared-tables.ts'
 
 export interface MysqlOptions {
   /** `mysql://user:password@host:port/database`; `mariadb://` is the same. Give this or `pool`. */

@@ -1,9 +1,9 @@
 import fc from 'fast-check'
 import { describe } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
-import { mysqld, serverMissing } from '../../testing/servers/index.ts'
-import { keys, readAs, values } from '../columns-harness.ts'
-import { type ColumnUnderTest, keyConformance } from '../key-conformance.ts'
+import { mysqld, serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { keys, readAs, values } from '../test-support/column-values.ts'
+import { type ColumnUnderTest, keyConformance } from '../test-support/key-conformance.ts'
 import { mysql } from './database.ts'
 
 const missing = serverMissing('mariadb')

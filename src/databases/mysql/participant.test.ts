@@ -2,10 +2,10 @@ import mysql2 from 'mysql2/promise'
 import { afterAll, beforeAll, describe, it } from 'vitest'
 import { memoryFolder } from '../../../test/support/memory-folder.ts'
 import type { Participant } from '../participant-contract.ts'
-import { participantConformance } from '../participant-conformance.ts'
-import { type Server, serverMissing, startMariadb } from '../../testing/servers/index.ts'
+import { participantConformance } from '../test-support/participant-conformance.ts'
+import { type Server, serverMissing, startMariadb } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
-import { endByHand } from '../../testing/mysql-by-hand.ts'
+import { endByHand } from '../../../test/support/mysql-client.ts'
 import { mysql } from './database.ts'
 
 const missing = serverMissing('mariadb')

@@ -4,9 +4,9 @@
  * `prepared-branches.ts`.
  */
 import type { ReadDatabase, Row } from '../contract.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { insist, isPassing } from '../../std/insist.ts'
-import { Lifetime } from '../../std/lifetime.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { insist, isPassing } from '../../std/async/retry.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
 import type {
   Branch,
   BranchEnd,
@@ -19,21 +19,21 @@ import type {
   PreparedBranch,
 } from '../participant-contract.ts'
 import { type BranchHost, MysqlBranch, runAll } from './branch.ts'
-import { checkDatabase } from './check.ts'
+import { checkDatabase } from './configuration-checks.ts'
 import type { MysqlDriver } from '../../connections/mysql/driver.ts'
 import { errno, errnoOf } from '../../connections/mysql/errors.ts'
-import { holdersIn } from './holders.ts'
-import { migrateDatabase, migrationText, moveDatabase } from './migrate.ts'
-import { readerOf } from '../sql/calls.ts'
-import { checkGid, decisionColumns, decisionOf, type Exchange } from '../sql/own-tables.ts'
-import { Names } from '../sql/rules.ts'
-import { checkEpochs, decisionInsert, deleteByGid, epochStatements, markedRead, refuseOutdated, xidOf } from './own-tables.ts'
-import { endSessions, markSession } from './owner-sessions.ts'
+import { holdersIn } from './lock-holders.ts'
+import { migrateDatabase, migrationText, moveDatabase } from './system-tables/migrate.ts'
+import { readerOf } from '../sql/method-calls.ts'
+import { checkGid, decisionColumns, decisionOf, type Exchange } from '../sql/system-tables.ts'
+import { Names } from '../sql/validation.ts'
+import { checkEpochs, decisionInsert, deleteByGid, epochStatements, markedRead, refuseOutdated, xidOf } from './system-tables/statements.ts'
+import { endSessions, markSession } from './orphaned-sessions.ts'
 import { PreparedBranches } from './prepared-branches.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
 import { asideLockWaitS, Pools, type PoolsOptions } from './pools.ts'
-import { Catalog } from './catalog.ts'
-import { Verbs } from './verbs.ts'
+import { Catalog } from './catalog/table-metadata.ts'
+import { Verbs } from './methods/methods.ts'
 
 /** Gids in one statement. */
 const listMax = 1_000

@@ -13,10 +13,10 @@ import type { Connection } from '../../connections/mysql/connection.ts'
 import type { ErrorContext } from '../../connections/mysql/errors.ts'
 import { endPool } from '../../connections/mysql/pool.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import type { Lifetime } from '../../std/lifetime.ts'
-import { type Layout, layoutColumn, layoutOf, type Layouts, layoutsIn } from './layout.ts'
-import { type Ask, mustBeIn } from './place.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Lifetime } from '../../std/async/lifetime.ts'
+import { type Layout, layoutColumn, layoutOf, type Layouts, layoutsIn } from './system-tables/layout.ts'
+import { type Ask, mustBeIn } from './system-tables/location.ts'
 
 /** How long a call outside of branches waits for a row lock, in seconds. */
 export const asideLockWaitS = 1

@@ -12,7 +12,7 @@
  *                                which keeps the branch
  *   no marker, not listed        it was never prepared, or a person undid it
  *   … and a marker to come       it is on its way, or MariaDB has forgotten it: see
- *                                forgotten-branch.ts
+ *                                orphaned-branches.ts
  *
  * The server lists the branches of all its databases, and lets anybody end them. A
  * copy of this database has the same deployment and the same participant. So a
@@ -21,16 +21,16 @@
  * A rollback takes the marker of a branch that is not listed as 'aborted': a
  * prepare that arrives late finds it taken.
  */
-import { dropOldest } from '../../std/drop-oldest.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { dropOldest } from '../../std/collections/drop-oldest.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import { type BranchEnd, gidPattern, type PreparedBranch } from '../participant-contract.ts'
 import { runAll } from './branch.ts'
 import { errno, errnoOf } from '../../connections/mysql/errors.ts'
-import { checkGid, endOf } from '../sql/own-tables.ts'
-import type { Layout } from './layout.ts'
-import { markerLook, markerRead, markerSettle, xidOf } from './own-tables.ts'
+import { checkGid, endOf } from '../sql/system-tables.ts'
+import type { Layout } from './system-tables/layout.ts'
+import { markerLook, markerRead, markerSettle, xidOf } from './system-tables/statements.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
-import { recallForgotten } from './forgotten-branch.ts'
+import { recallForgotten } from './orphaned-branches.ts'
 import type { Connection } from '../../connections/mysql/connection.ts'
 
 /** How long another session may keep a prepared branch that is to end, before it is disconnected, in milliseconds. */

@@ -4,9 +4,9 @@ import { type AddressInfo, connect as connectTo, createServer } from 'node:net'
 import { pipeline } from 'node:stream'
 import mysql2 from 'mysql2/promise'
 import { expect, it, onTestFinished } from 'vitest'
-import { codeOf } from '../../home/harness.ts'
-import { pause } from '../../std/backoff.ts'
-import { mysqld, serverMissing, startMariadb } from '../../testing/servers/index.ts'
+import { codeOf } from '../../testing/assertions.ts'
+import { pause } from '../../std/async/backoff.ts'
+import { mysqld, serverMissing, startMariadb } from '../../dev-servers/test-support/servers.ts'
 import { mysql } from './database.ts'
 
 const missing = serverMissing('mariadb')

@@ -5,10 +5,10 @@
 import { noneFreeText, postgresError } from '../../connections/postgres/errors.ts'
 import type { ConnectionPool } from '../../connections/postgres/pool.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
-import { readOnlyNow } from '../../connections/read-only.ts'
-import { Permits } from '../../std/permits.ts'
-import { unless, within } from '../../std/within.ts'
-import { givenUp } from '../sql/given-up.ts'
+import { readOnlyNow } from '../../connections/read-only-server.ts'
+import { Permits } from '../../std/async/semaphore.ts'
+import { unless, within } from '../../std/async/timeout.ts'
+import { givenUp } from '../sql/abort-error.ts'
 
 export class Connections {
   readonly pool: ConnectionPool

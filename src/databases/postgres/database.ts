@@ -5,9 +5,9 @@ import type { ConnectOptions, Participant, ParticipantHandle } from '../particip
 import { Connections } from './connections.ts'
 import { type KnownOptions, knownOptions, type PostgresOptions, shownOptions } from './options.ts'
 import { PostgresParticipant } from './participant.ts'
-import { forSession } from './settings.ts'
-import { columnTypes } from './values.ts'
-import { tableCatalog } from './table-catalog.ts'
+import { forSession } from './session-settings.ts'
+import { columnTypes } from './methods/values.ts'
+import { tableCatalog } from './catalog/declared-tables.ts'
 
 /** Connections beside those of branches, for what is asked about transactions. */
 const callsMax = 2

@@ -4,7 +4,7 @@
  * lost its power, and the rows that it has locked, until `idleTimeoutMs` is over.
  */
 import { hash32 } from '../../std/hash.ts'
-import type { Part } from '../../connections/postgres/flight.ts'
+import type { Part } from '../../connections/postgres/pipeline.ts'
 
 const epochLockMax = 2 ** 31
 

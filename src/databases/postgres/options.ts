@@ -1,12 +1,12 @@
 /** The options of `postgres(name, …)`: checked when the handle is made. */
 import type { ClientConfig, Pool } from 'pg'
-import { preparedStatementsMax } from '../../connections/postgres/prepared.ts'
+import { preparedStatementsMax } from '../../connections/postgres/prepared-statements.ts'
 import { checkSchemaName } from '../../connections/postgres/schema.ts'
 import { isPostgresUrl, postgresSettings } from '../../connections/postgres/url.ts'
 import { shownUrl } from '../../connections/url.ts'
-import { checkWhole } from '../../std/bounds.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { checkHandle } from '../sql/handle.ts'
+import { checkWhole } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { checkHandle } from '../sql/handle-options.ts'
 
 export interface PostgresOptions {
   /** `postgres://user:password@host:port/database`. */

@@ -7,7 +7,7 @@
  * https://www.postgresql.org/docs/current/sql-prepare-transaction.html
  */
 import type { ReadDatabase, Row } from '../contract.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type {
   BranchEnd,
   BranchStart,
@@ -19,30 +19,30 @@ import type {
   PartitionEpoch,
   PreparedBranch,
 } from '../participant-contract.ts'
-import { checkWhole } from '../../std/bounds.ts'
-import { givenUp } from '../sql/given-up.ts'
-import { migrationMsMax, whenUnlocked } from '../sql/migration.ts'
-import { checkGid, decisionColumns, decisionOf, epochOutdated, type Exchange } from '../sql/own-tables.ts'
+import { checkWhole } from '../../std/options/bounds.ts'
+import { givenUp } from '../sql/abort-error.ts'
+import { migrationMsMax, whenUnlocked } from '../sql/migration-lock-retry.ts'
+import { checkGid, decisionColumns, decisionOf, epochOutdated, type Exchange } from '../sql/system-tables.ts'
 import { PostgresBranch } from './branch.ts'
-import { Catalog } from './catalog.ts'
-import { checkPostgres } from './check.ts'
+import { Catalog } from './catalog/table-metadata.ts'
+import { checkPostgres } from './configuration-checks.ts'
 import { type PostgresConnection, deadlineGraceMs } from '../../connections/postgres/connection.ts'
 import type { Connections } from './connections.ts'
 import { endOlder, lockOf } from './epoch-locks.ts'
-import { holdersIn } from './holders.ts'
-import { noResult, type Part, type Result } from '../../connections/postgres/flight.ts'
+import { holdersIn } from './lock-holders.ts'
+import { noResult, type Part, type Result } from '../../connections/postgres/pipeline.ts'
 import type { KnownOptions } from './options.ts'
-import { moveTables, type Run } from '../../connections/postgres/move.ts'
+import { moveTables, type Run } from '../../connections/postgres/move-tables.ts'
 import { moveSharedTables, type SharedTables } from '../../connections/postgres/shared-tables.ts'
 import { checkSchemaName } from '../../connections/postgres/schema.ts'
-import { ownMovable } from './move.ts'
-import { OwnSchema } from './own-schema.ts'
-import { decideFirst, exchangePart, once, plain, raisedEpochs, selectMarked } from './own-tables.ts'
-import { arrayOf } from './values.ts'
+import { ownMovable } from './system-tables/move.ts'
+import { OwnSchema } from './system-tables/schema.ts'
+import { decideFirst, exchangePart, once, plain, raisedEpochs, selectMarked } from './system-tables/statements.ts'
+import { arrayOf } from './methods/values.ts'
 import { PreparedBranches } from './prepared-branches.ts'
 import { postgresReader } from './reader.ts'
-import { namesAddedTable, upgradeProblem, upgradeRemedy } from './upgrade.ts'
-import { Verbs } from './verbs.ts'
+import { namesAddedTable, upgradeProblem, upgradeRemedy } from './system-tables/upgrade.ts'
+import { Verbs } from './methods/methods.ts'
 import {
   homeStepsProblem,
   homeStepsRemedy,
@@ -53,8 +53,8 @@ import {
   ownTablesFor,
   stepsScript,
   upgradeScript,
-} from './tables.ts'
-import { lastVersion, versionRefusal } from '../../connections/steps.ts'
+} from './system-tables/tables.ts'
+import { lastVersion, versionRefusal } from '../../connections/migration-steps.ts'
 
 const timeoutMsMax = 3_600_000
 /** A shorter time for statements is set for one transaction, and not for its session, in milliseconds. */

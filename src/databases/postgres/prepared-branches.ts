@@ -15,15 +15,15 @@
  * the same deployment and the same participant. The lock on the table of its marker
  * tells whose a branch is. That of a copy is neither listed nor ended.
  */
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Row } from '../contract.ts'
 import { type BranchEnd, gidPattern, type PreparedBranch } from '../participant-contract.ts'
 import { sqlState } from '../../connections/postgres/errors.ts'
-import { checkGid, endOf } from '../sql/own-tables.ts'
+import { checkGid, endOf } from '../sql/system-tables.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
-import type { Part, Result } from '../../connections/postgres/flight.ts'
-import type { OwnSchema } from './own-schema.ts'
-import { preparedName, refuseBranch, selectMarker } from './own-tables.ts'
+import type { Part, Result } from '../../connections/postgres/pipeline.ts'
+import type { OwnSchema } from './system-tables/schema.ts'
+import { preparedName, refuseBranch, selectMarker } from './system-tables/statements.ts'
 
 /** Branches of this participant that are remembered; past it the oldest is asked about like any other. */
 const rememberedMax = 10_000

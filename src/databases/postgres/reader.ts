@@ -5,15 +5,15 @@
  * server has turned read-only, which may lack the last writes.
  */
 import { sqlState } from '../../connections/postgres/errors.ts'
-import { noResult } from '../../connections/postgres/flight.ts'
+import { noResult } from '../../connections/postgres/pipeline.ts'
 import { deadlineGraceMs, type PostgresConnection } from '../../connections/postgres/connection.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ReadDatabase, Row } from '../contract.ts'
-import { readerOf, type Verb } from '../sql/calls.ts'
-import type { Catalog } from './catalog.ts'
+import { readerOf, type Verb } from '../sql/method-calls.ts'
+import type { Catalog } from './catalog/table-metadata.ts'
 import type { Connections } from './connections.ts'
-import { forTransaction } from './settings.ts'
-import type { Verbs } from './verbs.ts'
+import { forTransaction } from './session-settings.ts'
+import type { Verbs } from './methods/methods.ts'
 
 export interface ReaderContext {
   readonly name: string

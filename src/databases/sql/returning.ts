@@ -2,7 +2,7 @@
  * What `returning` hands back. An engine answers each row that it has written once, in
  * any order, and names the given rows that it belongs to. Nothing is matched by its position.
  */
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Row } from '../contract.ts'
 
 /** The column that names the given rows: their places from 1, with commas between them. */

@@ -1,5 +1,5 @@
 /** The part of a table's description that is the same on every engine. */
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ReadDatabase, Row, SqlValue } from '../contract.ts'
 import { type ColumnSchema, type Predicted, unknown, type ValueType } from '../table-contract.ts'
 

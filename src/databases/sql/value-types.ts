@@ -1,6 +1,6 @@
 /** The types of columns that the engines share. Each type predicts only the plain cases, and returns `unknown` for the rest. */
 import { isDate } from '../../std/date.ts'
-import { isStorable } from '../../std/text.ts'
+import { isStorable } from '../../std/text/storable-text.ts'
 import { type NonNull, unknown, type ValueType } from '../table-contract.ts'
 
 export const opaque: ValueType = { store: () => unknown, fold: () => null }

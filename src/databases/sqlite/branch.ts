@@ -13,14 +13,14 @@
  * statement after that would be true at once, and alone.
  */
 import type { Database } from '../contract.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Branch, BranchStart, Decision } from '../participant-contract.ts'
-import { type ClientMethods, lentClient } from '../../connections/lend.ts'
-import { givenUp } from '../sql/given-up.ts'
+import { type ClientMethods, lentClient } from '../../connections/scoped-client.ts'
+import { givenUp } from '../sql/abort-error.ts'
 import { writeHandle } from './handle.ts'
-import type { RowSet } from './rows.ts'
+import type { RowSet } from './methods/packed-rows.ts'
 import type { Connections, Writing } from './connections.ts'
-import type { Verb } from './verbs.ts'
+import type { Verb } from './methods/methods.ts'
 
 const methods: ClientMethods = {
   sends: new Set(['exec', 'prepare', 'createTagStore', 'applyChangeset', 'run', 'get', 'all', 'iterate']),

@@ -1,11 +1,11 @@
 /** `sqlite(name, …)`: a SQLite file by name, for an app or a coordinator. It is opened when it is asked to. */
 import { resolve } from 'node:path'
-import { checkWhole } from '../../std/bounds.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { checkWhole } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ConnectOptions, Participant, ParticipantHandle } from '../participant-contract.ts'
-import { checkHandle } from '../sql/handle.ts'
+import { checkHandle } from '../sql/handle-options.ts'
 import { SqliteParticipant } from './participant.ts'
-import { tableCatalog } from './table-catalog.ts'
+import { tableCatalog } from './catalog/declared-tables.ts'
 
 export interface SqliteOptions {
   /** Path of the file. Default: `<name>.sqlite` in the data directory of the app; a coordinator has none, and needs it. */

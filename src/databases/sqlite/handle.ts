@@ -1,8 +1,8 @@
 /** A SQLite database as an app sees it. Rows are packed on their way in, and made plain objects on their way out. */
 import type { Database, ReadDatabase, Row } from '../contract.ts'
-import { databaseOf, readerOf, type Verb as UnpackedVerb } from '../sql/calls.ts'
-import { type RowSet, rowSetOf, rowsIn } from './rows.ts'
-import type { Verb } from './verbs.ts'
+import { databaseOf, readerOf, type Verb as UnpackedVerb } from '../sql/method-calls.ts'
+import { type RowSet, rowSetOf, rowsIn } from './methods/packed-rows.ts'
+import type { Verb } from './methods/methods.ts'
 
 type Run = (verb: Verb) => Promise<RowSet | number>
 

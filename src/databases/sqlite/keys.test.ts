@@ -3,8 +3,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import { afterAll } from 'vitest'
-import { keys, readAs, values } from '../columns-harness.ts'
-import { keyConformance } from '../key-conformance.ts'
+import { keys, readAs, values } from '../test-support/column-values.ts'
+import { keyConformance } from '../test-support/key-conformance.ts'
 import { sqlite } from './database.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'headrace-keys-'))

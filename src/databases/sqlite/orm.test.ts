@@ -4,11 +4,11 @@ import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { afterAll, expect, it, onTestFinished } from 'vitest'
 import type { Row } from '../contract.ts'
-import { ormConformance } from '../orm-conformance.ts'
+import { ormConformance } from '../test-support/orm-conformance.ts'
 import { sqlite } from './database.ts'
 import { writeHandle } from './handle.ts'
-import { rowSetOf } from './rows.ts'
-import { Verbs } from './verbs.ts'
+import { rowSetOf } from './methods/packed-rows.ts'
+import { Verbs } from './methods/methods.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'headrace-orm-'))
 afterAll(() => rmSync(folder, { recursive: true, force: true }))

@@ -9,8 +9,8 @@
  * is gone with its process. The marker tells others that it has.
  */
 import type { ReadDatabase } from '../contract.ts'
-import { checkWhole } from '../../std/bounds.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { checkWhole } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type {
   Branch,
   BranchEnd,
@@ -23,12 +23,12 @@ import type {
 } from '../participant-contract.ts'
 import { SqliteBranch } from './branch.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
-import { givenUp } from '../sql/given-up.ts'
+import { givenUp } from '../sql/abort-error.ts'
 import { readHandle } from './handle.ts'
-import { ownTables } from './tables.ts'
-import { sqliteScript } from '../../connections/sqlite/steps.ts'
-import { lastVersion } from '../../connections/steps.ts'
-import { checkGid, withSchema } from '../sql/own-tables.ts'
+import { ownTables } from './system-tables/tables.ts'
+import { sqliteScript } from '../../connections/sqlite/migration-steps.ts'
+import { lastVersion } from '../../connections/migration-steps.ts'
+import { checkGid, withSchema } from '../sql/system-tables.ts'
 import { Connections, type ConnectionsOptions } from './connections.ts'
 
 /** How long a call outside of a branch waits for a writer, in milliseconds; then it is 'sql-busy', and worth another call. */

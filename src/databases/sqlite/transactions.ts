@@ -6,18 +6,18 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
-import { checkNames, checkWhole } from '../../std/bounds.ts'
+import { checkNames, checkWhole } from '../../std/options/bounds.ts'
 import type { Database } from '../contract.ts'
-import { deferred } from '../../std/deferred.ts'
-import { detach } from '../../std/detach.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { Lifetime } from '../../std/lifetime.ts'
-import { Permits } from '../../std/permits.ts'
-import { within } from '../../std/within.ts'
+import { deferred } from '../../std/async/deferred.ts'
+import { detach } from '../../std/async/detach.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
+import { Permits } from '../../std/async/semaphore.ts'
+import { within } from '../../std/async/timeout.ts'
 import { SqliteWriter } from '../../connections/sqlite/writer.ts'
 import { writeHandle } from './handle.ts'
-import { Verbs } from './verbs.ts'
-import { upgradeScriptedTables } from './scripted-tables.ts'
+import { Verbs } from './methods/methods.ts'
+import { upgradeScriptedTables } from './system-tables/user-created-tables.ts'
 
 export interface SqliteTransactionsOptions {
   /** Path of the file; it is made when it is missing, its folder is not. */

@@ -1,5 +1,5 @@
 /** The old options of an app. */
-import type { OldOptions } from '../../std/deprecation.ts'
+import type { OldOptions } from '../../std/options/deprecation.ts'
 
 export interface OldLimits {
   /** @deprecated Use `expectedWaitMsMax`. */

@@ -1,5 +1,5 @@
 /** The old way to name a Memcached server. */
-import { renamedWithWarning } from '../../std/deprecation.ts'
+import { renamedWithWarning } from '../../std/options/deprecation.ts'
 
 export interface OldMemcachedOptions {
   /** @deprecated Use `url`: `memcached://host:port`. */

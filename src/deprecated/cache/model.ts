@@ -23,7 +23,7 @@
  * With a time to live, or floors that rise, a key is also lost at a rate: it is
  * then there for the share p / (p + r) of the time that it would be there.
  */
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 
 /** @deprecated As the function that uses it. */
 export interface Workload {

@@ -1,5 +1,5 @@
 /** The old way for a load to say its version. */
-import { Cached } from '../../cache/load.ts'
+import { Cached } from '../../cache/loading/load-context.ts'
 import { checkAbout } from '../../cache/options.ts'
 
 /** @deprecated Use `Cached`. */

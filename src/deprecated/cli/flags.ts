@@ -1,7 +1,7 @@
 /** The flags of `headrace start` that were made from old options. The help does not list them. */
 import { type Command, Option } from 'commander'
 import { environmentName, flagName } from '../../app/options.ts'
-import { renamed, renamedWithWarning } from '../../std/deprecation.ts'
+import { renamed, renamedWithWarning } from '../../std/options/deprecation.ts'
 import { oldLimits, spelled } from '../app/options.ts'
 import { oldEdgeOptions } from '../edge/options.ts'
 

@@ -1,6 +1,6 @@
 /** The old flags of `headrace load`, and its old templates. The help does not list them. */
 import { type Command, Option } from 'commander'
-import { warnDeprecated } from '../../std/deprecation.ts'
+import { warnDeprecated } from '../../std/options/deprecation.ts'
 import { templateAsExpression } from './template.ts'
 
 export interface OldLoadFlags {

@@ -1,5 +1,5 @@
 /** The old options of the routes. */
-import type { OldOptions } from '../../std/deprecation.ts'
+import type { OldOptions } from '../../std/options/deprecation.ts'
 
 export interface OldEdgeOptions {
   /** @deprecated Does nothing: a line of a bulk request waits for room until `bulkMsMax`. */

@@ -5,7 +5,7 @@
  * to pass over the header would take the ids of two tenants for one, and answer one with the outcome of the other.
  */
 import type { Link } from '../../link/contract.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 
 /** Throws 'tenant-invalid'. */
 export function refuseNamedTenant(named: unknown, link: Pick<Link, 'identity'>): void {

@@ -1,5 +1,5 @@
 /** The old capabilities of a queue engine. */
-import { withOldFields } from '../../std/deprecation.ts'
+import { withOldFields } from '../../std/options/deprecation.ts'
 
 export interface OldCapabilities {
   /** @deprecated Every engine makes its own epochs. */

@@ -9,7 +9,7 @@
  * approximation of Lee and Longton, 1959). The depth follows by Little's law:
  * L = λ·W (J. D. C. Little, 1961).
  */
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 
 /** @deprecated As the function that uses it. */
 export interface QueueModelInput {

@@ -1,6 +1,6 @@
 /** The old options and fields of a queue. */
 import type { GroupCounts, PartitionCounts, QueueEngine } from '../../queue/contract.ts'
-import { type OldOptions, withOldFields } from '../../std/deprecation.ts'
+import { type OldOptions, withOldFields } from '../../std/options/deprecation.ts'
 
 /** @deprecated Every engine makes its own epochs. */
 export interface PartitionLocks {

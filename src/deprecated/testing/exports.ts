@@ -3,16 +3,16 @@ export {
   /** @deprecated */ type LockHarness,
   /** @deprecated */ lockConformance,
   /** @deprecated */ type TestRunner,
-} from '../../lock/conformance.ts'
+} from '../../testing/lock-conformance.ts'
 export {
   /** @deprecated */ type InboxHarness,
   /** @deprecated */ inboxConformance,
-} from '../../queue/inbox-conformance.ts'
+} from '../../testing/inbox-conformance.ts'
 export {
   /** @deprecated */ type SagaLogHarness,
   /** @deprecated */ type SagaLogRunner,
   /** @deprecated */ sagaLogConformance,
-} from '../../transaction/orchestrator/log-conformance.ts'
+} from '../../testing/saga-log-conformance.ts'
 export {
   /** @deprecated */ TcpProxy,
 } from '../../testing/tcp-proxy.ts'
@@ -20,5 +20,5 @@ export {
   /** @deprecated */ shifting,
   /** @deprecated */ zipf,
   /** @deprecated */ zipfWithScans,
-} from '../../testing/traces.ts'
+} from '../../testing/request-traces.ts'
 export * from './servers.ts'

@@ -3,29 +3,29 @@ export {
   /** @deprecated */ findProgram,
   /** @deprecated */ type ServerKind,
   /** @deprecated */ serverMissing,
-} from '../../testing/servers/binaries.ts'
+} from '../../dev-servers/binaries.ts'
 export {
   /** @deprecated */ type MariadbServerOptions,
   /** @deprecated */ startMariadb,
-} from '../../testing/servers/mariadb.ts'
+} from '../../dev-servers/mariadb.ts'
 export {
   /** @deprecated */ type MemcachedServerOptions,
   /** @deprecated */ startMemcached,
-} from '../../testing/servers/memcached.ts'
+} from '../../dev-servers/memcached.ts'
 export {
   /** @deprecated */ type PostgresServerOptions,
   /** @deprecated */ startPostgres,
-} from '../../testing/servers/postgres.ts'
+} from '../../dev-servers/postgres.ts'
 export {
   /** @deprecated */ type RabbitmqServer,
   /** @deprecated */ type RabbitmqServerOptions,
   /** @deprecated */ startRabbitmq,
-} from '../../testing/servers/rabbitmq.ts'
+} from '../../dev-servers/rabbitmq.ts'
 export {
   /** @deprecated */ type RedisServerOptions,
   /** @deprecated */ startRedis,
-} from '../../testing/servers/redis.ts'
+} from '../../dev-servers/redis.ts'
 export {
   /** @deprecated */ freePort,
   /** @deprecated */ type Server,
-} from '../../testing/servers/server-process.ts'
+} from '../../dev-servers/server-process.ts'

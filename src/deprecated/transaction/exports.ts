@@ -5,7 +5,7 @@ export {
   /** @deprecated Use `coordinator.resolveDoubt()`. */ resolveDoubt,
   /** @deprecated */ type DoubtBranch,
   /** @deprecated */ type DoubtState,
-} from '../../transaction/doubts.ts'
+} from '../../transaction/coordinator/in-doubt.ts'
 export {
   /** @deprecated Use `orchestrator.parked()`, or `headrace saga ls`. */ listRuns,
   /** @deprecated Use `orchestrator.history(id)`, or `headrace saga show`. */ showRun,
@@ -22,22 +22,22 @@ export {
   /** @deprecated */ type PlanBranch,
   /** @deprecated */ type PlanInput,
   /** @deprecated */ type Protocol,
-} from '../../transaction/planner.ts'
+} from '../../transaction/coordinator/planner.ts'
 export {
   /** @deprecated A `Doubt` has the parts of its gid. */ homeTag,
   /** @deprecated A `Doubt` has the parts of its gid. */ parseGid,
   /** @deprecated */ type GidParts,
-} from '../../transaction/gid.ts'
+} from '../../transaction/coordinator/gid.ts'
 export {
   /** @deprecated Use `coordinator.stats()`. */ measuredShare,
   /** @deprecated Use `coordinator.stats()`. */ successOfTry,
   /** @deprecated Use `coordinator.stats()`. */ successWithRetries,
   /** @deprecated */ type Share,
-} from '../../models/success.ts'
+} from '../../models/transaction-success.ts'
 export {
   /** @deprecated docs/components/transactions.md lists the limits. */ coordinatorLimitTable,
   /** @deprecated */ type CoordinatorLimits,
-} from '../../transaction/options.ts'
+} from '../../transaction/coordinator/options.ts'
 export {
   /** @deprecated docs/components/saga.md lists the limits. */ orchestratorLimitTable,
   /** @deprecated */ type OrchestratorLimits,
@@ -62,13 +62,13 @@ export type {
 export type {
   /** @deprecated */ RecoveredBranch,
   /** @deprecated */ RecoveryReport,
-} from '../../transaction/recovery.ts'
+} from '../../transaction/coordinator/recovery.ts'
 export type {
   /** @deprecated */ ParticipantStats,
   /** @deprecated */ ProtocolStats,
   /** @deprecated */ SetStats,
   /** @deprecated */ TransactionStats,
-} from '../../transaction/stats.ts'
+} from '../../transaction/coordinator/stats.ts'
 export type {
   /** @deprecated */ CallHandlers,
   /** @deprecated */ CallOperation,
@@ -78,7 +78,7 @@ export type {
 } from '../../transaction/http/steps.ts'
 export type {
   /** @deprecated */ HttpAnswer,
-} from '../../transaction/http/answer.ts'
+} from '../../transaction/http/response.ts'
 export type {
   /** @deprecated */ HttpCall,
   /** @deprecated */ HttpRequest,
@@ -92,7 +92,7 @@ export type {
 export type {
   /** @deprecated */ RunError,
   /** @deprecated */ RunRecord,
-} from '../../transaction/orchestrator/records.ts'
+} from '../../transaction/orchestrator/journal.ts'
 export type {
   /** @deprecated */ CallContext,
 } from '../../transaction/orchestrator/run.ts'

@@ -1,5 +1,5 @@
 /** The inverse of `successWithRetries`. */
-import { successOfTry } from '../../models/success.ts'
+import { successOfTry } from '../../models/transaction-success.ts'
 
 /**
  * Retries until the success of a transaction reaches `goal`; Infinity when they never do.

@@ -1,7 +1,7 @@
 /** A deployment under its old name, and the old name of an option of its transactions. */
 import type { ConnectOptions, PartitionEpoch } from '../../databases/participant-contract.ts'
-import type { OldOptions } from '../../std/deprecation.ts'
-import { type Deployment, type DeploymentOptions, openDeployment } from '../../transaction/deployment.ts'
+import type { OldOptions } from '../../std/options/deprecation.ts'
+import { type Deployment, type DeploymentOptions, openDeployment } from '../../transaction/coordinator/deployment.ts'
 
 /** @deprecated Use `coordinator.deployment`. */
 export interface Site extends Deployment {

@@ -8,13 +8,13 @@ import { crc32 } from 'node:zlib'
 import { openDatabase } from '../../connections/sqlite/file.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import type { DecisionLog } from '../../databases/participant-contract.ts'
-import { DecisionTable } from '../../databases/sqlite/decision-table.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { digestOfJson } from '../../std/json-digest.ts'
+import { DecisionTable } from '../../databases/sqlite/system-tables/decisions.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { digestOfJson } from '../../std/json/json-digest.ts'
 import type { BlockedKey, DeadLetter, Entry, StoredEvent, StoredOutcome } from '../contract.ts'
-import { damaged } from '../sqlite/checked.ts'
+import { damaged } from '../sqlite/records/checksum.ts'
 import { AppFile } from '../sqlite/file.ts'
-import { examineWal, isDamaged } from '../sqlite/wal.ts'
+import { examineWal, isDamaged } from '../sqlite/wal-check.ts'
 
 /** The release opens the first of these alone. */
 const formats = { open: 2, closed: 3, taken: 4 } as const
@@ -136,7 +136,7 @@ export class Journal {
     return `outcomes: ${outcomes}, waiting commands: ${waiting}, dead letters: ${dead}`
   }
 
-  /** Their digests stay those of the release, since their inputs are gone: see `isSameInput` of std/json-digest.ts. */
+  /** Their digests stay those of the release, since their inputs are gone: see `isSameInput` of std/json/json-digest.ts. */
   outcomes(): Generator<StoredOutcome[]> {
     return this.#pages(`${selectOutcomes} order by n`, (row: Checked<StoredOutcome>) => this.#outcomeOf(row), 'body')
   }

@@ -1,9 +1,9 @@
 /** Opens a journal: to read beside anybody, or to write, under the lock that nodes of the first release take. */
 import { join } from 'node:path'
-import { retryWhileBusy } from '../../connections/sqlite/busy.ts'
-import { lockFile } from '../../connections/sqlite/lock.ts'
+import { retryWhileBusy } from '../../connections/sqlite/busy-retry.ts'
+import { lockFile } from '../../connections/sqlite/file-lock.ts'
 import { tell } from '../../std/diagnostics.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { HomeOptions } from '../contract.ts'
 import { Journal } from './journal.ts'
 

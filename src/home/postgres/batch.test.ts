@@ -2,12 +2,13 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { because } from '../../../test/crash/disk.ts'
 import { PostgresConnection } from '../../connections/postgres/connection.ts'
-import type { Part } from '../../connections/postgres/flight.ts'
+import type { Part } from '../../connections/postgres/pipeline.ts'
 import type { Database } from '../../databases/contract.ts'
-import { serverMissing } from '../../testing/servers/index.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import type { Batch } from '../contract.ts'
-import { codeOf, entryOf, outcomeOf, recordOf } from '../harness.ts'
-import { behindProxy, opened, store } from './database-harness.ts'
+import { entryOf, outcomeOf, recordOf } from '../test-support/harness.ts'
+import { codeOf } from '../../testing/assertions.ts'
+import { behindProxy, opened, store } from './test-support/homes.ts'
 
 const missing = serverMissing('postgres')
 

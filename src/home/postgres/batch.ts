@@ -2,9 +2,9 @@
 import type { Database } from '../../databases/contract.ts'
 import type { Participant } from '../../databases/participant-contract.ts'
 import type { PostgresBranch } from '../../databases/postgres/branch.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Batch, BatchRecord, Committed, KnownId, StoredOutcome } from '../contract.ts'
-import { Failures } from '../failures.ts'
+import { Failures } from '../batch-failures.ts'
 
 export interface BatchParts {
   readonly participant: Participant

@@ -1,11 +1,11 @@
 /** A statement about what waits costs what it touches, whatever else waits and whatever the planner believes. Counted in rows. */
 import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
-import type { Part } from '../../connections/postgres/flight.ts'
-import { serverMissing } from '../../testing/servers/index.ts'
-import { commitOf, deadOf, entryOf, recordOf } from '../harness.ts'
-import { Changes } from './changes.ts'
-import { opened, store } from './database-harness.ts'
+import type { Part } from '../../connections/postgres/pipeline.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { commitOf, deadOf, entryOf, recordOf } from '../test-support/harness.ts'
+import { Changes } from './commit-changes.ts'
+import { opened, store } from './test-support/homes.ts'
 import * as sql from './statements.ts'
 
 const missing = serverMissing('postgres')

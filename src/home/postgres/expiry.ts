@@ -1,5 +1,5 @@
 /**
- * Forgets the outcomes of a home in PostgreSQL, a table at a time (turns.ts):
+ * Forgets the outcomes of a home in PostgreSQL, a table at a time (table-rotation.ts):
  *
  *   1 the outcomes of dead letters in the table are written anew
  *   2 a commit makes the table spent: from now on nobody reads it
@@ -10,23 +10,23 @@
  * an owner that was followed, or a message that comes late, cannot empty one that is in use again.
  */
 import { deadlineGraceMs } from '../../connections/postgres/connection.ts'
-import type { Part } from '../../connections/postgres/flight.ts'
-import { outcomeTables } from '../../databases/postgres/home-tables.ts'
-import { once, plain } from '../../databases/postgres/own-tables.ts'
+import type { Part } from '../../connections/postgres/pipeline.ts'
+import { outcomeTables } from '../../databases/postgres/system-tables/home-tables.ts'
+import { once, plain } from '../../databases/postgres/system-tables/statements.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
-import { lockedOut } from '../../databases/sql/migration.ts'
+import { lockedOut } from '../../databases/sql/migration-lock-retry.ts'
 import { tell } from '../../std/diagnostics.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { isPassing } from '../../std/insist.ts'
-import { Permits } from '../../std/permits.ts'
-import { errorMessage } from '../../std/thrown.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { isPassing } from '../../std/async/retry.ts'
+import { Permits } from '../../std/async/semaphore.ts'
+import { errorMessage } from '../../std/errors/thrown.ts'
 import type { HeldCleanUp, StoredOutcome } from '../contract.ts'
-import { orAway } from '../failures.ts'
-import type { WriteTurns } from './changes.ts'
-import type { Hold } from './hold.ts'
+import { orAway } from '../batch-failures.ts'
+import type { WriteTurns } from './commit-changes.ts'
+import type { Hold } from './fenced-writer.ts'
 import * as sql from './outcome-statements.ts'
 import type { Ask, PostgresOutcomes } from './outcomes.ts'
-import { countOf, emptied, expired, turned, type Turns, withSpent } from './turns.ts'
+import { countOf, emptied, expired, turned, type Turns, withSpent } from './table-rotation.ts'
 
 /** Dead letters that are looked at in one read, and whose outcomes are written in one commit. */
 const lettersPerStep = 500

@@ -6,13 +6,14 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { because } from '../../../test/crash/disk.ts'
-import { serverMissing } from '../../testing/servers/index.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { postgres } from '../../databases/postgres/database.ts'
 import type { HomeOptions } from '../contract.ts'
-import { codeOf, entryOf, outcomeOf, recordOf } from '../harness.ts'
-import type { SharedHome } from '../nodes-contract.ts'
+import { entryOf, outcomeOf, recordOf } from '../test-support/harness.ts'
+import { codeOf } from '../../testing/assertions.ts'
+import type { SharedHome } from '../cluster-contract.ts'
 import { shareHome } from '../open.ts'
-import { type DatabaseStore, opened, store } from './database-harness.ts'
+import { type DatabaseStore, opened, store } from './test-support/homes.ts'
 
 const missing = serverMissing('postgres')
 /** The bytes of Execute, for COMMIT, and of Sync. */

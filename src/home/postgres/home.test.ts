@@ -1,8 +1,8 @@
 import { describe, it } from 'vitest'
 import { because } from '../../../test/crash/disk.ts'
-import { serverMissing } from '../../testing/servers/index.ts'
-import { homeConformance } from '../conformance.ts'
-import { newStore } from './database-harness.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { homeConformance } from '../test-support/conformance.ts'
+import { newStore } from './test-support/homes.ts'
 
 const missing = serverMissing('postgres')
 

@@ -3,19 +3,19 @@
  * user's, so that one transaction makes a batch true, and the node keeps nothing.
  *
  *   begin    BEGIN, the lock that names the epoch, and those ids of the batch that may be known (outcomes.ts): one message
- *   commit   outcomes, commands, events, the fence (hold.ts) and COMMIT: one message
+ *   commit   outcomes, commands, events, the fence (fenced-writer.ts) and COMMIT: one message
  */
 import type { Row } from '../../databases/contract.ts'
 import type { PostgresBranch } from '../../databases/postgres/branch.ts'
 import { holdEpoch } from '../../databases/postgres/epoch-locks.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { crashPoint } from '../../std/crash-point.ts'
-import { detach } from '../../std/detach.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { Lifetime } from '../../std/lifetime.ts'
-import { Permits } from '../../std/permits.ts'
-import { within } from '../../std/within.ts'
-import type { DeadItem } from '../../queue/feed-contract.ts'
+import { detach } from '../../std/async/detach.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
+import { Permits } from '../../std/async/semaphore.ts'
+import { within } from '../../std/async/timeout.ts'
+import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
 import {
   type Batch,
   type BlockedKey,
@@ -33,19 +33,19 @@ import {
   type Redriven,
   type StoredOutcome,
 } from '../contract.ts'
-import { planRedrive, sortOut } from '../entries.ts'
-import { answers, homeClosed, orAway, orBusy, readPatiently, rowWaitMs, unlessClosed } from '../failures.ts'
-import { closeSoon } from '../take-over.ts'
+import { planRedrive, sortOut } from '../stored-commands.ts'
+import { answers, homeClosed, orAway, orBusy, readPatiently, rowWaitMs, unlessClosed } from '../batch-failures.ts'
+import { closeSoon } from '../servers/recovery.ts'
 import { PostgresBatch } from './batch.ts'
-import { Changes, type WriteTurns } from './changes.ts'
+import { Changes, type WriteTurns } from './commit-changes.ts'
 import { Expiry } from './expiry.ts'
-import { type Hold, readWhole } from './hold.ts'
+import { type Hold, readWhole } from './fenced-writer.ts'
 import { writePages } from './id-pages.ts'
 import { holdTable } from './outcome-statements.ts'
 import { type Ask, outcomesOf, PostgresOutcomes } from './outcomes.ts'
-import { locatorReader } from './read-locators.ts'
+import { locatorReader } from './load-fingerprints.ts'
 import * as sql from './statements.ts'
-import { countOf } from './turns.ts'
+import { countOf } from './table-rotation.ts'
 
 /** How often the owner looks for a segment that lacks its pages of ids, in milliseconds. */
 const pagesEveryMs = 1_000

@@ -1,7 +1,7 @@
 /**
  * Writes the fingerprints of each segment that is complete into pages, so that the next owner reads them in seconds.
  *
- * Without pages it reads the index of the segment (read-locators.ts). That is eight times as large,
+ * Without pages it reads the index of the segment (load-fingerprints.ts). That is eight times as large,
  * lies on disk in random order, and is not cached: batches touch only the newest segment.
  *
  * The pages of a segment are a chain. Each has all fingerprints of some parts of the index in
@@ -12,13 +12,13 @@
  * which the commit of its last page does: pages from before a restore do not. And the checksum of
  * a page has the turn of its table in it.
  */
-import { pause } from '../../std/backoff.ts'
+import { pause } from '../../std/async/backoff.ts'
 import { partCount } from '../fingerprints.ts'
-import type { WriteTurns } from './changes.ts'
+import type { WriteTurns } from './commit-changes.ts'
 import * as sql from './outcome-statements.ts'
 import type { PostgresOutcomes, Segment } from './outcomes.ts'
-import { type LocatorSource, persistently } from './read-locators.ts'
-import { needsPages, turnName, withPages } from './turns.ts'
+import { type LocatorSource, persistently } from './load-fingerprints.ts'
+import { needsPages, turnName, withPages } from './table-rotation.ts'
 
 /** A page ends with the part that brings it to so many fingerprints: its commit takes as long as a batch. */
 const pageIdsMin = 32_768

@@ -1,12 +1,12 @@
 /**
  * The statements on the tables of outcomes and on their pages of ids. A row is found by its *locator*: the number of
- * its segment (turns.ts), then the fingerprint of its id. Two ids may share one.
+ * its segment (table-rotation.ts), then the fingerprint of its id. Two ids may share one.
  */
 import { crc32 } from 'node:zlib'
 import { unescapedJson } from '../../connections/postgres/encoding.ts'
-import type { Part } from '../../connections/postgres/flight.ts'
+import type { Part } from '../../connections/postgres/pipeline.ts'
 import type { Row } from '../../databases/contract.ts'
-import { idPageTable, outcomeTables } from '../../databases/postgres/home-tables.ts'
+import { idPageTable, outcomeTables } from '../../databases/postgres/system-tables/home-tables.ts'
 import type { StoredOutcome } from '../contract.ts'
 import { fingerprintEnd } from '../fingerprints.ts'
 import { ask, foundIn, list, listOf, seek, write } from './statements.ts'

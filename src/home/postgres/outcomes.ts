@@ -2,20 +2,20 @@
  * Finds and writes the outcomes of a home in PostgreSQL.
  *
  * Fingerprints in memory (`../fingerprints.ts`) say in which segment an id may be; for a new id
- * the server is not asked. A new owner reads them beside its work (read-locators.ts), and
+ * the server is not asked. A new owner reads them beside its work (load-fingerprints.ts), and
  * asks every segment that was there before it and is not read yet.
  *
  * What must hold: memory knows every id that this owner may have committed. So an id is added
  * before its commit is sent. What another owner has written, the fence keeps from mattering.
  */
-import type { Part } from '../../connections/postgres/flight.ts'
+import type { Part } from '../../connections/postgres/pipeline.ts'
 import type { Row } from '../../databases/contract.ts'
-import { firstLocatedTable } from '../../databases/postgres/home-tables.ts'
-import { groupBy } from '../../std/group-by.ts'
+import { firstLocatedTable } from '../../databases/postgres/system-tables/home-tables.ts'
+import { groupBy } from '../../std/collections/group-by.ts'
 import type { StoredOutcome } from '../contract.ts'
 import { fingerprinter, Fingerprints } from '../fingerprints.ts'
 import * as sql from './outcome-statements.ts'
-import { inUse, lastSegment, needsPages, type Turns, withMore } from './turns.ts'
+import { inUse, lastSegment, needsPages, type Turns, withMore } from './table-rotation.ts'
 
 /** In one message: from a disk that is cold, each is a read of its own. */
 const probesMax = 2_048

@@ -1,17 +1,17 @@
 /**
  * The statements of a home in PostgreSQL, as parts of a message. Keys stand in the tables as JSON, since PostgreSQL
- * keeps no zero character. `databases/postgres/own-schema.ts` puts the schema that the tables have in place of `headrace`.
+ * keeps no zero character. `databases/postgres/system-tables/schema.ts` puts the schema that the tables have in place of `headrace`.
  *
  * What waits grows from nothing to millions of rows faster than its statistics change. So a statement that looks for
  * commands, dead letters or events is planned each time, and only one index gives its order (`cost.long.test.ts`).
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
-import type { Part } from '../../connections/postgres/flight.ts'
-import { arrayOf } from '../../databases/postgres/values.ts'
-import type { DeadItem } from '../../queue/feed-contract.ts'
+import type { Part } from '../../connections/postgres/pipeline.ts'
+import { arrayOf } from '../../databases/postgres/methods/values.ts'
+import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
 import type { BlockedKey, DeadLetter, Entry, KnownId, ParkedPage, QueuedEvent, StoredEvent } from '../contract.ts'
 import { type DeadEvent, deadItemOf, headOf, isDeadIn, keptEvent } from '../dead-events.ts'
-import { textOf, type Turns } from './turns.ts'
+import { textOf, type Turns } from './table-rotation.ts'
 
 type Value = string | number | boolean | null
 

@@ -3,11 +3,12 @@ import { randomUUID } from 'node:crypto'
 import { describe, expect, it } from 'vitest'
 import { because } from '../../../test/crash/disk.ts'
 import { postgres } from '../../databases/postgres/database.ts'
-import { firstHomeTableRights } from '../../databases/postgres/home-tables.ts'
-import { tableRights } from '../../databases/sql/own-tables.ts'
-import { serverMissing } from '../../testing/servers/index.ts'
-import { codeOf, commitOf, deadOf, entryOf, fill } from '../harness.ts'
-import { type DatabaseStore, opened, store } from './database-harness.ts'
+import { firstHomeTableRights } from '../../databases/postgres/system-tables/home-tables.ts'
+import { tableRights } from '../../databases/sql/system-tables.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { commitOf, deadOf, entryOf, fill } from '../test-support/harness.ts'
+import { codeOf } from '../../testing/assertions.ts'
+import { type DatabaseStore, opened, store } from './test-support/homes.ts'
 
 const missing = serverMissing('postgres')
 const version = async (at: DatabaseStore) => Number((await at.sql('select max(value) as value from headrace.headrace_meta'))[0]?.['value'])

@@ -1,9 +1,9 @@
 /** The databases of one batch: one transaction on each file, with one savepoint over all of them. */
 import type { Database } from '../../databases/contract.ts'
 import { writeHandle } from '../../databases/sqlite/handle.ts'
-import type { RowSet } from '../../databases/sqlite/rows.ts'
-import type { Verb } from '../../databases/sqlite/verbs.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import type { RowSet } from '../../databases/sqlite/methods/packed-rows.ts'
+import type { Verb } from '../../databases/sqlite/methods/methods.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BatchDecisions, BatchRecord, Committed, DecidingBatch, KnownId, StoredOutcome } from '../contract.ts'
 import type { AppFile } from './file.ts'
 

@@ -15,19 +15,19 @@
  * All statements run in the process of the owner, and hold its event loop.
  */
 import { sqliteError } from '../../connections/sqlite/errors.ts'
-import { backoffMs, pause } from '../../std/backoff.ts'
+import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { Lifetime } from '../../std/lifetime.ts'
-import { Permits } from '../../std/permits.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
+import { Permits } from '../../std/async/semaphore.ts'
 import type { BatchDecisions, BatchRecord, Committed, DecidingBatch, KnownId } from '../contract.ts'
-import { homeClosed } from '../failures.ts'
+import { homeClosed } from '../batch-failures.ts'
 import { SqliteBatch } from './batch.ts'
 import { type AppFile, isFull, ownError } from './file.ts'
-import { type Mark, moveMark } from './mark.ts'
-import type { Records } from './records.ts'
-import type { SideFile } from './side-file.ts'
-import { type SideBatch, SideFiles } from './side-files.ts'
+import { type Mark, moveMark } from './file-marker.ts'
+import type { Records } from './records/records.ts'
+import type { SideFile } from './redo/secondary-file.ts'
+import { type SideBatch, SideFiles } from './redo/secondary-files.ts'
 
 /** Bytes of redo after which the other files are brought to disk. */
 const redoBytesMax = 16 * 1024 ** 2

@@ -1,8 +1,8 @@
 /** A call about what waits costs what it touches: by the plans of SQLite, it walks through nothing that it does not need. */
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { allOf, commitOf, deadOf, entryOf, everything } from '../harness.ts'
+import { allOf, commitOf, deadOf, entryOf, everything } from '../test-support/harness.ts'
 import { AppFile } from './file.ts'
-import { newFolder, openOn } from './files-harness.ts'
+import { newFolder, openOn } from './test-support/homes.ts'
 
 it('finds the few among the many that wait by an index of their own, and counts nothing', async () => {
   const home = await openOn(newFolder(), ['left'])

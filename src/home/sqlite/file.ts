@@ -12,15 +12,15 @@
  */
 import { statSync } from 'node:fs'
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
-import { retryWhileBusy } from '../../connections/sqlite/busy.ts'
+import { retryWhileBusy } from '../../connections/sqlite/busy-retry.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { type LogPages, SqliteWriter } from '../../connections/sqlite/writer.ts'
-import { makeTables, type Schema } from '../../databases/sqlite/schema.ts'
-import { Verbs } from '../../databases/sqlite/verbs.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import type { Examined, FileOptions } from './examine.ts'
-import { FileIdentity } from './identity.ts'
-import type { Mark } from './mark.ts'
+import { makeTables, type Schema } from '../../databases/sqlite/user-schema.ts'
+import { Verbs } from '../../databases/sqlite/methods/methods.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Examined, FileOptions } from './integrity-check.ts'
+import { FileIdentity } from './file-identity.ts'
+import type { Mark } from './file-marker.ts'
 
 const cacheKiB = 64 * 1024
 /** How long another program's lock on the file is waited for, in milliseconds; then 'sql-busy'. */
@@ -221,7 +221,7 @@ export class AppFile {
   /**
    * Before a transaction: keeps the log within its bound, and notes when the file
    * itself has everything, whoever moved it there. Then the next commit may begin
-   * the log anew (mark.ts).
+   * the log anew (file-marker.ts).
    */
   #tidy(): void {
     const pages = this.#log('noop')

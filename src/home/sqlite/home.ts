@@ -1,7 +1,7 @@
-/** Home in a SQLite file of the app: the calls of the contract, as reads of its records (records.ts) and commits (commits.ts). */
+/** Home in a SQLite file of the app: the calls of the contract, as reads of its records (records/records.ts) and commits (commits.ts). */
 import type { DecisionLog } from '../../databases/participant-contract.ts'
 import { crashPoint } from '../../std/crash-point.ts'
-import type { DeadItem } from '../../queue/feed-contract.ts'
+import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
 import type {
   BlockedKey,
   DeadLetter,
@@ -16,11 +16,11 @@ import type {
   Redriven,
   StoredOutcome,
 } from '../contract.ts'
-import { unlessClosed } from '../failures.ts'
+import { unlessClosed } from '../batch-failures.ts'
 import { Commits, type HomeFiles } from './commits.ts'
-import type { Mark } from './mark.ts'
-import type { Records } from './records.ts'
-import { spaceOf } from './space.ts'
+import type { Mark } from './file-marker.ts'
+import type { Records } from './records/records.ts'
+import { spaceOf } from './disk-space.ts'
 
 /** What the start found (start.ts). */
 export interface Found extends HomeFiles {

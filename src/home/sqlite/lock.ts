@@ -6,11 +6,11 @@
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { openToWrite } from '../../connections/sqlite/file.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
-import { lockFile } from '../../connections/sqlite/lock.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { insist } from '../../std/insist.ts'
-import { followFile } from '../../std/private-files.ts'
-import { openAsItIs } from './mark.ts'
+import { lockFile } from '../../connections/sqlite/file-lock.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { insist } from '../../std/async/retry.ts'
+import { followFile } from '../../std/os/private-files.ts'
+import { openAsItIs } from './file-marker.ts'
 
 /** Longest wait for those who look, which read all logs of the app, in milliseconds. */
 const lookMsMax = 30_000

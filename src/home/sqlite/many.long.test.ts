@@ -1,7 +1,7 @@
 /** Home with as many outcomes as a busy day leaves. */
 import { expect, test } from 'vitest'
-import { commitOf, entryOf, outcomeOf } from '../harness.ts'
-import { killed, newFolder, openOn } from './files-harness.ts'
+import { commitOf, entryOf, outcomeOf } from '../test-support/harness.ts'
+import { killed, newFolder, openOn } from './test-support/homes.ts'
 
 const outcomesOfADay = 1_000_000
 /** Of the processor, since the time on the wall says more about the machine. */

@@ -2,8 +2,8 @@
 import { openDatabase } from '../../connections/sqlite/file.ts'
 import type { ReadDatabase } from '../../databases/contract.ts'
 import { readHandle } from '../../databases/sqlite/handle.ts'
-import { Verbs } from '../../databases/sqlite/verbs.ts'
-import type { FileOptions } from './examine.ts'
+import { Verbs } from '../../databases/sqlite/methods/methods.ts'
+import type { FileOptions } from './integrity-check.ts'
 import { whenFree } from './file.ts'
 
 const cacheKiB = 64 * 1024

@@ -7,10 +7,10 @@ import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { because, fill, smallDisk, whyNoSmallDisk } from '../../../test/crash/disk.ts'
 import { sqlite } from '../../databases/sqlite/database.ts'
-import { commitOf, entryOf, outcomeOf, recordOf } from '../harness.ts'
+import { commitOf, entryOf, outcomeOf, recordOf } from '../test-support/harness.ts'
 import { SqliteBatch } from './batch.ts'
 import { AppFile } from './file.ts'
-import { bytesIn, killed, newFolder, openOn, put, rowsIn } from './files-harness.ts'
+import { bytesIn, killed, newFolder, openOn, put, rowsIn } from './test-support/homes.ts'
 
 const one = ['left'] as const
 const two = ['left', 'right'] as const

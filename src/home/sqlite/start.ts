@@ -3,7 +3,7 @@
  * nothing is written; a start that is refused leaves every byte as it was. Then
  * home is taken, and each file is brought to where home says it is.
  *
- * What the mark of another file can say (mark.ts):
+ * What the mark of another file can say (file-marker.ts):
  * - the same home, as far as home or behind it: it gets the redo that it lacks;
  * - behind the redo that is left, or none though home knows the file: the file
  *   is an old copy or another one: refused;
@@ -14,23 +14,23 @@ import { randomInt, randomUUID } from 'node:crypto'
 import { statfsSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { freeName, type HomeOptions } from '../contract.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import { crashPoint } from '../../std/crash-point.ts'
-import { makeFolder } from '../../std/private-files.ts'
-import { errorMessage } from '../../std/thrown.ts'
-import { refuseOtherQueue } from '../queue-kept.ts'
-import { examine, type FileOptions } from './examine.ts'
+import { makeFolder } from '../../std/os/private-files.ts'
+import { errorMessage } from '../../std/errors/thrown.ts'
+import { refuseOtherQueue } from '../queue-binding.ts'
+import { examine, type FileOptions } from './integrity-check.ts'
 import { AppFile, ownError } from './file.ts'
 import { type Found, SqliteHome } from './home.ts'
 import { lockHomeSoon } from './lock.ts'
-import { insertMark, journalMarks, journalTable, type Mark, moveMark } from './mark.ts'
-import { SideFile } from './side-file.ts'
-import { writeClaim, writePlaces } from './places.ts'
-import { Records } from './records.ts'
-import { finishReplacement } from './replacement.ts'
+import { insertMark, journalMarks, journalTable, type Mark, moveMark } from './file-marker.ts'
+import { SideFile } from './redo/secondary-file.ts'
+import { writeClaim, writePlaces } from './database-locations.ts'
+import { Records } from './records/records.ts'
+import { finishReplacement } from './backup/atomic-replace.ts'
 import { homeTables, sideTables } from './tables.ts'
-import { RedoLog } from './redo.ts'
-import { lacksSteps, takeSqliteSteps } from '../../connections/sqlite/steps.ts'
+import { RedoLog } from './redo/redo-log.ts'
+import { lacksSteps, takeSqliteSteps } from '../../connections/sqlite/migration-steps.ts'
 
 /** Less than this, in bytes, and the index of a log may not fit. */
 const roomBytesMin = 256 * 1024
@@ -46,7 +46,7 @@ export interface SqliteHomeOptions extends Pick<HomeOptions, 'outcomeRetentionMs
   readonly others: readonly FileOptions[]
   /**
    * The app's databases on servers. Null for a copy that is only brought to its
-   * end (copy.ts): it keeps what home says of the databases, begins a history of its
+   * end (backup/backup.ts): it keeps what home says of the databases, begins a history of its
    * own, and looks no id up. It keeps the version of its tables, so that it is a way back.
    */
   readonly servers: readonly string[] | null

@@ -1,11 +1,11 @@
 /**
  * The tables of home in a SQLite file, and those of the app's other files, as steps
- * (`connections/steps.ts`). A change of a text that home keeps is a step, too. A change
+ * (`connections/migration-steps.ts`). A change of a text that home keeps is a step, too. A change
  * of the mark is a step in both lists.
  */
-import type { Tables, VersionRecord } from '../../connections/steps.ts'
+import type { Tables, VersionRecord } from '../../connections/migration-steps.ts'
 
-/** Stands in the page of the mark, so that a commit of Headrace can be told in a log (wal.ts). The version follows it. */
+/** Stands in the page of the mark, so that a commit of Headrace can be told in a log (wal-check.ts). The version follows it. */
 export const markSign = 'headrace-mark-'
 
 const markOfVersion1 = `create table headrace_home (
@@ -71,7 +71,7 @@ export const homeTables: Tables = {
   name: 'the tables of home',
   steps: [
     { version: 1, sql: markOfVersion1 + recordsOfVersion1 },
-    // New pages have longer fingerprints (id-pages.ts).
+    // New pages have longer fingerprints (records/id-pages.ts).
     { version: 2, sql: `alter table headrace_id_page add column bits integer;${waitingIndexes}` },
     {
       version: 3,

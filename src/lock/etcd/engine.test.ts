@@ -1,9 +1,9 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { type Relay, relayTo } from '../../connections/etcd/relay-harness.ts'
-import { etcdctl, type Server, serverMissing, startEtcd } from '../../testing/servers/index.ts'
-import { lockConformance } from '../conformance.ts'
+import { type Relay, relayTo } from '../../connections/etcd/test-support/request-proxy.ts'
+import { etcdctl, type Server, serverMissing, startEtcd } from '../../dev-servers/test-support/servers.ts'
+import { lockConformance } from '../../testing/lock-conformance.ts'
 import type { LockEngine } from '../contract.ts'
-import { clientAt } from './client-harness.ts'
+import { clientAt } from './test-support/client.ts'
 import { etcdLocks } from './engine.ts'
 
 const missing = serverMissing('etcd')

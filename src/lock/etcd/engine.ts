@@ -1,11 +1,11 @@
 /**
- * Locks on etcd. The rules are in `state.ts`, the transactions in `store.ts`, the pushes in `wake.ts`.
- * `lanes.ts` gathers the calls of a key.
+ * Locks on etcd. The rules are in `state.ts`, the transactions in `store.ts`, the pushes in `notifications.ts`.
+ * `call-batching.ts` gathers the calls of a key.
  *
  * | key after the prefix | what | etcd deletes it |
  * |---|---|---|
- * | `lock/KEY` | the state of a key (`value.ts`) | when it has been idle for `tokenMemoryMs` (`key-leases.ts`) |
- * | `claim/LENGTH/KEY/CLIENT` | a claim to the next write of a busy key (`claims.ts`) | as an idle key, unless a client has removed it |
+ * | `lock/KEY` | the state of a key (`state-encoding.ts`) | when it has been idle for `tokenMemoryMs` (`key-leases.ts`) |
+ * | `claim/LENGTH/KEY/CLIENT` | a claim to the next write of a busy key (`write-queue.ts`) | as an idle key, unless a client has removed it |
  * | `client/CLIENT` | the inbox of a client that has waited | when the client has been silent for `clientTtlMs` |
  */
 import {
@@ -14,15 +14,15 @@ import {
   etcdConnection,
   etcdConnectionOptions,
 } from '../../connections/etcd/connection.ts'
-import { checkBounds, checkNames, numberOption } from '../../std/bounds.ts'
-import { clientName } from '../../std/client-name.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { Lifetime } from '../../std/lifetime.ts'
+import { checkBounds, checkNames, numberOption } from '../../std/options/bounds.ts'
+import { clientName } from '../../std/os/client-name.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockRequest, LockStatus } from '../contract.ts'
-import { Lanes, type Work } from './lanes.ts'
+import { Lanes, type Work } from './call-batching.ts'
 import type { Change, LockState } from './state.ts'
 import { LockStore } from './store.ts'
-import { EtcdLockWake } from './wake.ts'
+import { EtcdLockWake } from './notifications.ts'
 
 export interface EtcdLocksOptions extends EtcdConnectionOptions {
   /** How many may wait for one key: 1 to 10000. Default: 1000. */

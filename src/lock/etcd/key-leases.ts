@@ -6,7 +6,7 @@
  * - The age of a lease is the only time that etcd tells. By it, a process that has just
  *   started learns that a holder died long ago, and need not watch its whole lease go by.
  */
-import { dropOldest } from '../../std/drop-oldest.ts'
+import { dropOldest } from '../../std/collections/drop-oldest.ts'
 import type { EtcdConnection } from '../../connections/etcd/connection.ts'
 import { ageOfLease, grantLease } from '../../connections/etcd/requests.ts'
 

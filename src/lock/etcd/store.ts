@@ -3,7 +3,7 @@
  *
  * A change is first tried on the state that this client saw last, so a lock that nobody else
  * uses takes one request. When the comparison fails, its answer brings the state of now.
- * A client that fails again takes its place in the line of `claims.ts`.
+ * A client that fails again takes its place in the line of `write-queue.ts`.
  *
  * What must hold:
  * - every answer is confirmed by a transaction, also one that changes nothing;
@@ -22,14 +22,14 @@ import {
   transaction,
   when,
 } from '../../connections/etcd/requests.ts'
-import { dropOldest } from '../../std/drop-oldest.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { dropOldest } from '../../std/collections/drop-oldest.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { LockStatus } from '../contract.ts'
-import { Claims, type Turn } from './claims.ts'
+import { Claims, type Turn } from './write-queue.ts'
 import { type KeyLease, KeyLeases } from './key-leases.ts'
 import { Change, type Dead, type Entry, freeState, type LockState, revive, statusOf } from './state.ts'
-import { readValue, writeValue } from './value.ts'
-import { type EtcdLockWake, inboxOf } from './wake.ts'
+import { readValue, writeValue } from './state-encoding.ts'
+import { type EtcdLockWake, inboxOf } from './notifications.ts'
 
 /** Keys whose last state is remembered; those that were used longest ago go first. */
 const rememberedMax = 10_000

@@ -1,5 +1,5 @@
 import { describe, it } from 'vitest'
-import { lockConformance } from '../conformance.ts'
+import { lockConformance } from '../../testing/lock-conformance.ts'
 import { MemoryLockStore, memoryLocks } from './engine.ts'
 
 const store = new MemoryLockStore()

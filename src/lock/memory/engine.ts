@@ -2,9 +2,9 @@
  * Locks in the memory of one process: for tests, and for a program that is
  * alone. Engines on the same store are clients of the same locks.
  */
-import { checkNames, checkWhole } from '../../std/bounds.ts'
+import { checkNames, checkWhole } from '../../std/options/bounds.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockRequest, LockStatus } from '../contract.ts'
-import { clientName } from '../../std/client-name.ts'
+import { clientName } from '../../std/os/client-name.ts'
 
 export interface MemoryLocksOptions {
   /** What engines share. Default: a store of its own. */

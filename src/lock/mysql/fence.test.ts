@@ -1,8 +1,8 @@
 import mysql from 'mysql2/promise'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { type FencedRegisters, fenceConformance } from '../fence-conformance.ts'
+import { type FencedRegisters, fenceConformance } from '../test-support/fence-conformance.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
-import { serverMissing } from '../../testing/servers/index.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { mysqlFence, mysqlFenced, mysqlFenceSql } from './fence.ts'
 
 const missing = serverMissing('mariadb')

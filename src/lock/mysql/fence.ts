@@ -11,12 +11,12 @@
  * The key is stored as bytes. A text column would take `a` and `A`, or `e` and
  * `é`, for one key under most collations.
  */
-import { lend, mysqlMethods } from '../../connections/lend.ts'
+import { lend, mysqlMethods } from '../../connections/scoped-client.ts'
 import { errno, errnoOf, isReadOnly, mayHaveCommitted } from '../../connections/mysql/errors.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import { commitUnknown, FencedError, type Fenceable } from '../contract.ts'
-import { fenceTables } from '../tables-contract.ts'
-import { scriptsOf } from '../../connections/step-scripts.ts'
+import { fenceTables } from '../../connections/user-tables/fence.ts'
+import { scriptsOf } from '../../connections/migration-scripts.ts'
 
 /** The part of a `mysql2/promise` connection that is used here. */
 export interface MysqlFenceConnection {

@@ -8,15 +8,15 @@
  * one wrote.
  */
 import type { PoolClient } from 'pg'
-import { lend, postgresMethods } from '../../connections/lend.ts'
+import { lend, postgresMethods } from '../../connections/scoped-client.ts'
 import { connectionLost, isRefusedAsReadOnly, sqlState } from '../../connections/postgres/errors.ts'
 import { hearClient, hearClients } from '../../connections/postgres/pool.ts'
 import { refusedByPolicy } from '../../connections/postgres/row-security.ts'
 import { refuseRowSecurity } from '../../connections/postgres/schema.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import { commitUnknown, FencedError, type Fenceable } from '../contract.ts'
-import { fenceTables } from '../tables-contract.ts'
-import { scriptsOf } from '../../connections/step-scripts.ts'
+import { fenceTables } from '../../connections/user-tables/fence.ts'
+import { scriptsOf } from '../../connections/migration-scripts.ts'
 
 /** The part of a `pg` client that is used here. */
 export interface PostgresFenceClient {

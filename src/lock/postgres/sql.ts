@@ -14,14 +14,14 @@
  * Times are the clock of the server, tokens its microseconds, or one more than
  * the last token where that is higher.
  */
-import { postgresRecord, postgresScript, stepLocks } from '../../connections/postgres/steps.ts'
+import { postgresRecord, postgresScript, stepLocks } from '../../connections/postgres/migration-steps.ts'
 import { guardedScript, type SharedTables } from '../../connections/postgres/shared-tables.ts'
-import type { Tables } from '../../connections/steps.ts'
+import type { Tables } from '../../connections/migration-steps.ts'
 
 /** Quotes a name that has been checked to be plain. */
 const quoted = (name: string): string => `"${name}"`
 
-/** As steps (`connections/steps.ts`). Schema names are plain: letters, digits, underscores. */
+/** As steps (`connections/migration-steps.ts`). Schema names are plain: letters, digits, underscores. */
 export function lockTables(schema: string): Tables {
   const s = quoted(schema)
   return {

@@ -1,9 +1,9 @@
 import { Cluster } from 'ioredis'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LockEngine } from '../contract.ts'
-import { lockConformance } from '../conformance.ts'
-import { type RedisCluster, startRedisCluster } from '../../testing/redis-cluster.ts'
-import { serverMissing } from '../../testing/servers/index.ts'
+import { lockConformance } from '../../testing/lock-conformance.ts'
+import { type RedisCluster, startRedisCluster } from '../../../test/support/redis-cluster.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { redisLocks } from './engine.ts'
 
 const missing = serverMissing('redis')

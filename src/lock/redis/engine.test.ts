@@ -1,8 +1,8 @@
 import { Redis } from 'ioredis'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LockEngine } from '../contract.ts'
-import { lockConformance } from '../conformance.ts'
-import { type Server, serverMissing, startRedis } from '../../testing/servers/index.ts'
+import { lockConformance } from '../../testing/lock-conformance.ts'
+import { type Server, serverMissing, startRedis } from '../../dev-servers/test-support/servers.ts'
 import { redisLocks } from './engine.ts'
 
 const missing = serverMissing('redis')

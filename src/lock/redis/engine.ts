@@ -1,14 +1,14 @@
 /**
  * Locks on Redis or Valkey, one server or a cluster. The protocol is in
- * `scripts.ts`, the pushes in `wake.ts`, what a listing reads in `lock-index.ts`.
+ * `scripts.ts`, the pushes in `notifications.ts`, what a listing reads in `lock-index.ts`.
  *
  * Redis may lose the last moments at a failover, and everything when it keeps
  * nothing on disk: then two clients can believe that they hold a lock until the
  * older one asks again. Tokens still grow; the fence in the database is what
  * is safe.
  */
-import { checkNames, checkWhole } from '../../std/bounds.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import {
   type LockAnswer,
   type LockEnd,
@@ -19,7 +19,7 @@ import {
   type LockStatus,
   wholeLimit,
 } from '../contract.ts'
-import { clientName } from '../../std/client-name.ts'
+import { clientName } from '../../std/os/client-name.ts'
 import {
   RedisConnection,
   type RedisConnectionOptions,
@@ -27,10 +27,10 @@ import {
   redisScript as script,
   redisConnectionOptions,
 } from '../../connections/redis/connection.ts'
-import { warnOfEviction } from './eviction.ts'
+import { warnOfEviction } from './eviction-warning.ts'
 import { LockIndex } from './lock-index.ts'
 import { lockScripts, memoryOf, withMemory } from './scripts.ts'
-import { RedisLockWake } from './wake.ts'
+import { RedisLockWake } from './notifications.ts'
 
 export interface RedisLocksOptions extends RedisConnectionOptions {
   /** Starts every key and channel: 1 to 64 of letters, digits, `:`, `_`, `.`, `-`. Default: 'headrace:lock:'. */

@@ -3,9 +3,9 @@ import { inspect } from 'node:util'
 import { Redis } from 'ioredis'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { rounds } from '../../../test/support/sample.ts'
-import type { HeadraceError } from '../../std/errors.ts'
+import type { HeadraceError } from '../../std/errors/errors.ts'
 import { createLocks, type Locks } from '../index.ts'
-import { type Server, serverMissing, startRedis } from '../../testing/servers/index.ts'
+import { type Server, serverMissing, startRedis } from '../../dev-servers/test-support/servers.ts'
 import { redisLocks, type RedisLocksOptions } from './engine.ts'
 
 const missing = serverMissing('redis')

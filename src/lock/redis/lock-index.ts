@@ -8,9 +8,9 @@
  * client writes at once, a busy one gathers, and what is released by then costs nothing.
  */
 import { type RedisConnection, redisScript } from '../../connections/redis/connection.ts'
-import { pause } from '../../std/backoff.ts'
-import { detach } from '../../std/detach.ts'
-import { Rounds } from '../../std/rounds.ts'
+import { pause } from '../../std/async/backoff.ts'
+import { detach } from '../../std/async/detach.ts'
+import { Rounds } from '../../std/async/coalescer.ts'
 
 /** After a write, and after one that has failed. */
 const gatherMs = 25

@@ -5,7 +5,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { afterAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { memoryFolder } from '../../../test/support/memory-folder.ts'
-import { lockConformance } from '../conformance.ts'
+import { lockConformance } from '../../testing/lock-conformance.ts'
 import { sqliteLocks } from './engine.ts'
 
 const directory = mkdtempSync(join(memoryFolder() ?? tmpdir(), 'headrace-test-lock-'))

@@ -14,17 +14,17 @@
  * holders too. Tokens go on from the wall clock, in microseconds.
  */
 import type { StatementSyncInstance } from '@photostructure/sqlite'
-import { checkNames, checkWhole } from '../../std/bounds.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockHolder, LockRequest, LockStatus } from '../contract.ts'
-import { detach } from '../../std/detach.ts'
-import { Lifetime } from '../../std/lifetime.ts'
-import { within } from '../../std/within.ts'
-import { clientName } from '../../std/client-name.ts'
+import { detach } from '../../std/async/detach.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
+import { within } from '../../std/async/timeout.ts'
+import { clientName } from '../../std/os/client-name.ts'
 import { checkFile } from '../../connections/sqlite/file.ts'
 import { SqliteWriter } from '../../connections/sqlite/writer.ts'
-import { SocketWake } from './wake.ts'
-import { stepsSetUp } from '../../connections/sqlite/steps.ts'
+import { SocketWake } from './notifications.ts'
+import { stepsSetUp } from '../../connections/sqlite/migration-steps.ts'
 import { lockTables } from './tables.ts'
 
 export interface SqliteLocksOptions {

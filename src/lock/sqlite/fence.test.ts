@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { afterAll, describe, expect, it } from 'vitest'
-import { fenceConformance, withTokens } from '../fence-conformance.ts'
+import { fenceConformance, withTokens } from '../test-support/fence-conformance.ts'
 import { sqliteFence, sqliteFenced, sqliteFenceSql } from './fence.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'headrace-test-fence-'))

@@ -5,12 +5,12 @@
  * Works with any synchronous client of the usual form: `node:sqlite`,
  * `@photostructure/sqlite`, `better-sqlite3`.
  */
-import { HeadraceError } from '../../std/errors.ts'
-import { isThenable } from '../../std/thenable.ts'
-import { errorMessage } from '../../std/thrown.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { isThenable } from '../../std/async/thenable.ts'
+import { errorMessage } from '../../std/errors/thrown.ts'
 import { FencedError, type Fenceable } from '../contract.ts'
-import { fenceTables } from '../tables-contract.ts'
-import { scriptsOf } from '../../connections/step-scripts.ts'
+import { fenceTables } from '../../connections/user-tables/fence.ts'
+import { scriptsOf } from '../../connections/migration-scripts.ts'
 
 /** The part of a synchronous SQLite client that is used here. */
 export interface SqliteFenceDatabase {

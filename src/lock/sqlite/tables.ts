@@ -1,5 +1,5 @@
-/** The tables of locks in a SQLite file, as steps (`connections/steps.ts`). */
-import type { Tables } from '../../connections/steps.ts'
+/** The tables of locks in a SQLite file, as steps (`connections/migration-steps.ts`). */
+import type { Tables } from '../../connections/migration-steps.ts'
 
 export const lockTables: Tables = {
   name: 'the tables of locks',

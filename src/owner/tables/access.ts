@@ -1,12 +1,12 @@
 /**
- * One run of a command's handler, either batched (run.ts) or alone (direct.ts). A run ends when its handler returns or throws,
+ * One run of a command's handler, either batched (speculative-run.ts) or alone (direct-access.ts). A run ends when its handler returns or throws,
  * or when `fail` is called. From then on a read never settles, so code that nobody awaits neither continues nor rejects.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { shown } from '../../std/shown.ts'
-import { isThenable } from '../../std/thenable.ts'
-import { type BoundTable, idOf, spellingOf } from './layout.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { shown } from '../../std/text/escape.ts'
+import { isThenable } from '../../std/async/thenable.ts'
+import { type BoundTable, idOf, spellingOf } from './bound-tables.ts'
 import { forAbsentRow, type Write } from './writes.ts'
 
 /** The most calls of one run, and the most rows that it finds. They end a handler that loops. */

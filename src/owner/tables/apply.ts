@@ -1,20 +1,20 @@
 /**
  * Applies a segment of commands that declare `tables`: together if possible (segment.ts), and otherwise alone under a
- * savepoint (direct.ts). Where a segment cannot be applied as a whole, its parts go back onto the batch's list of segments.
+ * savepoint (direct-access.ts). Where a segment cannot be applied as a whole, its parts go back onto the batch's list of segments.
  */
 import type { AnyCommand, Decision, Handles, RunHandler, Submitted } from '../../app/command.ts'
 import { violationOf } from '../../databases/failure-contract.ts'
 import type { Command } from '../command.ts'
-import { checkedDecision } from '../decision.ts'
-import { judge } from '../judgement.ts'
-import { runSegment } from '../run-alone.ts'
-import { isBatchedWithTables, segmentsBy } from '../segments.ts'
-import { partsOf } from '../violations.ts'
-import { type Calls, call, handOut, note, noteFailed, segmentOf, settleRefused, standsBehind, submittedOf } from '../work.ts'
-import { runDirectly } from './direct.ts'
-import { tablesOf } from './handle.ts'
-import { Layout } from './layout.ts'
-import type { Run } from './run.ts'
+import { checkedDecision } from '../batch/decision.ts'
+import { judge } from '../failures/retry-policy.ts'
+import { runSegment } from '../batch/run-in-savepoints.ts'
+import { isBatchedWithTables, segmentsBy } from '../batch/segments.ts'
+import { partsOf } from '../failures/constraint-violations.ts'
+import { type Calls, call, handOut, note, noteFailed, segmentOf, settleRefused, standsBehind, submittedOf } from '../batch/attempt-state.ts'
+import { runDirectly } from './direct-access.ts'
+import { tablesOf } from './table-handle.ts'
+import { Layout } from './bound-tables.ts'
+import type { Run } from './speculative-run.ts'
 import { TableSegment } from './segment.ts'
 
 export async function applyTables(calls: Calls, given: readonly Command[]): Promise<void> {

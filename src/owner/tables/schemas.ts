@@ -6,8 +6,8 @@ import type { Definition } from '../../app/definition.ts'
 import type { Tables } from '../../app/table.ts'
 import type { DatabaseHandle, ReadDatabase } from '../../databases/contract.ts'
 import type { CatalogHandle, TableCatalog, TableSchema } from '../../databases/table-contract.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { nearest } from '../../std/nearest.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { nearest } from '../../std/text/nearest-word.ts'
 
 export type DeclaredTable = Tables[string]
 

@@ -8,13 +8,13 @@
  *   flush      The caller sends the log. No result counts before the database has taken those writes.
  */
 import { setMaxListeners } from 'node:events'
-import { handlerTimeout } from '../../app/within-time.ts'
-import { answerLimit } from '../../std/answer-limit.ts'
-import { groupBy } from '../../std/group-by.ts'
+import { handlerTimeout } from '../../app/user-code-timeout.ts'
+import { answerLimit } from '../../std/async/io-timeout.ts'
+import { groupBy } from '../../std/collections/group-by.ts'
 import type { Command } from '../command.ts'
-import type { Costs, Fallback } from '../costs.ts'
+import type { Costs, Fallback } from '../costs/accounting.ts'
 import { RowCache } from './row-cache.ts'
-import { Run } from './run.ts'
+import { Run } from './speculative-run.ts'
 
 /** How often the remaining commands of a segment speculate again, after a second run has taken another path than the first. */
 const respeculationsMax = 2

@@ -7,9 +7,9 @@ import { because } from '../../../test/crash/disk.ts'
 import { afterTest, heard, next } from '../../../test/support/apps.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { accept, table } from '../../index.ts'
-import { serverMissing } from '../../testing/servers/index.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
-import { count, type Item, items, startItems, tablesOn } from './conformance.ts'
+import { count, type Item, items, startItems, tablesOn } from './test-support/conformance.ts'
 
 describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
   const missing = serverMissing(engine)

@@ -5,10 +5,10 @@ import { z } from 'zod'
 import { afterTest, heard, started, temporaryFolder } from '../../../test/support/apps.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { rounds } from '../../../test/support/sample.ts'
-import { Verbs } from '../../databases/sqlite/verbs.ts'
+import { Verbs } from '../../databases/sqlite/methods/methods.ts'
 import { accept, command, defineApp, table } from '../../index.ts'
-import { BatchSigns } from '../batch-signs.ts'
-import { count, type Item, items, startItems, tablesOn } from './conformance.ts'
+import { BatchSigns } from '../batch/heartbeat.ts'
+import { count, type Item, items, startItems, tablesOn } from './test-support/conformance.ts'
 
 describe('on SQLite', () => tablesOn('sqlite'))
 

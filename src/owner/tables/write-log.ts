@@ -5,7 +5,7 @@
  */
 import type { Row } from '../../databases/contract.ts'
 import { type Predicted, unknown } from '../../databases/table-contract.ts'
-import { type BoundTable, idOf, type Link } from './layout.ts'
+import { type BoundTable, idOf, type Link } from './bound-tables.ts'
 import { isCertain, merged, type Shape, send, type Write } from './writes.ts'
 
 export class WriteLog {

@@ -1,8 +1,8 @@
 /** One write of a handler: what it does to a row, and how it is sent. */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { type ColumnSchema, type NonNull, type Predicted, unknown } from '../../databases/table-contract.ts'
-import type { Fallback } from '../costs.ts'
-import type { BoundTable, PredictedRow } from './layout.ts'
+import type { Fallback } from '../costs/accounting.ts'
+import type { BoundTable, PredictedRow } from './bound-tables.ts'
 
 export type WriteVerb = 'insert' | 'update' | 'add' | 'upsert' | 'delete'
 

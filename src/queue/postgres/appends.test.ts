@@ -1,7 +1,7 @@
 import pg from 'pg'
 import { describe, expect, it } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
-import { serverMissing } from '../../testing/servers/index.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { postgresQueue } from './engine.ts'
 
 const missing = serverMissing('postgres')

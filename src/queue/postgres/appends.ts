@@ -7,10 +7,10 @@
  * neither overtakes the other.
  */
 import { type Appended, type NewMessage, queueClosed } from '../contract.ts'
-import { type Deferred, deferred } from '../../std/deferred.ts'
-import { detach } from '../../std/detach.ts'
+import { type Deferred, deferred } from '../../std/async/deferred.ts'
+import { detach } from '../../std/async/detach.ts'
 import type { QueueClient } from './client.ts'
-import { Placing } from './placing.ts'
+import { Placing } from './sequencing.ts'
 import { appendedOf, rowOf } from './rows.ts'
 
 interface Call {

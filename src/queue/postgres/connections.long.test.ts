@@ -1,12 +1,12 @@
 /** The connections of a queue on PostgreSQL, when they fall silent or end at the worst moment. */
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
-import { deferred } from '../../std/deferred.ts'
-import { insist, isPassing } from '../../std/insist.ts'
-import { late, within } from '../../std/within.ts'
-import { serverMissing } from '../../testing/servers/index.ts'
+import { deferred } from '../../std/async/deferred.ts'
+import { insist, isPassing } from '../../std/async/retry.ts'
+import { late, within } from '../../std/async/timeout.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import type { QueueLease } from '../contract.ts'
-import { meddled } from '../processes/meddler.ts'
+import { meddled } from '../test-support/protocol-proxy.ts'
 import { type PostgresQueueOptions, postgresQueue } from './engine.ts'
 
 const missing = serverMissing('postgres')

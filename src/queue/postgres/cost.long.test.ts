@@ -2,8 +2,8 @@
 import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
-import { serverMissing } from '../../testing/servers/index.ts'
-import { type QueueCalls, queueCalls } from './calls.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { type QueueCalls, queueCalls } from './statements.ts'
 import { postgresQueueSql } from './sql.ts'
 
 const missing = serverMissing('postgres')

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { type Server, serverMissing, startPostgres } from '../../testing/servers/index.ts'
+import { type Server, serverMissing, startPostgres } from '../../dev-servers/test-support/servers.ts'
 import { type NewMessage, type QueueLease, type QueueMessage, type QueueTopic, sharedPartition } from '../contract.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { createQueue } from '../index.ts'

@@ -7,8 +7,8 @@
  */
 import { checkSchemaOptions, type SchemaOptions } from '../../connections/postgres/shared-tables.ts'
 import { isPostgresUrl, postgresSettings } from '../../connections/postgres/url.ts'
-import { checkNames, checkWhole } from '../../std/bounds.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import {
   type Appended,
   checkQueueName,
@@ -31,16 +31,16 @@ import {
   topicUnknown,
   queueClosed,
 } from '../contract.ts'
-import { standingIn } from '../job.ts'
+import { standingIn } from '../job-identity.ts'
 import { purgeInSteps } from '../purge.ts'
-import { afterLatest } from '../schedule-contract.ts'
+import { afterLatest } from '../schedules/schedule-contract.ts'
 import { QueueAppends } from './appends.ts'
 import { QueueClient, type QueueRow } from './client.ts'
 import { PostgresLease } from './lease.ts'
 import { appendedOf, messageIn, rowOf } from './rows.ts'
 import { recordChanged } from './schedule-sql.ts'
-import { callWithin } from './transaction.ts'
-import { Upkeep } from './upkeep.ts'
+import { callWithin } from './user-transaction.ts'
+import { Upkeep } from './polling.ts'
 import { withOldCapabilities } from '../../deprecated/queue/capabilities.ts'
 
 export interface PostgresQueueOptions extends SchemaOptions {

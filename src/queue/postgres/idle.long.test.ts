@@ -2,11 +2,11 @@
 import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
-import { pause } from '../../std/backoff.ts'
-import { serverMissing } from '../../testing/servers/index.ts'
+import { pause } from '../../std/async/backoff.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { type NewMessage, type QueueLease, type QueueTopic, sharedPartition } from '../contract.ts'
 import { createQueue } from '../index.ts'
-import { type Meddle, meddled } from '../processes/meddler.ts'
+import { type Meddle, meddled } from '../test-support/protocol-proxy.ts'
 import { postgresQueue } from './engine.ts'
 
 const missing = serverMissing('postgres')

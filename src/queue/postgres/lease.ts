@@ -8,11 +8,11 @@
  * it has locks that others wait for; the next statement does. Takes do not wait: a
  * crash may take back the last ones, and such messages come again.
  */
-import { checkWhole } from '../../std/bounds.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { Lifetime } from '../../std/lifetime.ts'
-import { Wakeup } from '../../std/wakeup.ts'
-import { aborted, unless } from '../../std/within.ts'
+import { checkWhole } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
+import { Wakeup } from '../../std/async/wakeup.ts'
+import { aborted, unless } from '../../std/async/timeout.ts'
 import {
   type DeathReason,
   type LeaseOptions,
@@ -27,10 +27,10 @@ import {
   type Tries,
 } from '../contract.ts'
 import { takeOrder } from '../partition.ts'
-import { rangesOf } from '../ranges.ts'
+import { rangesOf } from '../ack-ranges.ts'
 import type { QueueClient, QueueRow } from './client.ts'
 import { messageIn } from './rows.ts'
-import type { LeaseKey, Upkeep } from './upkeep.ts'
+import type { LeaseKey, Upkeep } from './polling.ts'
 
 /** Calls that do something with a message for good. */
 const done: ReadonlySet<string> = new Set(['acknowledge', 'putBack', 'bury'])

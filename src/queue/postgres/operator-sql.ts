@@ -1,7 +1,7 @@
 /** The functions behind what operators do: cancel, reschedule, redrive, drop, purge. `sql.ts` tells how they lock. */
 import { purgedMax } from '../purge.ts'
 import { isRedrivable } from '../repeated-id.ts'
-import { countGone, headOf, here, lettersAmong, nowMs, onePlan, unplaced, withId } from './plans.ts'
+import { countGone, headOf, here, lettersAmong, nowMs, onePlan, unplaced, withId } from './query-plans.ts'
 import { dropOldStatuses, trackedAmong } from './status-sql.ts'
 import { messageColumns as names, outside } from './tables.ts'
 

@@ -2,7 +2,7 @@
 import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
-import { serverMissing } from '../../testing/servers/index.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { createQueue } from '../index.ts'
 import { postgresQueue } from './engine.ts'
 import { postgresQueueSql } from './sql.ts'

@@ -1,5 +1,5 @@
-/** The record of a schedule (`../schedule-record.ts`): a row for each field. The row of the bare name is its lock. */
-import { onePlan } from './plans.ts'
+/** The record of a schedule (`../schedules/schedule-record.ts`): a row for each field. The row of the bare name is its lock. */
+import { onePlan } from './query-plans.ts'
 
 /** What `headrace_queue_append_scheduled` answers when the record is no longer the one that was read. */
 export const recordChanged = -1

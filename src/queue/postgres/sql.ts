@@ -8,7 +8,7 @@
  * commit: identity values would commit out of order, and a reader would skip what
  * commits late.
  *
- * Locks are taken in one order: part, place, message. `plans.ts` has the rules for statements.
+ * Locks are taken in one order: part, place, message. `query-plans.ts` has the rules for statements.
  *
  * NOTIFY takes a lock of the whole database at commit, so an append notifies
  * only when a consumer has said that it waits: `take` leaves its word in part,
@@ -16,15 +16,15 @@
  *
  * A call under a lease that is over raises 'HR001'.
  */
-import { postgresScript, stepLocks } from '../../connections/postgres/steps.ts'
+import { postgresScript, stepLocks } from '../../connections/postgres/migration-steps.ts'
 import { guardedScript, type SharedTables } from '../../connections/postgres/shared-tables.ts'
-import type { Tables } from '../../connections/steps.ts'
+import type { Tables } from '../../connections/migration-steps.ts'
 import { sharedPartition } from '../contract.ts'
-import { hasHeaderSql, jobHeader } from '../job.ts'
+import { hasHeaderSql, jobHeader } from '../job-identity.ts'
 import { lowestPartition as lowest } from '../partition.ts'
 import { operatorFunctions } from './operator-sql.ts'
-import { countGone, headOf, here, nowMs, onePlan, unplaced, withId } from './plans.ts'
-import { readingFunctions } from './reading-sql.ts'
+import { countGone, headOf, here, nowMs, onePlan, unplaced, withId } from './query-plans.ts'
+import { readingFunctions } from './read-only-sql.ts'
 import { scheduleFunctions } from './schedule-sql.ts'
 import { statusFunctions } from './status-sql.ts'
 import { messageColumns as names, outside, tablesOfVersion1, tablesOfVersion3 } from './tables.ts'
@@ -41,7 +41,7 @@ export const promotedMax = 1_000
 /** Quotes a name that has been checked to be plain. */
 export const quoted = (name: string): string => `"${name}"`
 
-/** As steps (`connections/steps.ts`). */
+/** As steps (`connections/migration-steps.ts`). */
 export function queueTables(schema: string): Tables {
   const s = quoted(schema)
   const meta = `${s}.headrace_queue_meta`

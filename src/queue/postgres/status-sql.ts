@@ -1,8 +1,8 @@
-/** The functions that keep and read how messages stand (`../status.ts`). */
-import { hasHeaderSql, jobHeader } from '../job.ts'
+/** The functions that keep and read how messages stand (`../status/status.ts`). */
+import { hasHeaderSql, jobHeader } from '../job-identity.ts'
 import { trackHeader } from '../partition.ts'
-import { cancelledRetentionMs, cancelledSql, doneStart } from '../status-contract.ts'
-import { nowMs, onePlan, withId } from './plans.ts'
+import { cancelledRetentionMs, cancelledSql, doneStart } from '../status/status-contract.ts'
+import { nowMs, onePlan, withId } from './query-plans.ts'
 
 /** Old statuses that are dropped beyond the number of new ones. */
 const droppedMore = 9

@@ -108,7 +108,7 @@ create table if not exists ${s}.headrace_queue_dead (
 );
 create index if not exists headrace_queue_dead_group on ${s}.headrace_queue_dead (topic, name, partition);`
 
-/** Step 3. `plans.ts` tells why the indexes spell their columns so. */
+/** Step 3. `query-plans.ts` tells why the indexes spell their columns so. */
 export const tablesOfVersion3 = (s: string): string => `
 alter table ${s}.headrace_queue_topic add column if not exists reuses_ids boolean not null default false;
 -- No message stands between 0 and 'head'. No member holds one above both 'taken' and 'reached'.

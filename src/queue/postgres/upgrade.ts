@@ -7,7 +7,7 @@
  * one id the later becomes a dead letter. A topic without groups has kept its messages for
  * its first group: it gets the default one.
  */
-import { stepLocks } from '../../connections/postgres/steps.ts'
+import { stepLocks } from '../../connections/postgres/migration-steps.ts'
 import { standardGroup } from '../contract.ts'
 import { lowestPartition } from '../partition.ts'
 import { repeatedIdReason } from '../repeated-id.ts'

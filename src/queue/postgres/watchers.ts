@@ -6,7 +6,7 @@
  */
 import { PostgresListener } from '../../connections/postgres/listener.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
-import type { Lifetime } from '../../std/lifetime.ts'
+import type { Lifetime } from '../../std/async/lifetime.ts'
 import { queueChannel } from './sql.ts'
 
 export class Watchers {

@@ -1,11 +1,11 @@
 /** What consumers, inbox and outbox promise on every engine, on a real RabbitMQ. */
 import { afterAll, beforeAll, describe, it } from 'vitest'
 import { newVirtualHost } from '../../../test/support/shared-servers.ts'
-import { serverMissing } from '../../testing/servers/index.ts'
-import { consumerConformance } from '../consumer-conformance.ts'
-import { statusConformance } from '../status-conformance.ts'
-import { outboxConformance } from '../outbox-conformance.ts'
-import { rabbitmqHarness } from './harness.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { consumerConformance } from '../test-support/consumer-conformance.ts'
+import { statusConformance } from '../test-support/status-conformance.ts'
+import { outboxConformance } from '../test-support/outbox-conformance.ts'
+import { rabbitmqHarness } from './test-support/harness.ts'
 
 const missing = serverMissing('rabbitmq')
 

@@ -9,14 +9,14 @@
 import { createHash, randomBytes } from 'node:crypto'
 import type { ConsumeMessage } from 'amqplib'
 import { type DeadMessage, type DeathReason, type QueueMessage, type RedriveOptions, reasonCharactersMax } from '../contract.ts'
-import { Permits } from '../../std/permits.ts'
+import { Permits } from '../../std/async/semaphore.ts'
 import { type Partitioning, trackHeader } from '../partition.ts'
-import { browse, type Forget } from './browse.ts'
-import { withChannel } from './calls.ts'
-import { countEvicted, type Eviction, evictionsOf } from './evicted.ts'
-import { CountsBesideLooks, type LookHost } from './look-turn.ts'
-import { checkKept, type Confirmation, type Outgoing } from './publisher.ts'
-import type { Change, NotedMessage } from './standings.ts'
+import { browse, type Forget } from './inspection/browse.ts'
+import { withChannel } from './channel-calls.ts'
+import { countEvicted, type Eviction, evictionsOf } from './evicted-messages.ts'
+import { CountsBesideLooks, type LookHost } from './inspection/inspection-lock.ts'
+import { checkKept, type Confirmation, type Outgoing } from './publishing/publisher.ts'
+import type { Change, NotedMessage } from './status/status-index.ts'
 import { deadName, evictedName, messagesName } from './topology.ts'
 import {
   crashesHeader,
@@ -28,7 +28,7 @@ import {
   propertiesAgain,
   propertiesOf,
   redrivenHeader,
-} from './wire.ts'
+} from './message-format.ts'
 
 const letterHeader = 'headrace:letter'
 const positionHeader = 'headrace:position'

@@ -1,16 +1,16 @@
 /** The delayed messages of a topic, for operators: they are looked at, moved and cancelled in the queues where they wait. */
 import type { Channel, ConsumeMessage } from 'amqplib'
-import { HeadraceError } from '../../std/errors.ts'
-import { Permits } from '../../std/permits.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { Permits } from '../../std/async/semaphore.ts'
 import type { QueueMessage } from '../contract.ts'
-import { browse, browseMax, type Forget, type Holding, wholeQueue } from './browse.ts'
-import { stateOf, withChannel } from './calls.ts'
+import { browse, browseMax, type Forget, type Holding, wholeQueue } from './inspection/browse.ts'
+import { stateOf, withChannel } from './channel-calls.ts'
 import type { DeadLettersHost } from './dead-letters.ts'
-import { countIntake, CountsBesideLooks, withLookTurn } from './look-turn.ts'
-import { allGroups, type Change } from './standings.ts'
+import { countIntake, CountsBesideLooks, withLookTurn } from './inspection/inspection-lock.ts'
+import { allGroups, type Change } from './status/status-index.ts'
 import { intakeName, intakePrefetch, queuePrefix, waitName, waitSteps } from './topology.ts'
-import { delayed, dueOf, targetOf } from './waiting.ts'
-import { idOf, messageFrom, placeFor, propertiesAgain } from './wire.ts'
+import { delayed, dueOf, targetOf } from './delay-queues.ts'
+import { idOf, messageFrom, placeFor, propertiesAgain } from './message-format.ts'
 
 type Look = (messages: readonly ConsumeMessage[], forget: Forget) => Promise<void>
 

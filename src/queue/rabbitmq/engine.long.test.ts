@@ -2,16 +2,16 @@
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { afterAll, beforeAll, describe, it, vi } from 'vitest'
-import { pause } from '../../std/backoff.ts'
-import { engineConformance } from '../conformance.ts'
+import { pause } from '../../std/async/backoff.ts'
+import { engineConformance } from '../test-support/conformance.ts'
 import { newVirtualHost } from '../../../test/support/shared-servers.ts'
-import { serverMissing } from '../../testing/servers/index.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { type RabbitmqQueueEngine, rabbitmqQueue } from '../../entries/rabbitmq.ts'
 import { type QueueLease, type QueueTopic, sharedPartition, type TopicOptions } from '../contract.ts'
 import type { DeadLettersHost } from './dead-letters.ts'
-import { rabbitmqHarness } from './harness.ts'
-import { LeaseToken, type TokenHost } from './token.ts'
-import { stateOf, withChannel } from './calls.ts'
+import { rabbitmqHarness } from './test-support/harness.ts'
+import { LeaseToken, type TokenHost } from './leases/lease-token.ts'
+import { stateOf, withChannel } from './channel-calls.ts'
 import { deadName, declareDefinition, definitionName, intakeName, leaseName, messagesName, scheduleName } from './topology.ts'
 
 const missing = serverMissing('rabbitmq')
@@ -200,7 +200,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
       for (const id of ids) {
         // The sixth process is another one.
         if (id === '6') vi.resetModules()
-        const { delayed } = await import('./waiting.ts')
+        const { delayed } = await import('./delay-queues.ts')
         await (topic as unknown as DeadLettersHost).keep([delayed('moment', Buffer.from('1'), properties(id), dueAt)])
         await pause(20)
       }

@@ -8,7 +8,7 @@
  * What RabbitMQ does not do is in the capabilities.
  */
 import { inspect } from 'node:util'
-import type { HeadraceError } from '../../std/errors.ts'
+import type { HeadraceError } from '../../std/errors/errors.ts'
 import {
   checkQueueName,
   checkTopic,
@@ -21,12 +21,12 @@ import {
   topicUnknown,
   queueClosed,
 } from '../contract.ts'
-import { Lifetime } from '../../std/lifetime.ts'
-import { within } from '../../std/within.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
+import { within } from '../../std/async/timeout.ts'
 import { RabbitConnection } from './connection.ts'
 import { type KnownOptions, knownOptions, type RabbitmqQueueOptions } from './options.ts'
-import { findPartitions, hasExchange, hasFirstFormat } from './find-topic.ts'
-import { Publisher } from './publisher.ts'
+import { findPartitions, hasExchange, hasFirstFormat } from './inspection/find-topic.ts'
+import { Publisher } from './publishing/publisher.ts'
 import { RabbitTopic } from './topic.ts'
 import { declareTopic, reusesIdsName } from './topology.ts'
 import { checkNotUpgrading, upgradeTopic, warnOfOldQueues } from './upgrade.ts'

@@ -3,9 +3,9 @@
  * leaves this folder, not even as a cause; no message carries a password.
  */
 import { tlsFailure } from '../../connections/tls.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { shown } from '../../std/shown.ts'
-import { errorMessage, fieldOf } from '../../std/thrown.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { shown } from '../../std/text/escape.ts'
+import { errorMessage, fieldOf } from '../../std/errors/thrown.ts'
 import type { KnownOptions, Target } from './options.ts'
 
 /** An error of the client may carry the reply code of the broker. */

@@ -8,12 +8,12 @@
  * it must go there, since its full queue may in turn wait for room in the intake.
  */
 import type { Channel, ConsumeMessage } from 'amqplib'
-import { backoffMs, pause } from '../../std/backoff.ts'
-import { detach } from '../../std/detach.ts'
-import type { Lifetime } from '../../std/lifetime.ts'
+import { backoffMs, pause } from '../../std/async/backoff.ts'
+import { detach } from '../../std/async/detach.ts'
+import type { Lifetime } from '../../std/async/lifetime.ts'
 import { warnOfFull } from './errors.ts'
-import type { Outgoing } from './publisher.ts'
-import type { TokenHost } from './token.ts'
+import type { Outgoing } from './publishing/publisher.ts'
+import type { TokenHost } from './leases/lease-token.ts'
 
 /** Messages that go to one queue at once. */
 const togetherMax = 512

@@ -1,7 +1,7 @@
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { newVirtualHost } from '../../../test/support/shared-servers.ts'
-import { serverMissing } from '../../testing/servers/index.ts'
-import { meddled } from '../processes/meddler.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { meddled } from '../test-support/protocol-proxy.ts'
 import { rabbitmqQueue } from './engine.ts'
 
 const missing = serverMissing('rabbitmq')

@@ -1,12 +1,12 @@
 /** RabbitMQ under the rules of an operator: policies, a consumer timeout, few channels, an alarm. */
 import { connect, type GetMessage } from 'amqplib'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import { pause } from '../../std/backoff.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { type RabbitmqServer, serverMissing, startRabbitmq } from '../../testing/servers/index.ts'
+import { pause } from '../../std/async/backoff.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { type RabbitmqServer, serverMissing, startRabbitmq } from '../../dev-servers/test-support/servers.ts'
 import { type QueueTopic, sharedPartition } from '../contract.ts'
 import { createInbox, createQueue, Unprocessable } from '../index.ts'
-import { meddled } from '../processes/meddler.ts'
+import { meddled } from '../test-support/protocol-proxy.ts'
 import {
   closeClients,
   declare,
@@ -21,7 +21,7 @@ import {
   takenUpTo,
   upTo,
   warningsOf,
-} from '../processes/rabbitmq-fixture.ts'
+} from '../test-support/rabbitmq-fixture.ts'
 import type { RabbitmqQueueOptions } from './options.ts'
 import type { RabbitTopic } from './topic.ts'
 import { againName, intakeName, messagesName, waitName } from './topology.ts'

@@ -3,9 +3,9 @@ import type { ConnectionOptions } from 'node:tls'
 import { inspect } from 'node:util'
 import { type Tls, tlsOptions } from '../../connections/tls.ts'
 import { readUrl } from '../../connections/url.ts'
-import { checkBounds, checkNames } from '../../std/bounds.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import type { WindowBounds } from './window.ts'
+import { checkBounds, checkNames } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { WindowBounds } from './publishing/confirm-window.ts'
 
 export interface RabbitmqQueueOptions {
   /** `amqp://user:password@host:port/vhost`, or `amqps://` for TLS. Default: amqp://guest:guest@127.0.0.1:5672 */

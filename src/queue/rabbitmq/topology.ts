@@ -5,19 +5,19 @@
  * | name | what |
  * |---|---|
  * | `headrace:T` (exchange, direct) | takes messages; the routing key is the name of the partition |
- * | `headrace:T` (queue) | holds nothing: its x-max-length is the number of partitions, which makes the broker refuse another. Its consumer has the turn to look (`look-turn.ts`) |
+ * | `headrace:T` (queue) | holds nothing: its x-max-length is the number of partitions, which makes the broker refuse another. Its consumer has the turn to look (`inspection/inspection-lock.ts`) |
  * | `headrace:T:declared` (exchange) | takes nothing: it is made last, so where it is a declaration has ended, with all of its groups |
  * | `headrace:T:first-format` (exchange) | takes nothing: the topic was made in the first format, and keeps its hash of keys |
  * | `headrace:T:reuses-ids` (exchange) | takes nothing: the topic was declared with `reusesIds` |
  * | `headrace:T:in` | the intake: any client sends here, and the key is hashed for it |
- * | `headrace:T:wait:MS` | delayed messages; after so many milliseconds each goes to the intake (`waiting.ts`) |
+ * | `headrace:T:wait:MS` | delayed messages; after so many milliseconds each goes to the intake (`delay-queues.ts`) |
  * | `headrace:T:G:N` | the messages of partition N for group G, with a single active consumer |
- * | `headrace:T:G:N:lease` | the lease of that partition (`token.ts`) |
+ * | `headrace:T:G:N:lease` | the lease of that partition (`leases/lease-token.ts`) |
  * | `headrace:T:G:shared`, `…:shared-high`, `…:shared-low` | the messages without a key for group G, for all of its consumers |
  * | `headrace:T:G:again` | those of them that died with their process more than once: each consumer has one at a time |
  * | `headrace:T:G:dead` | the dead letters of group G |
- * | `headrace:T:in:evicted`, `headrace:T:G:dead:evicted` | what a policy has taken out of these two, on its way back (`evicted.ts`) |
- * | `headrace:T:status` | a stream: how messages stand that somebody follows (`status-log.ts`) |
+ * | `headrace:T:in:evicted`, `headrace:T:G:dead:evicted` | what a policy has taken out of these two, on its way back (`evicted-messages.ts`) |
+ * | `headrace:T:status` | a stream: how messages stand that somebody follows (`status/status-log.ts`) |
  *
  * `headrace:schedule:S` keeps when the schedule S was last due, as a lease keeps tries.
  *
@@ -29,11 +29,11 @@
  * Names of topics and groups have no colon.
  */
 import type { Channel } from 'amqplib'
-import { HeadraceError } from '../../std/errors.ts'
-import { errorMessage } from '../../std/thrown.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { errorMessage } from '../../std/errors/thrown.ts'
 import { partitionName, partitionsDiffer, type TopicOptions } from '../contract.ts'
 import { allPartitions } from '../partition.ts'
-import { answered, withChannel } from './calls.ts'
+import { answered, withChannel } from './channel-calls.ts'
 import type { RabbitConnection } from './connection.ts'
 import { reasonIn, replyCode } from './errors.ts'
 import type { KnownOptions } from './options.ts'

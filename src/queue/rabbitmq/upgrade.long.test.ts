@@ -1,9 +1,9 @@
 /** Queues of an earlier release are replaced. What the releases really stored is in `test/compatibility/parts`. */
 import { connect } from 'amqplib'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import { pause } from '../../std/backoff.ts'
-import { type RabbitmqServer, serverMissing, startRabbitmq } from '../../testing/servers/index.ts'
-import { type Meddle, meddled } from '../processes/meddler.ts'
+import { pause } from '../../std/async/backoff.ts'
+import { type RabbitmqServer, serverMissing, startRabbitmq } from '../../dev-servers/test-support/servers.ts'
+import { type Meddle, meddled } from '../test-support/protocol-proxy.ts'
 import {
   closeClients,
   declare,
@@ -19,7 +19,7 @@ import {
   takenUpTo,
   upTo,
   warningsOf,
-} from '../processes/rabbitmq-fixture.ts'
+} from '../test-support/rabbitmq-fixture.ts'
 import { intakeName, messagesName } from './topology.ts'
 
 const missing = serverMissing('rabbitmq')

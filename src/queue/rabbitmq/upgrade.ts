@@ -18,16 +18,16 @@
  * nobody can open it: a consumer would begin in the middle.
  */
 import type { Channel } from 'amqplib'
-import { pause } from '../../std/backoff.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { shown } from '../../std/shown.ts'
+import { pause } from '../../std/async/backoff.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { shown } from '../../std/text/escape.ts'
 import { checkQueueName, groupUnknown, type Upgraded } from '../contract.ts'
-import { heldMax } from './browse.ts'
-import { answered, stateOf, withChannel } from './calls.ts'
+import { heldMax } from './inspection/browse.ts'
+import { answered, stateOf, withChannel } from './channel-calls.ts'
 import { replyCode } from './errors.ts'
-import { definedPartitions, hasExchange, hasQueue } from './find-topic.ts'
-import { inUse, moveQueue } from './move.ts'
-import type { TokenHost } from './token.ts'
+import { definedPartitions, hasExchange, hasQueue } from './inspection/find-topic.ts'
+import { inUse, moveQueue } from './move-queue.ts'
+import type { TokenHost } from './leases/lease-token.ts'
 import {
   bind,
   deadName,

@@ -4,9 +4,9 @@ import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { afterAll, describe, expect, it, vi } from 'vitest'
 import { memoryFolder } from '../../../test/support/memory-folder.ts'
-import { queueConformance } from '../conformance.ts'
+import { queueConformance } from '../test-support/conformance.ts'
 import { sharedPartition } from '../contract.ts'
-import { type DeadLease, mortalClients } from '../crash-harness.ts'
+import { type DeadLease, mortalClients } from '../test-support/crash-harness.ts'
 import { sqliteQueue, sqliteQueueCapabilities } from './engine.ts'
 
 const directory = mkdtempSync(join(memoryFolder() ?? tmpdir(), 'headrace-test-queue-'))

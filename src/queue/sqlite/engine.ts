@@ -14,8 +14,8 @@
  * `pollMs` while somebody waits; those of this process at once.
  */
 import type { StatementSyncInstance } from '@photostructure/sqlite'
-import { checkNames, checkWhole } from '../../std/bounds.ts'
-import { Lifetime } from '../../std/lifetime.ts'
+import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
 import {
   checkQueueName,
   checkTopic,
@@ -27,7 +27,7 @@ import {
   topicUnknown,
 } from '../contract.ts'
 import { checkFile } from '../../connections/sqlite/file.ts'
-import { CommitGroups } from '../../connections/sqlite/groups.ts'
+import { CommitGroups } from '../../connections/sqlite/group-commit.ts'
 import type { SqliteWriter } from '../../connections/sqlite/writer.ts'
 import { openQueueFile } from './file.ts'
 import type { LeaseHost, Touches } from './lease.ts'

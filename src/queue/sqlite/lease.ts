@@ -5,8 +5,8 @@
  * transaction, that nobody has taken the partition since. A lease that has run
  * out is good until somebody else asks for the partition.
  */
-import { checkWhole } from '../../std/bounds.ts'
-import { Wakeup } from '../../std/wakeup.ts'
+import { checkWhole } from '../../std/options/bounds.ts'
+import { Wakeup } from '../../std/async/wakeup.ts'
 import {
   type DeathReason,
   type LeaseOptions,

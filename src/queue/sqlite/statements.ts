@@ -5,10 +5,10 @@
  * messages of the topic instead (`statements.test.ts`).
  */
 import type { StatementSyncInstance } from '@photostructure/sqlite'
-import { hasHeaderSql, jobHeader } from '../job.ts'
+import { hasHeaderSql, jobHeader } from '../job-identity.ts'
 import { trackHeader } from '../partition.ts'
 import { isRedrivable } from '../repeated-id.ts'
-import { cancelledSql, doneStart } from '../status-contract.ts'
+import { cancelledSql, doneStart } from '../status/status-contract.ts'
 
 const fields = 'id, key, headers, body, published_at, available_at'
 const read = `partition, position, ${fields}, attempts, crashes, interrupted, redriven`

@@ -22,12 +22,12 @@ import {
   type TopicOptions,
   type Tries,
 } from '../contract.ts'
-import { jobOf, standingIn } from '../job.ts'
+import { jobOf, standingIn } from '../job-identity.ts'
 import { allPartitions } from '../partition.ts'
 import { purgedMax } from '../purge.ts'
-import { rangesOf } from '../ranges.ts'
-import type { ScheduleRule } from '../schedule-contract.ts'
-import { cancelledRetentionMs, cancelledText, doneStart } from '../status-contract.ts'
+import { rangesOf } from '../ack-ranges.ts'
+import type { ScheduleRule } from '../schedules/schedule-contract.ts'
+import { cancelledRetentionMs, cancelledText, doneStart } from '../status/status-contract.ts'
 import { type DeadRow, messageOf, type MessageRow, type PlaceRow, type TopicRow } from './rows.ts'
 import { type QueueStatements, queueStatements } from './statements.ts'
 import { isHeld, type LeasedPartition, placeOf, StoredLeases } from './stored-leases.ts'

@@ -1,5 +1,5 @@
-/** The tables of a queue file, as steps (`connections/steps.ts`). */
-import type { Tables } from '../../connections/steps.ts'
+/** The tables of a queue file, as steps (`connections/migration-steps.ts`). */
+import type { Tables } from '../../connections/migration-steps.ts'
 import { standardGroup } from '../contract.ts'
 import { withoutKey } from '../partition.ts'
 import { repeatedIdReason } from '../repeated-id.ts'

@@ -1,5 +1,5 @@
 /** A topic of a queue in a SQLite file: each call is a read of the file, or a step of the engine's next group. */
-import { checkWhole } from '../../std/bounds.ts'
+import { checkWhole } from '../../std/options/bounds.ts'
 import {
   type Appended,
   checkQueueName,
@@ -14,7 +14,7 @@ import {
   topicUnknown,
 } from '../contract.ts'
 import { purgeInSteps } from '../purge.ts'
-import { afterLatest } from '../schedule-contract.ts'
+import { afterLatest } from '../schedules/schedule-contract.ts'
 import { type LeaseHost, SqliteLease, waitingFor } from './lease.ts'
 import type { TopicRow } from './rows.ts'
 

@@ -26,11 +26,11 @@ import {
 import { failedFor, isUnanswered, mayBeApplied } from '../../connections/etcd/errors.ts'
 import { endOf, get, type KeyValue, operationsMax, put, remove, transaction, when } from '../../connections/etcd/requests.ts'
 import type { Decision, DecisionLog } from '../../databases/participant-contract.ts'
-import { dropOldest } from '../../std/drop-oldest.ts'
-import { checkNames } from '../../std/bounds.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { errorMessage, fieldOf } from '../../std/thrown.ts'
-import { parseGid } from '../gid.ts'
+import { dropOldest } from '../../std/collections/drop-oldest.ts'
+import { checkNames } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { errorMessage, fieldOf } from '../../std/errors/thrown.ts'
+import { parseGid } from '../coordinator/gid.ts'
 
 export type EtcdDecisionsOptions = EtcdConnectionOptions
 

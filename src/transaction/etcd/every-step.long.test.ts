@@ -2,10 +2,10 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { sampled } from '../../../test/support/sample.ts'
 import { memory } from '../../entries/memory.ts'
-import { fieldOf } from '../../std/thrown.ts'
-import { atEveryStep, type Ending, type Scene, type Strike } from '../../testing/every-step.ts'
-import { type Server, serverMissing, startEtcd } from '../../testing/servers/index.ts'
-import { createCoordinator } from '../coordinator.ts'
+import { fieldOf } from '../../std/errors/thrown.ts'
+import { atEveryStep, type Ending, type Scene, type Strike } from '../../../test/support/every-step.ts'
+import { type Server, serverMissing, startEtcd } from '../../dev-servers/test-support/servers.ts'
+import { createCoordinator } from '../coordinator/coordinator.ts'
 import { etcdDecisions } from './decisions.ts'
 
 const missing = serverMissing('etcd')

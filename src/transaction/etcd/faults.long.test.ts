@@ -13,13 +13,13 @@ import { rounds, sampled } from '../../../test/support/sample.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
-import { pause } from '../../std/backoff.ts'
-import { deferred } from '../../std/deferred.ts'
-import { fieldOf } from '../../std/thrown.ts'
-import { type EtcdCluster, etcdctl, serverMissing, startEtcd, startEtcdCluster } from '../../testing/servers/index.ts'
-import { createCoordinator } from '../coordinator.ts'
+import { pause } from '../../std/async/backoff.ts'
+import { deferred } from '../../std/async/deferred.ts'
+import { fieldOf } from '../../std/errors/thrown.ts'
+import { type EtcdCluster, etcdctl, serverMissing, startEtcd, startEtcdCluster } from '../../dev-servers/test-support/servers.ts'
+import { createCoordinator } from '../coordinator/coordinator.ts'
 import type { Coordinator, CoordinatorOptions } from '../coordinator-contract.ts'
-import type { Doubt } from '../doubts.ts'
+import type { Doubt } from '../coordinator/in-doubt.ts'
 import { etcdDecisions } from './decisions.ts'
 
 const missing = serverMissing('etcd') ?? serverMissing('postgres') ?? serverMissing('mariadb')
@@ -82,7 +82,7 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
       { name: 'm', engine: 'mysql', url: urls.m },
     ]
     const spec = { mode: 'work', databases, home: 'quorum', etcdUrl: cluster.url, transfers: 1, from: ++count, limits: { deployment } }
-    const child = spawn(process.execPath, [fileURLToPath(new URL('../processes/worker.mjs', import.meta.url)), JSON.stringify(spec)], {
+    const child = spawn(process.execPath, [fileURLToPath(new URL('../test-support/worker.mjs', import.meta.url)), JSON.stringify(spec)], {
       stdio: ['ignore', 'ignore', 'inherit'],
       env: { ...process.env, HEADRACE_CRASH_POINT: `transaction.${point}:1` },
     })

@@ -6,16 +6,16 @@ import { DatabaseSync } from '@photostructure/sqlite'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { rounds } from '../../../test/support/sample.ts'
 import type { Database } from '../../databases/contract.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Participant } from '../../databases/participant-contract.ts'
 import { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { writeHandle } from '../../databases/sqlite/handle.ts'
-import { Verbs } from '../../databases/sqlite/verbs.ts'
+import { Verbs } from '../../databases/sqlite/methods/methods.ts'
 import { createRandom } from '../../std/random.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { testSeed as seed } from '../../testing/seed.ts'
-import { serverMissing } from '../../testing/servers/index.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import {
   type BranchCall,
   barrier,
@@ -27,7 +27,7 @@ import {
   receiveCall,
   sqliteBarrierSql,
 } from './barrier.ts'
-import { StepRefused } from '../orchestrator/records.ts'
+import { StepRefused } from '../orchestrator/journal.ts'
 
 type Transact = <T>(use: (database: Database) => Promise<T>) => Promise<T>
 interface Place {

@@ -21,15 +21,15 @@
  * The idea is that of the sub-transaction barrier of DTM (https://dtm.pub).
  */
 import type { Database } from '../../databases/contract.ts'
-import { checkNames } from '../../std/bounds.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import type { Optional } from '../../std/optional.ts'
-import { errorMessage } from '../../std/thrown.ts'
-import { singleValue } from '../../std/repeated-field.ts'
+import { checkNames } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Optional } from '../../std/options/optional.ts'
+import { errorMessage } from '../../std/errors/thrown.ts'
+import { singleValue } from '../../std/net/repeated-header.ts'
 import { gidPattern } from '../../databases/participant-contract.ts'
-import { StepRefused } from '../orchestrator/records.ts'
-import { scriptsOf } from '../../connections/step-scripts.ts'
-import { barrierTables } from '../tables-contract.ts'
+import { StepRefused } from '../orchestrator/journal.ts'
+import { scriptsOf } from '../../connections/migration-scripts.ts'
+import { barrierTables } from '../../connections/user-tables/saga-log.ts'
 
 export const callHeaders = Object.freeze({
   gid: 'headrace-gid',

@@ -13,19 +13,19 @@
  *   a service that hangs holds up no other.
  */
 import type { Agent, request } from 'undici'
-import { answerLimit } from '../../std/answer-limit.ts'
-import { checkNames, checkWhole } from '../../std/bounds.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { backoffMs } from '../../std/backoff.ts'
-import { isPassing } from '../../std/insist.ts'
-import { Lifetime } from '../../std/lifetime.ts'
-import { answerOf, type HttpAnswer } from './answer.ts'
+import { answerLimit } from '../../std/async/io-timeout.ts'
+import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { backoffMs } from '../../std/async/backoff.ts'
+import { isPassing } from '../../std/async/retry.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
+import { answerOf, type HttpAnswer } from './response.ts'
 import { callHeaders } from './barrier.ts'
-import { errorMessage } from '../../std/thrown.ts'
-import { unless } from '../../std/within.ts'
+import { errorMessage } from '../../std/errors/thrown.ts'
+import { unless } from '../../std/async/timeout.ts'
 import { processClock } from '../clock.ts'
-import { type Permits, PermitsByName } from '../../std/permits.ts'
-import { linked, pauseUnless } from '../signals.ts'
+import { type Permits, PermitsByName } from '../../std/async/semaphore.ts'
+import { linked, pauseUnless } from '../combine-signals.ts'
 
 export interface HttpClientOptions {
   /** Origins that may be called: `https://wallet.internal:8443`. Nothing else is. */

@@ -4,7 +4,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { onTestFinished, test } from 'vitest'
 import { sampled } from '../../../test/support/sample.ts'
-import { atEveryStep, type Strike } from '../../testing/every-step.ts'
+import { atEveryStep, type Strike } from '../../../test/support/every-step.ts'
 import { allSettled } from '../orchestrator/run.ts'
 import { createHttpClient } from './client.ts'
 

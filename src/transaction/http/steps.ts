@@ -7,11 +7,11 @@
  * failure may have been done.
  */
 import type { StandardSchemaV1 } from '@standard-schema/spec'
-import { HeadraceError } from '../../std/errors.ts'
-import type { Optional } from '../../std/optional.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Optional } from '../../std/options/optional.ts'
 import type { CallLimits } from '../orchestrator/call-limits.ts'
 import { checkKeys } from '../orchestrator/definition.ts'
-import { StepRefused } from '../orchestrator/records.ts'
+import { StepRefused } from '../orchestrator/journal.ts'
 import type { CallContext } from '../orchestrator/run.ts'
 import type { FinalStep, Step, StepContext, UndoContext } from '../saga/saga.ts'
 import type { TccFinishContext, TccParticipant, TccTryContext } from '../tcc/tcc.ts'

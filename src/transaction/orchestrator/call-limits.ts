@@ -1,7 +1,7 @@
 /** How often and how long something of a run is called: the bounds of a step, a try, a confirm, a cancel. */
-import { checkNames, checkWhole } from '../../std/bounds.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import type { Optional } from '../../std/optional.ts'
+import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Optional } from '../../std/options/optional.ts'
 
 export interface CallLimits {
   /** How often it is called again after a failure that may pass. */

@@ -1,10 +1,10 @@
 /** What an orchestrator runs: a saga, a TCC or a three-phase commit, as data and one function. */
 import type { StandardSchemaV1 } from '@standard-schema/spec'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import { runNamePattern } from './log-contract.ts'
-import { isStorable } from '../../std/text.ts'
-import { checkNames } from '../../std/bounds.ts'
-import type { RunError, RunState } from './records.ts'
+import { isStorable } from '../../std/text/storable-text.ts'
+import { checkNames } from '../../std/options/bounds.ts'
+import type { RunError, RunState } from './journal.ts'
 import type { OwnedRun } from './run.ts'
 
 export type RunKind = 'saga' | 'tcc' | 'three-phase'

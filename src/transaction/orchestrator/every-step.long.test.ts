@@ -1,10 +1,10 @@
 /** A saga that is struck at every step, from its start to its end, is ended by the next process; a log loses no write that it confirmed. */
 import { expect, test } from 'vitest'
 import { z } from 'zod'
-import { type Engine, isServer, newFile, sampledCases, serverDatabase, skipped } from '../../../test/support/struck-databases.ts'
+import { type Engine, isServer, newFile, sampledCases, serverDatabase, skipped } from '../../../test/support/faulty-databases.ts'
 import { memorySagaLog, MemorySagaStore } from '../../entries/memory.ts'
 import { sqliteSagaLog } from '../../entries/sqlite.ts'
-import { atEveryStep, type Scene, type Strike } from '../../testing/every-step.ts'
+import { atEveryStep, type Scene, type Strike } from '../../../test/support/every-step.ts'
 import { defineSaga } from '../saga/saga.ts'
 import type { SagaLog } from './log-contract.ts'
 import { createOrchestrator } from './orchestrator.ts'

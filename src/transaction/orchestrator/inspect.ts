@@ -1,7 +1,7 @@
 /** What a person asks of a saga log: which runs there are, how far they came, why one is parked, and to let it go on. No orchestrator is needed for it. */
 import type { ListRequest, SagaLog, StoredRun } from './log-contract.ts'
 import type { RunView } from './orchestrator-contract.ts'
-import { parseRecord, type RunRecord } from './records.ts'
+import { parseRecord, type RunRecord } from './journal.ts'
 import { viewOf } from './run-view.ts'
 
 /** A call of a step or participant. */

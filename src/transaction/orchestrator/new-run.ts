@@ -1,10 +1,10 @@
 /** A run that is to be started: its names and its input, checked. */
 import { createHash } from 'node:crypto'
-import { checkNames, checkWhole } from '../../std/bounds.ts'
+import { checkNames, checkWhole } from '../../std/options/bounds.ts'
 import type { Database } from '../../databases/contract.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import { newRunRow, type NewRun, runIdPattern, runTable } from './log-contract.ts'
-import { checkDeployment } from '../gid.ts'
+import { checkDeployment } from '../coordinator/gid.ts'
 import { checkDefinition, type RunDefinition } from './definition.ts'
 import { orchestratorLimitTable } from './options.ts'
 

@@ -1,8 +1,8 @@
 /** The bounds of an orchestrator, with their units in their names, and the check of them. */
-import { checkBounds, checkNames, numberOption as number } from '../../std/bounds.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import type { Optional } from '../../std/optional.ts'
-import { checkDeployment } from '../gid.ts'
+import { checkBounds, checkNames, numberOption as number } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Optional } from '../../std/options/optional.ts'
+import { checkDeployment } from '../coordinator/gid.ts'
 
 const hour = 3_600_000
 const day = 24 * hour

@@ -1,10 +1,10 @@
 /** What an orchestrator offers: runs are started, waited for, looked at, redriven. */
-import type { Optional } from '../../std/optional.ts'
+import type { Optional } from '../../std/options/optional.ts'
 import type { RunStatus, SagaLog } from './log-contract.ts'
 import type { TransactionClock } from '../clock.ts'
 import type { RunDefinition } from './definition.ts'
 import type { OrchestratorLimits } from './options.ts'
-import type { RunError } from './records.ts'
+import type { RunError } from './journal.ts'
 
 export interface OrchestratorOptions extends Optional<OrchestratorLimits> {
   /** 1 to 12 lower-case letters and digits, the same for all processes on one log: part of the gids. */

@@ -9,10 +9,10 @@
  * - Beats wait for nothing else that this process does, and go on until its last
  *   run is left.
  */
-import { backoffMs } from '../../std/backoff.ts'
-import { detach } from '../../std/detach.ts'
-import { Lifetime } from '../../std/lifetime.ts'
-import { Silence } from '../../std/silence.ts'
+import { backoffMs } from '../../std/async/backoff.ts'
+import { detach } from '../../std/async/detach.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
+import { Silence } from '../../std/async/heartbeat-age.ts'
 import type { TransactionClock } from '../clock.ts'
 import type { OwnerBeat, SagaLog } from './log-contract.ts'
 import type { OrchestratorLimits } from './options.ts'

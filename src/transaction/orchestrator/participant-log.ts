@@ -14,7 +14,7 @@ import { asciiEncoding, completeEncoding, type ServerEncoding, unescapedJson } f
 import { closedSql } from '../../connections/postgres/row-security.ts'
 import { refuseRowSecurity } from '../../connections/postgres/schema.ts'
 import type { Database } from '../../databases/contract.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Participant } from '../../databases/participant-contract.ts'
 import {
   type ClaimRequest,
@@ -34,10 +34,10 @@ import {
   type StoredRun,
   storedRun,
 } from './log-contract.ts'
-import { checkNames, checkWhole } from '../../std/bounds.ts'
-import { Lifetime } from '../../std/lifetime.ts'
-import { Rounds } from '../../std/rounds.ts'
-import { Commits } from './commits.ts'
+import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
+import { Rounds } from '../../std/async/coalescer.ts'
+import { Commits } from './log-transactions.ts'
 
 export interface ParticipantSagaLogOptions {
   /** Longest time of one statement, and between two of a transaction (a second at least), in milliseconds. Default: 5000. */

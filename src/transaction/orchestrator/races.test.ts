@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { VirtualClock } from '../../../test/support/virtual-clock.ts'
 import { memorySagaLog } from '../../entries/memory.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import { defineSaga } from '../saga/saga.ts'
 import { defineTcc } from '../tcc/tcc.ts'
 import { defineThreePhase } from '../three-phase/three-phase.ts'
@@ -12,7 +12,7 @@ import type { SagaLog } from './log-contract.ts'
 import type { SagaLogCall, SagaLogFault } from './logs/memory.ts'
 import { createOrchestrator } from './orchestrator.ts'
 import type { Orchestrator, OrchestratorOptions } from './orchestrator-contract.ts'
-import { StepRefused } from './records.ts'
+import { StepRefused } from './journal.ts'
 
 const never = (): Promise<never> => new Promise(() => undefined)
 const lost = (count: number): SagaLogFault[] => Array.from({ length: count }, () => 'lost-before')

@@ -1,7 +1,7 @@
 /** A stored run, as people and callers look at it. */
 import type { StoredRun } from './log-contract.ts'
 import type { RunView } from './orchestrator-contract.ts'
-import type { RunError } from './records.ts'
+import type { RunError } from './journal.ts'
 
 export function errorOf(run: StoredRun): RunError {
   return run.error === null

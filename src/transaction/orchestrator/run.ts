@@ -10,17 +10,17 @@
  *   in the log is not known, so it is claimed anew, under a higher epoch, and read.
  */
 import { setMaxListeners } from 'node:events'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { RunWrite, SagaLog, StoredRun } from './log-contract.ts'
 import { tell } from '../../std/diagnostics.ts'
-import { backoffMs } from '../../std/backoff.ts'
+import { backoffMs } from '../../std/async/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
-import { insist, isPassing } from '../../std/insist.ts'
-import { unless } from '../../std/within.ts'
+import { insist, isPassing } from '../../std/async/retry.ts'
+import { unless } from '../../std/async/timeout.ts'
 import { inTime, limitOn, type TransactionClock } from '../clock.ts'
-import { linked, pauseUnless } from '../signals.ts'
+import { linked, pauseUnless } from '../combine-signals.ts'
 import type { CallLimits } from './call-limits.ts'
-import { ParkRun, type RunError, runError, RunLeft, type RunRecord, RunState, StepRefused } from './records.ts'
+import { ParkRun, type RunError, runError, RunLeft, type RunRecord, RunState, StepRefused } from './journal.ts'
 
 /** What every call is told. */
 export interface CallContext {

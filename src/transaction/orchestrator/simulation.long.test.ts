@@ -17,7 +17,7 @@ import { defineThreePhase } from '../three-phase/three-phase.ts'
 import type { RunDefinition } from './definition.ts'
 import { createOrchestrator } from './orchestrator.ts'
 import type { Orchestrator } from './orchestrator-contract.ts'
-import { RunState, StepRefused } from './records.ts'
+import { RunState, StepRefused } from './journal.ts'
 import type { CallContext } from './run.ts'
 import { defineSaga } from '../saga/saga.ts'
 

@@ -1,6 +1,6 @@
 /** Callers that wait for runs to end: told at once by the work of this process, else found out by asking the log. */
 import type { SagaLog, StoredRun } from './log-contract.ts'
-import { type Deferred, deferred } from '../../std/deferred.ts'
+import { type Deferred, deferred } from '../../std/async/deferred.ts'
 
 const askedMax = 500
 

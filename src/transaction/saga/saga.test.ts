@@ -1,14 +1,14 @@
 import { afterEach, describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { listen } from '../../std/diagnostics.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import { memorySagaLog, type MemorySagaLogOptions, MemorySagaStore } from '../../entries/memory.ts'
-import { deferred } from '../../std/deferred.ts'
+import { deferred } from '../../std/async/deferred.ts'
 import { createRandom } from '../../std/random.ts'
 import { listRuns, redriveRun, showRun } from '../orchestrator/inspect.ts'
 import { createOrchestrator } from '../orchestrator/orchestrator.ts'
 import type { Orchestrator, OrchestratorOptions } from '../orchestrator/orchestrator-contract.ts'
-import { RunState, StepRefused } from '../orchestrator/records.ts'
+import { RunState, StepRefused } from '../orchestrator/journal.ts'
 import { defineSaga } from './saga.ts'
 
 const quick = { retryBaseMs: 1, retryMaxMs: 2 } as const

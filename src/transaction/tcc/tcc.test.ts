@@ -3,7 +3,7 @@ import { z } from 'zod'
 import { memorySagaLog, MemorySagaStore } from '../../entries/memory.ts'
 import { createOrchestrator } from '../orchestrator/orchestrator.ts'
 import type { Orchestrator, OrchestratorOptions } from '../orchestrator/orchestrator-contract.ts'
-import { StepRefused } from '../orchestrator/records.ts'
+import { StepRefused } from '../orchestrator/journal.ts'
 import { defineTcc, type TccParticipant } from './tcc.ts'
 
 const quick = { retryBaseMs: 1, retryMaxMs: 2, retriesMax: 2 } as const

@@ -21,12 +21,12 @@
  */
 import { setMaxListeners } from 'node:events'
 import type { StandardSchemaV1 } from '@standard-schema/spec'
-import { checkWhole } from '../../std/bounds.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import type { Optional } from '../../std/optional.ts'
+import { checkWhole } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Optional } from '../../std/options/optional.ts'
 import { type CallLimits, checkCallLimits, finishLimits, forwardLimits } from '../orchestrator/call-limits.ts'
 import { checkBranch, checkFunction, checkKeys, type RunDefinition, type RunFinish, storedName } from '../orchestrator/definition.ts'
-import { ParkRun, type RunError, runError, type RunState } from '../orchestrator/records.ts'
+import { ParkRun, type RunError, runError, type RunState } from '../orchestrator/journal.ts'
 import { allSettled, type CallContext, type CallEnd, noteFailure, type OwnedRun } from '../orchestrator/run.ts'
 
 export interface TccTryContext<Input> extends CallContext {

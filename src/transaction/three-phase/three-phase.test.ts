@@ -5,7 +5,7 @@ import { createRandom, type Random } from '../../std/random.ts'
 import { testSeed as seed } from '../../testing/seed.ts'
 import { createOrchestrator } from '../orchestrator/orchestrator.ts'
 import type { Orchestrator } from '../orchestrator/orchestrator-contract.ts'
-import { StepRefused } from '../orchestrator/records.ts'
+import { StepRefused } from '../orchestrator/journal.ts'
 import { onTimeout, terminate, type ThreePhaseState } from './termination.ts'
 import { defineThreePhase, type ThreePhaseParticipant } from './three-phase.ts'
 

@@ -8,7 +8,7 @@ import { rabbitmqQueue } from '../../../src/entries/rabbitmq.ts'
 import { sqliteQueue } from '../../../src/entries/sqlite.ts'
 import type { QueueEngine } from '../../../src/queue/contract.ts'
 import { createQueue } from '../../../src/queue/index.ts'
-import { serverMissing } from '../../../src/testing/servers/index.ts'
+import { serverMissing } from '../../../src/dev-servers/test-support/servers.ts'
 import { flashSale, get, headrace, type Node, onlyDocument, spawnHeadrace, startNode, temporaryFolder } from '../../cli/headrace.ts'
 import { newVirtualHost } from '../../support/shared-servers.ts'
 

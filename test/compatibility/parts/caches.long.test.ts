@@ -5,7 +5,7 @@ import { memcachedCache } from '../../../src/entries/memcached.ts'
 import { redisCache } from '../../../src/entries/redis.ts'
 import { Redis } from 'ioredis'
 import { expect, it, onTestFinished } from 'vitest'
-import { startMemcached, startRedis } from '../../../src/testing/servers/index.ts'
+import { startMemcached, startRedis } from '../../../src/dev-servers/test-support/servers.ts'
 import { releases } from '../releases.ts'
 import { closedAtEnd, describeOn, storedJson } from './stored.ts'
 

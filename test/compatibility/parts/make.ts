@@ -15,7 +15,7 @@ import {
   startPostgres,
   startRabbitmq,
   startRedis,
-} from '../../../src/testing/servers/index.ts'
+} from '../../../src/dev-servers/test-support/servers.ts'
 import { dumpOf, runSql } from '../dumps.ts'
 import { checkoutOf, deploymentOf, releases } from '../releases.ts'
 

@@ -5,7 +5,7 @@ import { postgres, postgresLocks, postgresQueue } from '../../../src/entries/pos
 import { sqliteQueue } from '../../../src/entries/sqlite.ts'
 import { createLocks } from '../../../src/lock/index.ts'
 import { createQueue, type Queue, type QueueEngine } from '../../../src/queue/index.ts'
-import { queueEngineFromUrl } from '../../../src/cli/queues/engine.ts'
+import { withQueues } from '../../../src/cli/queue/open.ts'
 import { needsUpgrade } from '../../../src/queue/sqlite/file.ts'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { runSql } from '../dumps.ts'
@@ -88,7 +88,7 @@ for (const name of ['sqlite', 'postgres'] as const)
 describe('the upgrade of a queue file', () => {
   it('is not made by the command line, which may look beside a process of the release', async () => {
     const file = storedFile(release, 'queues/queue.sqlite')
-    await expect(queueEngineFromUrl(file, { make: false })).rejects.toMatchObject({ code: 'tables-outdated' })
+    await expect(withQueues({ url: file }, async () => 0)).rejects.toMatchObject({ code: 'tables-outdated' })
     expect(needsUpgrade(file)).toBe(true)
   })
 

@@ -1,6 +1,6 @@
 /** A step that a database has taken never runs there again. So a change of that step would reach new databases only. */
 import { expect, it } from 'vitest'
-import { lastVersion, type Tables } from '../../../src/connections/steps.ts'
+import { lastVersion, type Tables } from '../../../src/connections/migration-steps.ts'
 import { digestOf } from '../../../src/std/hash.ts'
 import { stored } from './subjects.ts'
 

@@ -1,16 +1,16 @@
 /** All tables that Headrace owns, by engine and subject, and the file in the folder of a release that has them. */
-import type { Tables, TablesByEngine } from '../../../src/connections/steps.ts'
-import { ownTablesIn as ownInMysql } from '../../../src/databases/mysql/tables.ts'
-import { ownTables as ownInPostgres } from '../../../src/databases/postgres/tables.ts'
-import { ownTables as ownInSqlite } from '../../../src/databases/sqlite/tables.ts'
+import type { Tables, TablesByEngine } from '../../../src/connections/migration-steps.ts'
+import { ownTablesIn as ownInMysql } from '../../../src/databases/mysql/system-tables/tables.ts'
+import { ownTables as ownInPostgres } from '../../../src/databases/postgres/system-tables/tables.ts'
+import { ownTables as ownInSqlite } from '../../../src/databases/sqlite/system-tables/tables.ts'
 import { homeTables, sideTables } from '../../../src/home/sqlite/tables.ts'
 import { lockTables as locksInPostgres } from '../../../src/lock/postgres/sql.ts'
 import { lockTables as locksInSqlite } from '../../../src/lock/sqlite/tables.ts'
-import { fenceTables } from '../../../src/lock/tables-contract.ts'
+import { fenceTables } from '../../../src/connections/user-tables/fence.ts'
 import { queueTables as queueInPostgres } from '../../../src/queue/postgres/sql.ts'
 import { queueTables as queueInSqlite } from '../../../src/queue/sqlite/tables.ts'
-import { inboxTables, outboxTables } from '../../../src/queue/tables-contract.ts'
-import { barrierTables, sagaTables } from '../../../src/transaction/tables-contract.ts'
+import { inboxTables, outboxTables } from '../../../src/connections/user-tables/inbox-outbox.ts'
+import { barrierTables, sagaTables } from '../../../src/connections/user-tables/saga-log.ts'
 
 export type Engine = keyof TablesByEngine
 

@@ -1,12 +1,12 @@
 /** Writes into a file what the simulated servers of one history are asked, and what they answer. */
 import '../files/driver.ts'
 import { writeFileSync } from 'node:fs'
-import type { BesideName } from '../beside.ts'
+import type { BesideName } from '../components.ts'
 import type { Layout } from '../databases.ts'
 import { takeOver } from '../globals.ts'
-import type { Heard } from '../postgres/heard.ts'
+import type { Heard } from '../postgres/received.ts'
 
-for (const module of ['pg', '../../../dist/home/postgres/nodes.js', '../../../dist/home/postgres/start.js']) await import(module)
+for (const module of ['pg', '../../../dist/home/postgres/cluster.js', '../../../dist/home/postgres/start.js']) await import(module)
 const [file = '', seed, layout, beside] = process.argv.slice(2)
 takeOver()
 const { history } = await import('../history.ts')

@@ -8,7 +8,7 @@
  * in turn, where the real one locks less.
  */
 import pg from 'pg'
-import type { Heard } from '../postgres/heard.ts'
+import type { Heard } from '../postgres/received.ts'
 
 type Asked = Extract<Heard, { kind: 'asked' }>
 type Answered = Extract<Heard, { kind: 'answered' }>

@@ -5,7 +5,7 @@
  * wire a message is a line of JSON.
  */
 import type { FastifyInstance } from 'fastify'
-import type { Fetch, FetchInit } from '../../../dist/client/exchange.js'
+import type { Fetch, FetchInit } from '../../../dist/client/single-request.js'
 import { type Process, textOf, world } from '../world.ts'
 import { listenAt } from './modules.ts'
 import { failure } from './network.ts'

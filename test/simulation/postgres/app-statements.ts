@@ -1,9 +1,9 @@
-/** What a connection and a start ask first, and the verbs of src/databases/postgres/verbs.ts that the app uses. */
+/** What a connection and a start ask first, and the verbs of src/databases/postgres/methods/methods.ts that the app uses. */
 import { atOnce, done, type Reader, read, rowsOf, whole } from './statement.ts'
 import type { AppTable, Result, Session, Statement, Values } from './contract.ts'
 import { list, type Row, type Value } from './wire.ts'
-import { lastVersion } from '../../../dist/connections/steps.js'
-import { ownTables } from '../../../dist/databases/postgres/tables.js'
+import { lastVersion } from '../../../dist/connections/migration-steps.js'
+import { ownTables } from '../../../dist/databases/postgres/system-tables/tables.js'
 
 const server: Row = { version: 170_000, version_num: 170_000, prepared_max: 64, database: 'sim', account: 'sim' }
 const writable: Row = { standby: false, read_only: false, no_fsync: false }

@@ -1,6 +1,12 @@
 /** The statements of a branch of a transaction over several databases: markers, decisions, epochs, and what is prepared. */
 import { endOlder, holdEpoch } from '../../../dist/databases/postgres/epoch-locks.js'
-import { exchangePart, heldEpochs, markerPart, raisedEpochs, selectMarked } from '../../../dist/databases/postgres/own-tables.js'
+import {
+  exchangePart,
+  heldEpochs,
+  markerPart,
+  raisedEpochs,
+  selectMarked,
+} from '../../../dist/databases/postgres/system-tables/statements.js'
 import { world } from '../world.ts'
 import type { Result, Session, Statement } from './contract.ts'
 import { atOnce, done, know, knowOnce, read, rowsOf, whole } from './statement.ts'

@@ -1,4 +1,4 @@
-/** The statements of src/databases/postgres/table-catalog.ts. No table is altered during a history, so each has one version. */
+/** The statements of src/databases/postgres/catalog/declared-tables.ts. No table is altered during a history, so each has one version. */
 import { versionCheck } from '../../../dist/connections/postgres/errors.js'
 import type { AppTable } from './contract.ts'
 import { atOnce, read, rowsOf } from './statement.ts'

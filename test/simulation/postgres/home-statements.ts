@@ -1,6 +1,6 @@
 /** The statements of src/home/postgres/statements.ts: who owns home, and commands that wait. */
 import * as home from '../../../dist/home/postgres/statements.js'
-import { firstTurns } from '../../../dist/home/postgres/turns.js'
+import { firstTurns } from '../../../dist/home/postgres/table-rotation.js'
 import type { Session } from './contract.ts'
 import { atOnce, done, know, rowsOf, whole } from './statement.ts'
 import { SqlError } from './transaction.ts'

@@ -1,5 +1,5 @@
-/** The statements of src/home/postgres/node-statements.ts: the nodes that share a home. */
-import * as nodes from '../../../dist/home/postgres/node-statements.js'
+/** The statements of src/home/postgres/cluster-statements.ts: the nodes that share a home. */
+import * as nodes from '../../../dist/home/postgres/cluster-statements.js'
 import { stalePlaces } from '../../../dist/home/postgres/statements.js'
 import { world } from '../world.ts'
 import type { Result, Session } from './contract.ts'

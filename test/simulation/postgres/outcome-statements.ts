@@ -1,5 +1,5 @@
 /** The statements of src/home/postgres/outcome-statements.ts. No simulation has tables of version 1, or a segment that is complete. */
-import { firstLocatedTable, outcomeTables } from '../../../dist/databases/postgres/home-tables.js'
+import { firstLocatedTable, outcomeTables } from '../../../dist/databases/postgres/system-tables/home-tables.js'
 import * as home from '../../../dist/home/postgres/outcome-statements.js'
 import type { Session, Values } from './contract.ts'
 import { atOnce, done, know, rowsOf } from './statement.ts'

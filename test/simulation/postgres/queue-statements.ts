@@ -2,9 +2,9 @@
  * The functions of src/queue/postgres/sql.ts, on tables like those beside it. Each
  * call that changes something has its topic for itself until its commit.
  */
-import { queueCalls } from '../../../dist/queue/postgres/calls.js'
+import { queueCalls } from '../../../dist/queue/postgres/statements.js'
 import { leaseOver, queueChannel } from '../../../dist/queue/postgres/sql.js'
-import { lastVersion } from '../../../dist/connections/steps.js'
+import { lastVersion } from '../../../dist/connections/migration-steps.js'
 import { placeSql } from '../../../dist/connections/postgres/shared-tables.js'
 import { queueTables, sharedQueue } from '../../../dist/queue/postgres/sql.js'
 import { allPartitions } from '../../../dist/queue/partition.js'
@@ -350,7 +350,7 @@ const members = (session: Session, topic: unknown, group: unknown): number =>
   session.all('queue_member').filter((row) => row['topic'] === Number(topic) && row['name'] === group && Number(row['ends']) > nowMs())
     .length
 
-/** Of src/queue/postgres/upkeep-sql.ts. */
+/** Of src/queue/postgres/polling-sql.ts. */
 type Question = Record<'ord' | 'topic' | 'partition' | 'epoch' | 'ttl' | 'taken' | 'within', number> & { readonly name: string }
 const questionsOf = ([json]: Values): Question[] => (JSON.parse(String(json)) as Question[]).map((each, n) => ({ ...each, ord: n + 1 }))
 const ofGroup = (session: Session, table: string, { topic, name }: Question): Row[] =>

@@ -5,7 +5,7 @@
 import type { Socket } from '../net/socket.ts'
 import { type Event, world } from '../world.ts'
 import type { Result, Server, Session, Wait } from './contract.ts'
-import type { Heard } from './heard.ts'
+import type { Heard } from './received.ts'
 import type { Lock, Waiter } from './locks.ts'
 import { type Known, known } from './statement.ts'
 import { type Key, type Settings, SqlError, Transaction } from './transaction.ts'

@@ -10,8 +10,8 @@ import { oneOwner } from './one-owner.ts'
 import { order } from './order.ts'
 import { patience } from './patience.ts'
 import type { Command, MakeRule, Rule } from './rule.ts'
-import { sameAnswer } from './same-answer.ts'
-import { told } from './told.ts'
+import { sameAnswer } from './same-response.ts'
+import { told } from './reported.ts'
 import { whole } from './whole.ts'
 
 export const rules: Readonly<Record<string, MakeRule>> = {

@@ -1,5 +1,5 @@
 import { describe, it } from 'vitest'
-import { sagaLogConformance } from '../log-conformance.ts'
+import { sagaLogConformance } from '../../../testing/saga-log-conformance.ts'
 import { MemorySagaStore, memorySagaLog } from './memory.ts'
 
 const store = new MemorySagaStore()

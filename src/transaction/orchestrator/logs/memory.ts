@@ -2,8 +2,8 @@
  * A saga log in memory: for tests of sagas, and for simulations. The store is
  * what survives; each log is a client of it, as a process would have.
  */
-import { checkNames } from '../../../std/bounds.ts'
-import { HeadraceError } from '../../../std/errors.ts'
+import { checkNames } from '../../../std/options/bounds.ts'
+import { HeadraceError } from '../../../std/errors/errors.ts'
 import {
   type ClaimRequest,
   type ListRequest,

@@ -3,8 +3,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { afterAll, describe, expect, it } from 'vitest'
-import { pause } from '../../../std/backoff.ts'
-import { sagaLogConformance } from '../log-conformance.ts'
+import { pause } from '../../../std/async/backoff.ts'
+import { sagaLogConformance } from '../../../testing/saga-log-conformance.ts'
 import { sqliteSagaLog } from './sqlite.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'headrace-test-saga-'))

@@ -9,9 +9,9 @@
  * commands then start runs in their own commit (`enqueueSaga`).
  */
 import type { StatementSyncInstance } from '@photostructure/sqlite'
-import { checkNames, checkWhole } from '../../../std/bounds.ts'
-import { HeadraceError } from '../../../std/errors.ts'
-import { Lifetime } from '../../../std/lifetime.ts'
+import { checkNames, checkWhole } from '../../../std/options/bounds.ts'
+import { HeadraceError } from '../../../std/errors/errors.ts'
+import { Lifetime } from '../../../std/async/lifetime.ts'
 import {
   type ClaimRequest,
   type ListRequest,
@@ -26,11 +26,11 @@ import {
   storedRun,
 } from '../log-contract.ts'
 import { checkFile } from '../../../connections/sqlite/file.ts'
-import { CommitGroups } from '../../../connections/sqlite/groups.ts'
+import { CommitGroups } from '../../../connections/sqlite/group-commit.ts'
 import { SqliteWriter } from '../../../connections/sqlite/writer.ts'
-import { stepsSetUp } from '../../../connections/sqlite/steps.ts'
-import { sagaTables } from '../../tables-contract.ts'
-import { scriptsOf } from '../../../connections/step-scripts.ts'
+import { stepsSetUp } from '../../../connections/sqlite/migration-steps.ts'
+import { sagaTables } from '../../../connections/user-tables/saga-log.ts'
+import { scriptsOf } from '../../../connections/migration-scripts.ts'
 
 export interface SqliteSagaLogOptions {
   /** Path of the file; it is made when it is missing, its folder is not. */

@@ -1,0 +1,30 @@
+/** The key of a command: what orders it. */
+import { HeadraceError } from '../std/errors/errors.ts'
+import { isStorable } from '../std/text/storable-text.ts'
+import { errorMessage } from '../std/errors/thrown.ts'
+import type { AnyCommand, Identity } from './command.ts'
+
+const keyBytesMax = 512
+
+/** What `key()` of the command gives for a checked input. Throws 'key-invalid', and 'handler-failed' when it throws. */
+export function keyOf(command: AnyCommand, value: unknown, from: Identity): string {
+  let key: unknown
+  try {
+    key = command.options.key(value, from)
+  } catch (error) {
+    throw new HeadraceError('handler-failed', `key() of command '${command.name}' failed: ${errorMessage(error)}`, { cause: error })
+  }
+  const text = typeof key === 'number' && Number.isSafeInteger(key) ? String(key) : key
+  if (typeof text !== 'string' || text === '' || Buffer.byteLength(text) > keyBytesMax) {
+    throw new HeadraceError(
+      'key-invalid',
+      `key() of command '${command.name}' returned ${typeof key === 'string' ? `a string of ${Buffer.byteLength(key)} bytes` : String(key)}. It must return a string of 1 to ${keyBytesMax} bytes, or a safe integer.`,
+    )
+  }
+  if (!isStorable(text))
+    throw new HeadraceError(
+      'key-invalid',
+      `key() of command '${command.name}' returned a string with a zero character or an unpaired surrogate: ${JSON.stringify(text)}.`,
+    )
+  return text
+}

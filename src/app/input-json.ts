@@ -1,0 +1,19 @@
+/** An input as JSON text, from code in this process: what callers over HTTP send as a body. */
+import { HeadraceError } from '../std/errors/errors.ts'
+import { jsonDepth } from '../std/json/json-limits.ts'
+import { errorMessage } from '../std/errors/thrown.ts'
+import type { Limits } from './options.ts'
+
+/** Throws 'body-too-deep', 'body-missing' and 'input-invalid'. */
+export function inputText(owner: string, input: unknown, { jsonDepthMax }: Pick<Limits, 'jsonDepthMax'>): string {
+  if (jsonDepth(input, jsonDepthMax) > jsonDepthMax)
+    throw new HeadraceError('body-too-deep', `The input of ${owner} is nested more than ${jsonDepthMax} levels deep.`)
+  let text: string | undefined
+  try {
+    text = JSON.stringify(input)
+  } catch (error) {
+    throw new HeadraceError('input-invalid', `The input of ${owner} cannot be stored as JSON: ${errorMessage(error)}`)
+  }
+  if (text === undefined) throw new HeadraceError('body-missing', `The ${owner} needs an input.`)
+  return text
+}

@@ -1,0 +1,294 @@
+/**
+ * GET /openapi.json: the description of this app (OpenAPI 3.1), made of the
+ * schemas of its commands and queries.
+ *
+ * A schema library that offers the Standard JSON Schema extension
+ * (`schema['~standard'].jsonSchema`) is asked for its schema; where it has
+ * none, or cannot say it in JSON Schema, the description permits anything.
+ */
+import type { StandardJSONSchemaV1, StandardSchemaV1 } from '@standard-schema/spec'
+import { type ErrorCode, errorTable } from '../../std/errors/error-table.ts'
+import type { AnyCommand } from '../command.ts'
+import type { IdentifyOptions } from '../identify.ts'
+import { queryParameters } from './query-parameters.ts'
+import { type AnyQuery, answerTtlMs } from '../query.ts'
+import { parameters, responseHeaders, responses, schemas } from './static-parts.ts'
+
+export type JsonSchema = Record<string, unknown>
+
+/** The schema of what a caller sends, or {} when the library cannot tell. */
+export function inputSchema(schema: StandardSchemaV1): JsonSchema {
+  const standard = schema['~standard'] as StandardSchemaV1.Props & Partial<StandardJSONSchemaV1.Props>
+  try {
+    const { $schema: _dialect, ...described } = standard.jsonSchema?.input({ target: 'draft-2020-12' }) ?? {}
+    return described
+  } catch {
+    return {}
+  }
+}
+
+/** Moves a schema into the document: its own references then start from its new place. */
+function placed(schema: JsonSchema, place: string): JsonSchema {
+  const move = (value: unknown): unknown => {
+    if (Array.isArray(value)) return value.map(move)
+    if (typeof value !== 'object' || value === null) return value
+    return Object.fromEntries(
+      Object.entries(value).map(([key, child]) => [
+        key,
+        key === '$ref' && typeof child === 'string' && (child === '#' || child.startsWith('#/'))
+          ? `${place}${child.slice(1)}`
+          : move(child),
+      ]),
+    )
+  }
+  return move(schema) as JsonSchema
+}
+
+const ref = (kind: 'schemas' | 'parameters' | 'headers' | 'responses', name: string): JsonSchema => ({
+  $ref: `#/components/${kind}/${name}`,
+})
+
+function rateHeaders(codes: readonly ErrorCode[]): JsonSchema {
+  return codes.includes('rate-limited')
+    ? { 'RateLimit-Policy': ref('headers', 'RateLimitPolicy'), RateLimit: ref('headers', 'RateLimit') }
+    : {}
+}
+
+function problems(...codes: readonly ErrorCode[]): Record<string, JsonSchema> {
+  const byStatus = new Map<number, ErrorCode[]>()
+  for (const code of codes) byStatus.set(errorTable[code].status, [...(byStatus.get(errorTable[code].status) ?? []), code])
+  return Object.fromEntries(
+    [...byStatus].map(([status, of]) => [
+      String(status),
+      {
+        description: of.map((code) => `\`${code}\`: ${errorTable[code].title}.`).join(' '),
+        ...(status === 429 || status === 503 ? { headers: { 'Retry-After': ref('headers', 'RetryAfter'), ...rateHeaders(of) } } : {}),
+        content: { 'application/problem+json': { schema: ref('schemas', 'Problem') } },
+      },
+    ]),
+  )
+}
+
+/** What the routes have in common that know their caller. */
+interface Guard {
+  /** Each of the header fields that tell who is calling; how they go together only the app knows. */
+  readonly security: { readonly security?: readonly JsonSchema[] }
+  readonly codes: readonly ErrorCode[]
+}
+
+function guardOf({ identify }: DescribedApp): Guard {
+  if (identify === null) return { security: {}, codes: [] }
+  return {
+    security: { security: identify.headers.map((name) => ({ [name]: [] })) },
+    codes: ['caller-unknown', 'caller-refused', 'identify-failed'],
+  }
+}
+
+/** The codes that handlers reject with are known to the compiler alone, so these are not all. */
+function outcomeResponse(rejections: readonly string[]): JsonSchema {
+  if (rejections.length === 0) return ref('responses', 'Outcome')
+  const codes = rejections.map((code) => `\`${code}\``).join(', ')
+  const description = `${responses.shared.Outcome.description} Rejection codes include: ${codes}.`
+  return { ...ref('responses', 'Outcome'), description }
+}
+
+function commandPath(command: AnyCommand, { security, codes }: Guard): JsonSchema {
+  const input = `${command.name}.input`
+  const failed = responses.failed
+  const rejections = [...new Set(Object.values(command.options.constraints ?? {}))]
+  return {
+    post: {
+      operationId: command.name,
+      summary: command.options.summary ?? `Submit the command ${command.name}`,
+      tags: ['commands'],
+      ...security,
+      ...(rejections.length === 0 ? {} : { 'x-headrace-rejections': rejections }),
+      parameters: [ref('parameters', 'IdempotencyKey'), ref('parameters', 'Prefer')],
+      requestBody: {
+        required: true,
+        content: {
+          'application/json': { schema: ref('schemas', input) },
+          'application/x-ndjson': { schema: ref('schemas', `${command.name}.line`) },
+        },
+      },
+      responses: {
+        200: outcomeResponse(rejections),
+        202: ref('responses', 'Pending'),
+        ...problems(
+          'body-not-json',
+          'body-too-deep',
+          'body-forbidden-key',
+          'body-missing',
+          'input-invalid',
+          'id-missing',
+          'id-invalid',
+          'key-invalid',
+          'request-timeout',
+          'body-too-large',
+          'media-type-unsupported',
+          'id-reused',
+          'headers-too-large',
+          'overloaded',
+          'rate-limited',
+          'streams-full',
+          'queue-full',
+          'queue-slow',
+          'key-blocked',
+          'stopping',
+          'not-ready',
+          'storage-failed',
+          'outcome-unknown',
+          ...codes,
+        ),
+        500: failed,
+      },
+    },
+  }
+}
+
+function lineSchema(command: AnyCommand): JsonSchema {
+  return {
+    type: 'object',
+    description:
+      'One line of a bulk request. The response has one line per request line, in the same order: the outcome document, a pending document, or a problem document with `line`.',
+    required: ['id', 'input'],
+    properties: {
+      id: { type: 'string', minLength: 1, maxLength: 128, pattern: '^[\\x21-\\x7e]+$' },
+      input: ref('schemas', `${command.name}.input`),
+    },
+  }
+}
+
+function queryPath(query: AnyQuery, { security, codes }: Guard): JsonSchema {
+  const schema = placed(inputSchema(query.definition.input), `#/components/schemas/${query.name}.input`)
+  return {
+    get: {
+      operationId: query.name,
+      summary: query.definition.summary ?? `Run the query ${query.name}`,
+      tags: ['queries'],
+      ...security,
+      // For programs that compare what a cache does with what it should do.
+      ...(query.definition.key === undefined ? {} : { 'x-headrace-cache': { ttlMs: query.definition.ttlMs ?? answerTtlMs } }),
+      parameters: queryParameters(schema),
+      responses: {
+        200: { description: 'The query result.', content: { 'application/json': { schema: {} } } },
+        ...problems(
+          'input-invalid',
+          'parameter-invalid',
+          'body-not-json',
+          'body-too-deep',
+          'body-forbidden-key',
+          'headers-too-large',
+          'overloaded',
+          'query-failed',
+          'not-ready',
+          'query-timeout',
+          ...codes,
+        ),
+      },
+    },
+  }
+}
+
+const outcomePath = ({ security, codes }: Guard): JsonSchema => ({
+  get: {
+    operationId: 'getOutcome',
+    summary:
+      'The outcome of a command. With `Accept: text/event-stream`, the server waits for the outcome and sends it as the event `outcome`.',
+    tags: ['outcomes'],
+    ...security,
+    parameters: [
+      { name: 'command', in: 'path', required: true, schema: { type: 'string' } },
+      { name: 'id', in: 'path', required: true, description: 'The Idempotency-Key, percent-encoded.', schema: { type: 'string' } },
+    ],
+    responses: {
+      200: ref('responses', 'StoredOutcome'),
+      202: ref('responses', 'Pending'),
+      ...problems('id-invalid', 'outcome-missing', 'streams-full', 'stopping', ...codes),
+    },
+  },
+})
+
+const plainRoutes = {
+  '/livez': {
+    get: {
+      operationId: 'livez',
+      summary: 'Whether the process is alive.',
+      tags: ['health'],
+      responses: { 200: { description: 'The process is alive.' }, ...problems('not-ready') },
+    },
+  },
+  '/readyz': {
+    get: {
+      operationId: 'readyz',
+      summary: 'Whether the node accepts commands.',
+      tags: ['health'],
+      responses: { 200: { description: 'The node accepts commands.' }, ...problems('not-ready', 'stopping') },
+    },
+  },
+  '/metrics': {
+    get: {
+      operationId: 'metrics',
+      summary: 'Metrics for Prometheus.',
+      tags: ['health'],
+      responses: { 200: { description: 'Text exposition format.', content: { 'text/plain': { schema: { type: 'string' } } } } },
+    },
+  },
+}
+
+/** The text of a description, for a server whose probes and metrics are on another port. */
+export function withoutHealth(text: string): string {
+  const document = JSON.parse(text) as { readonly paths: object }
+  const paths = Object.entries(document.paths).filter(([path]) => !Object.hasOwn(plainRoutes, path))
+  return JSON.stringify({ ...document, paths: Object.fromEntries(paths) })
+}
+
+export interface DescribedApp {
+  readonly name: string
+  readonly commands: ReadonlyMap<string, AnyCommand>
+  readonly queries: ReadonlyMap<string, AnyQuery>
+  readonly identify: Pick<IdentifyOptions, 'headers'> | null
+}
+
+/** The whole description, as a document; paths lie under `prefix`. */
+export function describeApp(app: DescribedApp, prefix: string): JsonSchema {
+  const commands = [...app.commands.values()]
+  const queries = [...app.queries.values()]
+  const guard = guardOf(app)
+  const inputs = [
+    ...commands.map((command) => ({ name: command.name, schema: command.options.input })),
+    ...queries.map((query) => ({ name: query.name, schema: query.definition.input })),
+  ]
+  return {
+    openapi: '3.1.0',
+    info: {
+      title: app.name,
+      version: '1',
+      description:
+        'Every accepted write is applied once, in order per key, in all of its databases or in none. Errors are problem details (RFC 9457) with a stable `code`.',
+    },
+    servers: [{ url: prefix === '' ? '/' : prefix }],
+    tags: [{ name: 'commands' }, { name: 'queries' }, { name: 'outcomes' }, { name: 'health' }],
+    paths: {
+      ...Object.fromEntries(commands.map((command) => [`/commands/${command.name}`, commandPath(command, guard)])),
+      ...Object.fromEntries(queries.map((query) => [`/queries/${query.name}`, queryPath(query, guard)])),
+      '/outcomes/{command}/{id}': outcomePath(guard),
+      ...plainRoutes,
+    },
+    components: {
+      schemas: {
+        ...schemas,
+        ...Object.fromEntries(
+          inputs.map(({ name, schema }) => [`${name}.input`, placed(inputSchema(schema), `#/components/schemas/${name}.input`)]),
+        ),
+        ...Object.fromEntries(commands.map((command) => [`${command.name}.line`, lineSchema(command)])),
+      },
+      parameters,
+      headers: responseHeaders,
+      responses: responses.shared,
+      ...(app.identify === null
+        ? {}
+        : { securitySchemes: Object.fromEntries(app.identify.headers.map((name) => [name, { type: 'apiKey', in: 'header', name }])) }),
+    },
+  }
+}

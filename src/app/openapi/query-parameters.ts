@@ -1,0 +1,39 @@
+/** The parameters of a query in the OpenAPI description, as `edge/routes/query-input.ts` reads them. */
+import { fieldOf } from '../../std/errors/thrown.ts'
+
+const asJson = (schema: unknown) => ({ content: { 'application/json': { schema } } })
+
+/** `schema` is the JSON Schema of the input. */
+export function queryParameters(schema: Readonly<Record<string, unknown>>): object[] {
+  const { properties, required } = schema
+  if (typeof properties !== 'object' || properties === null)
+    return schema['type'] === undefined || schema['type'] === 'object'
+      ? []
+      : [{ name: '$input', in: 'query', required: false, description: 'The whole input, as JSON.', ...asJson(schema) }]
+  const fields = Object.entries(properties).map(([name, of]: [string, unknown]) => {
+    const type = fieldOf(of, 'type')
+    return { name, of, type, memberType: type === 'array' ? fieldOf(fieldOf(of, 'items'), 'type') : type }
+  })
+  const naming = (name: string, description: string, some: typeof fields): object[] => {
+    const names = { type: 'array', items: { type: 'string', enum: some.map((field) => field.name) } }
+    return some.length === 0 ? [] : [{ name, in: 'query', required: false, description, explode: false, schema: names }]
+  }
+  return [
+    ...fields.map(({ name, of, type }) => ({
+      name,
+      in: 'query',
+      required: Array.isArray(required) && required.includes(name),
+      ...(type === 'object' ? asJson(of) : { schema: of }),
+    })),
+    ...naming(
+      '$json',
+      'The parameters whose values are JSON, such as numbers. All other parameters are strings. A parameter that is listed here but not sent is null.',
+      fields.filter(({ memberType }) => memberType !== 'string'),
+    ),
+    ...naming(
+      '$list',
+      'The parameters that are lists, even if they are sent only once or not at all.',
+      fields.filter(({ type }) => type === 'array' || type === undefined),
+    ),
+  ]
+}

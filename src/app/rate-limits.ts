@@ -1,0 +1,39 @@
+/** How often commands may come: rates of an app, or of one of its commands. The owner counts them (`owner/admission/rate-limiter.ts`). */
+import { checkNames, checkWhole } from '../std/options/bounds.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+
+/** So many commands in so many seconds: all of them at once, or one after the other. */
+export interface Rate {
+  readonly commands: number
+  readonly seconds: number
+}
+
+export interface Rates {
+  /** For each tenant. */
+  readonly tenant?: Rate | undefined
+  /** For each key of commands. */
+  readonly key?: Rate | undefined
+}
+
+const commandsMax = 1_000_000
+/** A day. */
+const secondsMax = 86_400
+
+/** Throws 'option-unknown' and 'option-invalid'. */
+export function checkRates(owner: string, rates: Rates | undefined): void {
+  if (rates === undefined) return
+  const example = `{ tenant: { commands: 100, seconds: 1 } }`
+  const refuse = (what: string): never => {
+    throw new HeadraceError('option-invalid', `${what} must be an object, such as ${example}.`)
+  }
+  if (typeof rates !== 'object' || rates === null) refuse(`rates of ${owner}`)
+  checkNames(`rates of ${owner}`, rates, ['tenant', 'key'])
+  for (const [name, rate] of Object.entries(rates) as [string, Rate | undefined][]) {
+    if (rate === undefined) continue
+    const full = `rates.${name} of ${owner}`
+    if (typeof rate !== 'object' || rate === null) refuse(full)
+    checkNames(full, rate, ['commands', 'seconds'])
+    checkWhole(`commands in ${full}`, rate.commands, 1, commandsMax)
+    checkWhole(`seconds in ${full}`, rate.seconds, 1, secondsMax)
+  }
+}

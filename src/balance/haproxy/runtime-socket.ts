@@ -1,0 +1,102 @@
+/**
+ * The runtime socket of HAProxy: one line of commands goes in, their answers
+ * come out. https://docs.haproxy.org/2.6/management.html#9.3
+ */
+import { connect } from 'node:net'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { errorMessage } from '../../std/errors/thrown.ts'
+import { lastPrefix } from './configuration.ts'
+
+/** Longest wait for an answer, in milliseconds. */
+const answerTimeoutMs = 5_000
+
+/** A server line of the backend: a place that a node can take. */
+export interface Slot {
+  readonly name: string
+  readonly host: string
+  readonly port: number
+  /** Where its checks go; null for what was never set, and is that of the server. */
+  readonly check: { readonly host: string | null; readonly port: number | null }
+  readonly weight: number
+  readonly state: 'ready' | 'drain' | 'maint'
+}
+
+/** Bits of srv_admin_state: what a person or this program has set, beside what the configuration began with. */
+const maintenance = 0x01 | 0x02 | 0x20
+const draining = 0x08 | 0x10
+
+export class Runtime {
+  readonly #path: string
+  readonly #backend: string
+
+  constructor(path: string, backend: string) {
+    this.#path = path
+    this.#backend = backend
+  }
+
+  /** Every slot, as it is at this moment. Throws 'balancer-refused' when there is no such backend. */
+  async slots(): Promise<Slot[]> {
+    const answer = await this.#send(`show servers state ${this.#backend}`)
+    const [, names, ...rows] = answer.trim().split('\n')
+    if (!names?.startsWith('# be_id')) {
+      throw new HeadraceError(
+        'balancer-refused',
+        answer.includes('find backend')
+          ? `HAProxy at ${this.#path} has no backend '${this.#backend}'. headrace balance --with haproxy --print shows a configuration with this backend.`
+          : `HAProxy at ${this.#path} did not list its servers: ${answer.trim()}`,
+      )
+    }
+    const columns = names.slice(2).split(' ')
+    const all = rows.map((row) => {
+      const values = row.split(' ')
+      const value = (column: string): string => values[columns.indexOf(column)] ?? ''
+      const admin = Number(value('srv_admin_state'))
+      return {
+        name: value('srv_name'),
+        host: value('srv_addr'),
+        port: Number(value('srv_port')),
+        // HAProxy before 2.4 has no address for checks.
+        check: { host: value('srv_check_addr').replace(/^-$/, '') || null, port: Number(value('srv_check_port')) || null },
+        weight: Number(value('srv_uweight')),
+        state: admin & maintenance ? 'maint' : admin & draining ? 'drain' : 'ready',
+      } as const
+    })
+    return all.filter(({ name }) => !name.startsWith(lastPrefix))
+  }
+
+  /** Sets servers, and those that stand in for them: `n3 state drain`. Throws 'balancer-refused' when the socket may not. */
+  async set(changes: readonly string[]): Promise<void> {
+    const both = changes.flatMap((change) => (/^n\d+ (?!check-)/.test(change) ? [change, lastPrefix + change.slice(1)] : [change]))
+    const answer = await this.#send(both.map((change) => `set server ${this.#backend}/${change}`).join('; '))
+    if (answer.includes('Permission denied')) {
+      throw new HeadraceError(
+        'balancer-refused',
+        `The HAProxy socket ${this.#path} is not allowed to change servers. Set its level to admin: stats socket ${this.#path} level admin`,
+      )
+    }
+  }
+
+  #send(line: string): Promise<string> {
+    return new Promise((resolve, reject) => {
+      let answer = ''
+      const socket = connect(this.#path, () => socket.write(`${line}\n`))
+      const fail = (why: string): void => {
+        socket.destroy()
+        reject(new HeadraceError('balancer-unreachable', `Cannot reach HAProxy at ${this.#path}: ${why}.`))
+      }
+      socket.setTimeout(answerTimeoutMs, () => fail(`no answer in ${answerTimeoutMs} ms`))
+      socket.setEncoding('utf8').on('data', (text: string) => {
+        answer += text
+      })
+      socket.once('error', (error: NodeJS.ErrnoException) => fail(reasons[error.code ?? ''] ?? errorMessage(error)))
+      socket.once('end', () => resolve(answer))
+    })
+  }
+}
+
+const reasons: Readonly<Record<string, string>> = {
+  ENOENT: 'there is no such socket',
+  ECONNREFUSED: 'nothing listens there',
+  EACCES: 'this user may not open the socket',
+  ENOTSOCK: 'it is not a socket',
+}

@@ -1,0 +1,86 @@
+/**
+ * Whom a publisher waits for. A wait is over when every node that holds trust
+ * has said that it applied the message, or its trust has run out: then it has
+ * either seen the message or stopped trusting its L1.
+ *
+ * While an epoch is younger than the trust may be, there can be nodes that are
+ * not in its list: then as many nodes must answer as have heard the message.
+ */
+import { type Deferred, deferred } from '../../std/async/deferred.ts'
+import type { Lifetime } from '../../std/async/lifetime.ts'
+
+const sweepMs = 10
+
+interface Wait {
+  readonly epoch: string
+  readonly number: number
+  /** Node → the moment its trust is over. */
+  readonly nodes: Map<string, number>
+  /** Answers still needed from nodes whether or not they are in the list, until `unlistedUntil`. */
+  readonly unlisted: { readonly needed: number; readonly until: number; readonly heard: Set<string> }
+  readonly done: Deferred<void>
+}
+
+export class BusWaits {
+  readonly #waits = new Set<Wait>()
+  /** The last message that each node has applied: an answer may overtake that of the server. Numbers begin anew with an epoch. */
+  readonly #applied = new Map<string, { readonly epoch: string; readonly number: number }>()
+  readonly #life: Lifetime
+  #stopSweeping: (() => void) | null = null
+
+  constructor(life: Lifetime) {
+    this.#life = life
+  }
+
+  /** Resolves when the wait is over. Rejects when the bus is closed before: other nodes may still serve the old value. */
+  until(
+    epoch: string,
+    number: number,
+    nodes: ReadonlyMap<string, number>,
+    unlisted: { readonly needed: number; readonly until: number },
+  ): Promise<void> {
+    const heard = new Set<string>()
+    for (const [node, applied] of this.#applied) {
+      if (applied.epoch === epoch && applied.number >= number) heard.add(node)
+      // Of no use to later messages either, and its node may be gone for good.
+      else this.#applied.delete(node)
+    }
+    const open = new Map([...nodes].filter(([node]) => !heard.has(node)))
+    const wait: Wait = { epoch, number, nodes: open, unlisted: { ...unlisted, heard }, done: deferred() }
+    if (isOver(wait, performance.now())) return Promise.resolve()
+    this.#waits.add(wait)
+    this.#stopSweeping ??= this.#life.every(sweepMs, 'busy', () => this.#sweep())
+    return this.#life.during(wait.done.promise)
+  }
+
+  applied(epoch: string, node: string, number: number): void {
+    const last = this.#applied.get(node)
+    if (last?.epoch === epoch && last.number >= number) return
+    this.#applied.set(node, { epoch, number })
+    for (const wait of this.#waits) {
+      if (wait.epoch !== epoch || wait.number > number) continue
+      wait.nodes.delete(node)
+      wait.unlisted.heard.add(node)
+    }
+    this.#sweep()
+  }
+
+  #sweep(): void {
+    const now = performance.now()
+    for (const wait of this.#waits) {
+      for (const [node, trustUntil] of wait.nodes) {
+        if (trustUntil <= now) wait.nodes.delete(node)
+      }
+      if (!isOver(wait, now)) continue
+      this.#waits.delete(wait)
+      wait.done.resolve()
+    }
+    if (this.#waits.size > 0) return
+    this.#stopSweeping?.()
+    this.#stopSweeping = null
+  }
+}
+
+function isOver({ nodes, unlisted }: Wait, now: number): boolean {
+  return nodes.size === 0 && (unlisted.heard.size >= unlisted.needed || unlisted.until <= now)
+}

@@ -1,0 +1,83 @@
+/** What the namespaces of one cache share: the room of L1, the limits, the clock and the counts. */
+import type { CacheBus } from './contract.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { Lifetime } from '../std/async/lifetime.ts'
+import { Deadlines } from './loading/deadlines.ts'
+import type { Entry } from './l1/entry.ts'
+import { HitClock } from './l1/coarse-clock.ts'
+import { HotKeys } from './hot-keys.ts'
+import { type CacheOptions, type Limits, resolveLimits } from './options.ts'
+import { S3Fifo } from './l1/s3-fifo.ts'
+import { newStats } from './stats.ts'
+
+export class Core {
+  readonly name: string
+  readonly limits: Limits
+  readonly stats = newStats()
+  readonly now: () => number
+  /** For hits: cheaper, and good to a turn of the event loop. */
+  readonly hitNow: () => number
+  readonly random: () => number
+  readonly l1: boolean
+  readonly bus: CacheBus | null
+  /** True when L1 may be used only while the bus is in touch. */
+  readonly bypass: boolean
+  readonly pool: S3Fifo<Entry>
+  readonly hot: HotKeys | null
+  readonly deadlines = new Deadlines()
+  readonly life = new Lifetime(() => this.closedError())
+
+  constructor(options: CacheOptions) {
+    this.limits = resolveLimits(options)
+    this.name = options.name ?? 'cache'
+    this.l1 = options.l1 ?? true
+    this.bus = options.bus ?? null
+    this.bypass = this.bus !== null && options.whenBusLost === 'bypass'
+    this.now = options.now ?? (() => performance.now())
+    const hitClock = new HitClock(this.now)
+    // A clock that was handed in is asked each time.
+    this.hitNow = options.now !== undefined ? this.now : () => hitClock.now()
+    this.random = options.random ?? Math.random
+    this.hot = this.limits.hotKeysMax === 0 ? null : new HotKeys(this.limits.hotKeysMax)
+    this.pool = new S3Fifo({ bytesMax: this.limits.bytesMax, entriesMax: this.limits.entriesMax }, (entry) => {
+      this.stats.evictions++
+      entry.index.delete(entry.key)
+    })
+  }
+
+  closedError(): HeadraceError {
+    return new HeadraceError('cache-closed', `The cache '${this.name}' is closed.`)
+  }
+
+  /** Whether no message of the bus can have been missed. */
+  busInTouch(): boolean {
+    return this.bus !== null && performance.now() < this.bus.trustedUntil()
+  }
+
+  /** Whether what this process knows may be trusted now: L1, the loads under way, the eras. */
+  trusted(): boolean {
+    return !this.bypass || this.busInTouch()
+  }
+
+  /** Refuses a load or a wait past its bound. */
+  admit(starts: boolean): HeadraceError | null {
+    if (this.life.isOver) return this.closedError()
+    const { waitersMax } = this.limits
+    const refused = starts ? this.admitLoad() : null
+    if (refused !== null) return refused
+    if (this.stats.waiting >= waitersMax)
+      return new HeadraceError('cache-busy', `The cache '${this.name}' already has ${waitersMax} gets waiting for loads (waitersMax).`, {
+        retryAfterMs: 1_000,
+      })
+    return null
+  }
+
+  /** Refuses a load past its bound. */
+  admitLoad(): HeadraceError | null {
+    const { loadsMax } = this.limits
+    if (this.stats.loading < loadsMax) return null
+    return new HeadraceError('cache-busy', `The cache '${this.name}' already has ${loadsMax} loads in progress (loadsMax).`, {
+      retryAfterMs: 1_000,
+    })
+  }
+}

@@ -1,0 +1,107 @@
+/** Warm-up: loads keys before they are asked for, a few at a time, and says how far it is. */
+import { checkNames } from '../std/options/bounds.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { pause } from '../std/async/backoff.ts'
+import { detach } from '../std/async/detach.ts'
+import { Lifetime } from '../std/async/lifetime.ts'
+import { aborted, unless } from '../std/async/timeout.ts'
+import type { Core } from './shared-state.ts'
+
+export interface WarmProgress {
+  readonly done: number
+  readonly failed: number
+  /** How many keys there are, when the source tells. */
+  readonly total: number | null
+  readonly perSecond: number
+}
+
+export interface WarmOptions {
+  /** Loads at once. Default: 8. */
+  readonly concurrency?: number | undefined
+  /** Keys per second at most, to spare the database. Default: no limit. */
+  readonly perSecondMax?: number | undefined
+  readonly onProgress?: ((progress: WarmProgress) => void) | undefined
+  readonly signal?: AbortSignal | undefined
+}
+
+export interface WarmReport extends WarmProgress {
+  /** The first errors, by key. */
+  readonly errors: readonly { readonly key: string; readonly error: unknown }[]
+  readonly ms: number
+}
+
+const errorsMax = 10
+const concurrencyMax = 1_000
+
+/**
+ * Loads all keys of the source. Keys that fail are counted, and do not stop it; an aborted
+ * signal and `close()` do. When the source or `onProgress` throws, it stops and rejects with that.
+ */
+export async function warm(
+  get: (key: string, signal: AbortSignal) => Promise<unknown>,
+  keys: Iterable<string> | AsyncIterable<string>,
+  options: WarmOptions,
+  core: Pick<Core, 'now' | 'life'>,
+): Promise<WarmReport> {
+  checkNames('warm()', options, ['concurrency', 'perSecondMax', 'onProgress', 'signal'])
+  const { concurrency = 8, perSecondMax = Number.POSITIVE_INFINITY, onProgress, signal } = options
+  if (!Number.isSafeInteger(concurrency) || concurrency < 1 || concurrency > concurrencyMax) {
+    throw new HeadraceError('option-invalid', `concurrency must be a whole number from 1 to ${concurrencyMax}, not ${String(concurrency)}.`)
+  }
+  if (!(perSecondMax > 0)) throw new HeadraceError('option-invalid', `perSecondMax must be above 0, not ${String(perSecondMax)}.`)
+  core.life.check()
+  const began = core.now()
+  const total = Array.isArray(keys) ? keys.length : keys instanceof Set || keys instanceof Map ? keys.size : null
+  const errors: { key: string; error: unknown }[] = []
+  let taken = 0
+  let done = 0
+  let failed = 0
+  const progress = (): WarmProgress => ({
+    done,
+    failed,
+    total,
+    perSecond: Math.round((done + failed) / Math.max((core.now() - began) / 1_000, 0.001)),
+  })
+
+  const source = Symbol.asyncIterator in keys ? keys[Symbol.asyncIterator]() : keys[Symbol.iterator]()
+  const run = new Lifetime()
+  const stop = (): void => run.end()
+  const thrown: unknown[] = []
+  let isReading = false
+  const worker = async (): Promise<void> => {
+    while (!run.isOver) {
+      const next = await unless(Promise.resolve(source.next()), run.signal)
+      if (next === aborted) isReading = true
+      if (next === aborted || next.done === true) return
+      const dueMs = began + (taken++ / perSecondMax) * 1_000 - core.now()
+      if (dueMs > 1) await pause(dueMs, run.signal)
+      if (run.isOver) return
+      try {
+        await get(next.value, run.signal)
+        done++
+      } catch (error) {
+        failed++
+        if (errors.length < errorsMax) errors.push({ key: next.value, error })
+      }
+      onProgress?.(progress())
+    }
+  }
+  const fail = (error: unknown): void => {
+    thrown.push(error)
+    stop()
+  }
+  const forget = core.life.atClose(stop)
+  if (signal?.aborted === true) stop()
+  signal?.addEventListener('abort', stop)
+  await Promise.all(Array.from({ length: concurrency }, () => worker().catch(fail)))
+  signal?.removeEventListener('abort', stop)
+  forget()
+  if (run.isOver) {
+    const closing = (async () => source.return?.())().catch(fail)
+    // A generator ends only after the read that it is in, and that may hang.
+    if (isReading) detach(closing)
+    else await closing
+  }
+  if (thrown.length > 0) throw thrown[0]
+  return { ...progress(), errors, ms: core.now() - began }
+}

@@ -1,0 +1,78 @@
+/** `headrace backup`: copies an app whose databases are SQLite files, whole, while it runs. */
+import { existsSync, readdirSync } from 'node:fs'
+import { constants, getPriority, setPriority } from 'node:os'
+import type { Command } from 'commander'
+import { formatBytes, pluralize } from '../../std/text/format.ts'
+import { act } from '../shell/action.ts'
+import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
+import { dataOption } from '../shell/flags.ts'
+import { homeFile } from '../shell/home-reader.ts'
+import { withCopyProgress } from '../shell/progress.ts'
+import { table, type Terminal } from '../shell/terminal.ts'
+import { shellOperand } from '../../std/text/shell-quoting.ts'
+
+const help = `
+Copies all of the app's SQLite files, including home, into a new directory as
+one consistent backup, and verifies the copy. Progress is printed to stderr.
+
+The app can keep running and applying commands. During the backup its disk is
+busier, and its WAL files grow until the copy is complete.
+
+Run the backup as the user that runs the app. Only that user can read the copy.
+A killed backup leaves a directory FOLDER.unfinished-…, which you can delete.
+
+Examples:
+  headrace backup backups/monday
+  headrace backup backups/$(date +%F) --data /var/lib/shop
+${exitCodesHelp}`
+
+export function addBackup(program: Command): void {
+  program
+    .command('backup')
+    .description("make a consistent copy of an app's SQLite files while the app runs")
+    .argument('<folder>', 'a new directory for the backup')
+    .addOption(dataOption("the app's data directory, or its home file"))
+    .option('--json', 'print a summary of the backup as one JSON object')
+    .addHelpText('after', help)
+    .action(act<{ readonly data: string }>(async ({ terminal, options, words: [folder = ''] }) => backUp(terminal, options.data, folder)))
+}
+
+async function backUp(terminal: Terminal, dataDir: string, folder: string): Promise<number> {
+  if (existsSync(folder) && readdirSync(folder).length > 0)
+    throw new CliError(exitCodes.usage, 'folder-taken', `The folder ${folder} is not empty.`, 'Give each backup a folder of its own.')
+  const home = await homeFile(dataDir)
+  const { copyApp, placesOf } = await import('../../home/sqlite/backup/backup.ts')
+  const servers = placesOf(home).flatMap(({ name, file }) => (file === null ? [name] : []))
+  if (servers.length > 0)
+    throw new CliError(
+      exitCodes.failed,
+      'backup-incomplete',
+      `The app has databases on servers (${servers.join(', ')}), so a copy of its files would not be a consistent backup.`,
+      'Stop the app, copy its files and back up its servers, then start it again.',
+    )
+  const { files, counts, queue } = await withCopyProgress(terminal, (onProgress) =>
+    copyApp(home, folder, (progress) => {
+      if (progress.phase === 'completing') giveWay()
+      onProgress(progress)
+    }),
+  )
+  const { outcomes, waiting, dead } = counts
+  terminal.document({ folder, files, outcomes, waiting, dead, queue })
+  for (const line of table(files.map(({ name, bytes: size }) => [name, formatBytes(size)]))) terminal.print(line)
+  terminal.print()
+  terminal.print(
+    `${terminal.style('green', 'Copied and checked')}: ${pluralize(outcomes, 'outcome')}, ${pluralize(waiting, 'waiting command')}, ${pluralize(dead, 'dead letter')}.`,
+  )
+  if (queue !== null) terminal.note(`The backup does not include the commands waiting in the queue (${queue}).`)
+  terminal.print(`Restore it with: headrace restore ${shellOperand(folder)}`)
+  return exitCodes.ok
+}
+
+/** Sums and checks would take two processors from the app. Not before: copying mostly waits for the disk, and the logs grow until it is done. */
+function giveWay(): void {
+  try {
+    setPriority(Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL))
+  } catch {
+    // A sandbox may forbid it, and the backup is as good.
+  }
+}

@@ -1,0 +1,160 @@
+/** `headrace balance`: HAProxy or nginx in front of the nodes of an app, following them as they come and go. */
+import { type Command, InvalidArgumentError, Option } from 'commander'
+import type { Algorithm } from '../../balance/contract.ts'
+import type { BalanceOptions } from '../../balance/start.ts'
+import { aborted, late, unless, within } from '../../std/async/timeout.ts'
+import { act } from '../shell/action.ts'
+import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
+import { address, wholeNumber } from '../shell/flags.ts'
+import { noteTrouble, table, type Terminal } from '../shell/terminal.ts'
+
+interface Flags {
+  readonly with: BalanceOptions['program']
+  readonly node?: readonly string[]
+  readonly adminToken?: string
+  readonly host: string
+  readonly port: number
+  readonly algorithm: Algorithm
+  readonly weight?: Readonly<Record<string, number>>
+  readonly name: string
+  readonly socket?: string
+  readonly include?: string
+  readonly config?: string
+  readonly print?: boolean
+}
+
+/** Longest wait for a start that a signal has met, in milliseconds. The program ends with this process in any case. */
+const startEndMsMax = 3_000
+
+const help = `
+Specify at least one node. Each node reports the addresses of the other nodes,
+and nodes that join later are found automatically. If the nodes run on other
+machines or as another user, pass their --admin-token.
+
+By default, this command starts the balancer, and the two exit together. It can
+also update a balancer that is already running:
+  HAProxy  through its runtime socket (--socket), which needs 'level admin'
+  nginx    through a file that its http section includes (--include)
+--print shows a configuration for either balancer.
+
+Examples:
+  headrace balance --node http://10.0.0.5:8080 --host 0.0.0.0 --port 80
+  headrace balance --with nginx --node :8081 --node :8082
+  headrace balance --node :8081 --algorithm hash:X-Tenant
+  headrace balance --node :8081 --socket /run/haproxy/admin.sock
+  headrace balance --node :8081 --with nginx \\
+    --include /etc/nginx/headrace-nodes.conf
+  headrace balance --node :8081 --print >haproxy.cfg
+${exitCodesHelp}`
+
+export function addBalance(program: Command): void {
+  program
+    .command('balance')
+    .description("put HAProxy or nginx in front of an app's nodes, and keep its node list current")
+    .addOption(new Option('--with <program>', 'the balancer').choices(['haproxy', 'nginx']).default('haproxy'))
+    .addOption(new Option('--node <address>', 'address of a node; may be repeated').argParser(nodeAddress))
+    .addOption(new Option('--admin-token <token>', 'the admin token that the nodes were started with').env('HEADRACE_ADMIN_TOKEN'))
+    .option('--host <address>', 'address to listen on; 0.0.0.0 for all addresses', '127.0.0.1')
+    .option('--port <n>', 'the TCP port', wholeNumber(1, 65_535), 8000)
+    .addOption(
+      new Option('--algorithm <name>', 'balancing algorithm: least-connections, round-robin, or hash:HEADER for caches')
+        .argParser(algorithm)
+        .default('least-connections'),
+    )
+    .addOption(new Option('--weight <node=n>', 'relative weight of a node, such as 10.0.0.5:8080=3; may be repeated').argParser(weight))
+    .addOption(new Option('--name <name>', 'name of the backend or upstream').argParser(backendName).default('headrace'))
+    .addOption(new Option('--socket <path>', 'update a running HAProxy through this runtime socket').conflicts('include'))
+    .option('--include <file>', 'update a running nginx that includes this file')
+    .option('--config <file>', 'configuration file of the running nginx, if not the default')
+    .option('--print', 'print the configuration to stdout and exit')
+    .option('--json', 'print the nodes to stdout as JSON lines whenever they change')
+    .addHelpText('after', help)
+    .action(act<Flags>(async ({ terminal, options }) => balance(terminal, options), { logs: true }))
+}
+
+async function balance(terminal: Terminal, flags: Flags): Promise<number> {
+  const { startBalancer, configurationOf } = await import('../../balance/start.ts')
+  const options = optionsOf(terminal, flags)
+  const place = { host: flags.host, port: flags.port }
+  if (flags.print === true) {
+    const text = await configurationOf(options, place)
+    terminal.document({ configuration: text })
+    if (!terminal.json) terminal.verbatim(text.trimEnd())
+    return exitCodes.ok
+  }
+  const { endOfLife } = await import('../shell/shutdown-signals.ts')
+  const end = endOfLife()
+  const starting = startBalancer({ ...options, place })
+  const running = await unless(starting, end.first)
+  if (running === aborted) {
+    const closed = starting.then(
+      (started) => started.close(),
+      () => undefined,
+    )
+    const ended = await unless(within(closed, startEndMsMax), end.second)
+    const graceful = ended !== late && ended !== aborted
+    terminal.document({ event: 'stopped', graceful })
+    return graceful ? exitCodes.ok : exitCodes.interrupted
+  }
+  terminal.document({ event: 'ready', url: running.url, pid: process.pid })
+  terminal.print(
+    running.url === null
+      ? `Keeping the node list of ${flags.with} up to date.`
+      : `${flags.with} accepts requests at ${terminal.style('cyan', running.url)}`,
+  )
+  terminal.print(terminal.style('dim', 'Ctrl-C stops it.'))
+  const reason = await unless(running.failure, end.first, () => String(end.first.reason))
+  if (typeof reason !== 'string') noteTrouble(terminal, 'error', reason.message)
+  const stopped = (await unless(running.close(), end.second)) !== aborted
+  terminal.document({ event: 'stopped', graceful: stopped })
+  return typeof reason !== 'string' ? exitCodes.failed : stopped ? exitCodes.ok : exitCodes.interrupted
+}
+
+function optionsOf(terminal: Terminal, flags: Flags): BalanceOptions {
+  const { with: program, node: nodes = [], socket, include, config, print } = flags
+  const usage = (message: string, hint: string): CliError => new CliError(exitCodes.usage, 'usage', message, hint)
+  if (nodes.length === 0 && print !== true) throw usage('No node was specified.', 'Specify at least one: --node http://10.0.0.5:8080')
+  if (socket !== undefined && program !== 'haproxy') throw usage('--socket is for HAProxy.', 'To update a running nginx, use --include.')
+  if (include !== undefined && program !== 'nginx') throw usage('--include is for nginx.', 'Add --with nginx.')
+  return {
+    program,
+    nodes,
+    adminToken: flags.adminToken,
+    name: flags.name,
+    algorithm: flags.algorithm,
+    weights: flags.weight,
+    running: socket !== undefined ? { socket } : include !== undefined ? { include, config } : undefined,
+    onNodes: (listed) => {
+      terminal.document({ event: 'nodes', nodes: listed })
+      for (const line of table(listed.map(({ name, url, state }) => [name, url, state]))) terminal.print(line)
+    },
+    onTrouble: (trouble) => {
+      const { code, message } = (trouble ?? {}) as { code?: string; message?: string }
+      terminal.document({ event: trouble === null ? 'well' : 'trouble', ...(trouble === null ? {} : { code, message }) })
+      if (trouble === null) terminal.note('The problem is resolved.')
+      else noteTrouble(terminal, 'warning', String(message))
+    },
+  }
+}
+
+function nodeAddress(text: string, before: readonly string[] = []): readonly string[] {
+  return [...before, address(text)]
+}
+
+function algorithm(text: string): Algorithm {
+  if (text === 'least-connections' || text === 'round-robin') return text
+  if (/^hash:[a-z\d][a-z\d-]*$/i.test(text)) return text as Algorithm
+  throw new InvalidArgumentError('It must be least-connections, round-robin, or hash: and the name of a header, such as hash:X-Tenant.')
+}
+
+function weight(text: string, before: Readonly<Record<string, number>> = {}): Readonly<Record<string, number>> {
+  const [, node = '', share = ''] = /^(.+:\d+)=(\d+)$/.exec(text) ?? []
+  if (node === '') throw new InvalidArgumentError('It must be a node and a number, such as 10.0.0.5:8080=3.')
+  return { ...before, [node]: wholeNumber(1, 256)(share) }
+}
+
+/** It is part of the name of a variable in nginx, too. */
+function backendName(text: string): string {
+  if (!/^[a-z]\w*$/i.test(text)) throw new InvalidArgumentError('It must be a word of letters, digits and underscores.')
+  return text
+}

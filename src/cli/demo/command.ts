@@ -1,0 +1,75 @@
+/** `headrace demo flash-sale`: shows on this machine what the promises are worth. */
+import { join } from 'node:path'
+import { type Command, Option } from 'commander'
+import { act } from '../shell/action.ts'
+import type { FlashSaleFlags } from './run.ts'
+import { exitCodesHelp } from '../shell/exit-codes.ts'
+import { wholeNumber } from '../shell/flags.ts'
+import { packageRoot } from '../../process/package.ts'
+
+const help = `
+Each order changes three SQLite databases: it reduces the stock, records the
+order, and debits the buyer's wallet. The server runs as a separate process.
+The demo sends the orders over HTTP, a tenth of them twice with the same
+Idempotency-Key, and kills the server during the sale. Then it reads the three
+databases with its own SQL and compares them with the responses it received.
+
+With --databases, the stock and the orders are in the first database listed and
+the wallets in the last. For PostgreSQL or MariaDB, the demo starts servers in a
+temporary directory, or uses the URLs that you pass. The app is the same.
+
+With --nodes, several nodes share one PostgreSQL database, and all of them
+receive orders. Kills alternate between the owner, which applies the orders, and
+a standby. With --rolling-restart, each node is then drained and restarted while
+orders keep arriving.
+
+With --queue, the orders go through RabbitMQ, PostgreSQL or a separate SQLite
+file before they are applied. With --queue kafka, the orders are published to a
+broker that the demo starts, and only their outcomes are requested over HTTP.
+Kafka needs Node.js 22.22, Java 17 and Maven.
+
+Examples:
+  headrace demo flash-sale
+  headrace demo flash-sale --orders 100000 --skus 1 --kill 10
+  headrace demo flash-sale --databases postgres,mariadb \\
+    --kill 3 --kill-databases 2
+  headrace demo flash-sale --databases postgres://me@db/sale,mysql://me@db/sale
+  headrace demo flash-sale --nodes 3 --balancer haproxy \\
+    --kill 3 --rolling-restart
+  headrace demo flash-sale --queue rabbitmq --kill 2 --kill-queue 2
+  headrace demo flash-sale --once --json | jq .ok
+
+Exits with code 0 if every check passes, and with code 1 otherwise.
+${exitCodesHelp}`
+
+const defaultApp = join(packageRoot, 'examples/flash-sale/app.ts')
+
+export function addDemo(program: Command): void {
+  const group = program.command('demo').description('run a demo: a sale with a flood of orders, during which the server is killed')
+  group
+    .command('flash-sale')
+    .description('send orders over HTTP to an app with three databases, kill the server, and check every order')
+    .option('--orders <n>', 'number of orders', wholeNumber(1, 2_000_000), 10_000)
+    .option('--skus <n>', 'number of SKUs; the first is the hot SKU', wholeNumber(1, 100_000), 10)
+    .option('--stock <n>', 'units of each SKU (default: about half of the demand)', wholeNumber(0, 1_000_000_000))
+    .option('--buyers <n>', 'number of buyers', wholeNumber(1, 1_000_000), 1_000)
+    .option('--connections <n>', 'number of concurrent connections that send orders', wholeNumber(1, 10_000), 64)
+    .option('--nodes <n>', 'number of nodes that accept orders', wholeNumber(1, 16), 1)
+    .addOption(new Option('--balancer <program>', 'put this balancer in front of the nodes').choices(['haproxy', 'nginx']))
+    .option('--kill <n>', 'how many times a node is killed with SIGKILL', wholeNumber(0, 1_000), 3)
+    .option('--rolling-restart', 'restart the nodes one at a time, and check that no request fails')
+    .option(
+      '--databases <places>',
+      'comma-separated list of sqlite, postgres, mariadb or URLs (default: sqlite, or postgres with several nodes)',
+    )
+    .option('--kill-databases <n>', "how many times one of the demo's database servers is killed with SIGKILL", wholeNumber(0, 1_000), 0)
+    .option('--queue <place>', 'the queue that orders go through: sqlite, postgres, rabbitmq, kafka or a URL (default: no queue)')
+    .option('--kill-queue <n>', 'how many times the queue server is killed with SIGKILL', wholeNumber(0, 1_000), 0)
+    .option('--seed <n>', 'seed for orders, repeats and kills (default: random)', wholeNumber(0, 2 ** 32 - 1))
+    .option('--data <folder>', 'directory for the databases; must be new or empty (default: a temporary directory)')
+    .option('--app <file>', 'run the sale and its checks against another version of the app', defaultApp)
+    .option('--once', 'exit after the verdict instead of leaving the server running')
+    .option('--json', 'print the verdict as one JSON object')
+    .addHelpText('after', help)
+    .action(act<FlashSaleFlags>(async ({ terminal, options }) => (await import('./run.ts')).flashSale(terminal, options)))
+}

@@ -1,0 +1,293 @@
+/** `headrace dlq`: commands that failed for good, events that were set aside, and what becomes of them. */
+import { type Command, InvalidArgumentError, Option } from 'commander'
+import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
+import { act } from '../shell/action.ts'
+import type { LetterDocument } from '../../edge/routes/admin.ts'
+import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
+import { localDeadEvents, localDeadLetters } from '../shell/home-reader.ts'
+import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
+import { address, wholeNumber } from '../shell/flags.ts'
+import { groupDocument, grouped, groupLines } from './group-by-error.ts'
+import { type Filter, filterText, lettersOf, matches, type Page, pagesOf } from './dead-letter-source.ts'
+import { askNodeJson, defaultUrl } from '../shell/node-requests.ts'
+import { table, type Terminal } from '../shell/terminal.ts'
+
+interface Options extends Filter {
+  readonly url: string
+  readonly adminToken?: string
+  readonly data?: string
+  readonly after?: number
+  readonly limit?: number
+  readonly events?: boolean
+  readonly each?: boolean
+  readonly byError?: boolean
+  readonly all?: boolean
+}
+
+const help = `
+A command becomes a dead letter when its code fails repeatedly while the command
+runs alone. Its outcome is 'failed'. redrive queues the command again, ahead of
+the commands waiting behind it. drop discards the command, and unblocks its key
+if the command was blocking it.
+
+ls groups dead letters by error; # stands for an id or a number. With --each,
+--after, --limit or --json, ls lists each dead letter. When stdout is a pipe or
+a file, ls also lists each one, and prints their groups to stderr.
+
+An event that can never be published becomes a dead event. A Kafka or RocketMQ
+message that is not a command also becomes a dead event. With --events, the
+commands ls, redrive and drop work on dead events.
+
+Examples:
+  headrace dlq ls
+  headrace dlq ls --each --command order.buy
+  headrace dlq show 1042
+  headrace dlq redrive 1042              after you have fixed the app
+  headrace dlq redrive --all
+  headrace dlq redrive --all --error 'no price for #'
+  headrace dlq drop 1042
+  headrace dlq ls --data ./data          while no node is running
+  headrace dlq ls --events
+  headrace dlq redrive --events 17       once the queue can accept the event
+${exitCodesHelp}`
+
+export function addDlq(program: Command): void {
+  const group = program.command('dlq').description('dead letters: list, show, redrive, drop').addHelpText('after', help)
+
+  filtered(reading(group.command('ls').description('list dead letters, grouped by error or one by one, oldest first')))
+    .option('--each', 'print one line for each dead letter')
+    .addOption(new Option('--by-error', 'print only the groups, even with --json').conflicts(['each', 'after', 'limit', 'events']))
+    .addOption(
+      new Option('--after <position>', 'list only entries after this position')
+        .argParser(wholeNumber(0))
+        .default(0)
+        .implies({ each: true }),
+    )
+    .addOption(
+      new Option('--limit <n>', 'maximum number of entries to list').argParser(wholeNumber(1, 1_000)).default(100).implies({ each: true }),
+    )
+    .option('--events', 'list dead events instead')
+    .action(act<Options>(async ({ terminal, options }) => (options.events === true ? listEvents : list)(terminal, options)))
+
+  reading(
+    group
+      .command('show')
+      .description('show one dead letter, with its input and error')
+      .argument('<position>', "the dead letter's position, as shown by ls"),
+  ).action(act<Options>(async ({ terminal, options, words }) => show(terminal, options, position(words[0] ?? ''))))
+
+  filtered(connected(group.command('redrive').description('queue dead letters again')))
+    .argument('[position...]', 'the positions, as shown by ls')
+    .addOption(new Option('--all', 'redrive all current dead letters that match the filters, in batches').conflicts('events'))
+    .option('--events', 'the positions refer to dead events, as shown by ls --events')
+    .action(act<Options>(async ({ terminal, options, words }) => redrive(terminal, options, words.map(position))))
+
+  connected(group.command('drop').description('discard dead letters'))
+    .argument('<position...>', 'the positions, as shown by ls')
+    .option('--events', 'the positions refer to dead events, as shown by ls --events')
+    .action(act<Options>(async ({ terminal, options, words }) => change(terminal, options, 'drop', words.map(position))))
+}
+
+function filtered(command: Command): Command {
+  const options = [
+    new Option('--command <name>', 'only dead letters of this command'),
+    new Option('--error <text>', 'only dead letters with this code, or with this text in their error'),
+  ]
+  for (const option of options) command.addOption(option.argParser(filterValue).conflicts('events'))
+  return command
+}
+
+/** An unset variable of a shell must not match every letter, and of two filters neither may be dropped in silence. */
+function filterValue(text: string, before: string | undefined): string {
+  if (text.trim() === '') throw new InvalidArgumentError('It must not be empty.')
+  if (before !== undefined) throw new InvalidArgumentError('It may be given only once.')
+  return text
+}
+
+function connected(command: Command): Command {
+  return command
+    .addOption(new Option('--url <address>', 'address of the node').env('HEADRACE_URL').default(defaultUrl).argParser(address))
+    .addOption(new Option('--admin-token <token>', 'the admin token that the node was started with').env('HEADRACE_ADMIN_TOKEN'))
+    .option('--json', 'print JSON to stdout, one object per line')
+    .addHelpText('after', exitCodesHelp)
+}
+
+function reading(command: Command): Command {
+  return connected(command).option('--data <folder>', 'read this data directory instead of querying a node')
+}
+
+function position(text: string): number {
+  const value = /^\d{1,16}$/.test(text) ? Number(text) : Number.NaN
+  if (!Number.isSafeInteger(value))
+    throw new CliError(exitCodes.usage, 'usage', `'${text}' is not a position.`, 'headrace dlq ls shows the positions.')
+  return value
+}
+
+async function list(terminal: Terminal, options: Options): Promise<number> {
+  const asksForEach = options.each === true || terminal.json
+  // Scripts read the table from a pipe.
+  if (options.byError === true || (!asksForEach && process.stdout.isTTY)) await listGroups(terminal, options)
+  else {
+    const page = await matchingPage(options)
+    listEach(terminal, options, page)
+    // Of the table alone: a script that polls must not have the owner read every letter.
+    if (!asksForEach && page.deadLetters.length > 0)
+      for (const line of ['', ...groupLines(terminal, await grouped(page.deadLetters, options), options, page.more)]) terminal.note(line)
+  }
+  return pointToEvents(terminal, options)
+}
+
+async function listGroups(terminal: Terminal, options: Options): Promise<void> {
+  const found = await grouped(lettersOf(pagesOf(options)), options)
+  for (const group of found.groups) terminal.document(groupDocument(group))
+  for (const line of found.matching === 0 ? [noneFound(options)] : groupLines(terminal, found, options)) terminal.print(line)
+}
+
+function noneFound(options: Options): string {
+  const past = (options.after ?? 0) === 0 ? '' : ` after position ${options.after}`
+  return filterText(options) === '' ? `No dead letters${past}.` : `No dead letter${past} matches ${filterText(options)}.`
+}
+
+async function matchingPage(options: Options): Promise<Page> {
+  const { after = 0, limit = 100 } = options
+  if (filterText(options) === '') return pagesOf(options)(after, limit)
+  const deadLetters: LetterDocument[] = []
+  for await (const letter of lettersOf(pagesOf(options), after)) {
+    if (!matches(letter, options)) continue
+    if (deadLetters.length === limit) return { deadLetters, more: true }
+    deadLetters.push(letter)
+  }
+  return { deadLetters, more: false }
+}
+
+function listEach(terminal: Terminal, options: Options, { deadLetters, more }: Page): void {
+  for (const letter of deadLetters) terminal.document(letter)
+  if (deadLetters.length === 0) {
+    terminal.print(noneFound(options))
+    return
+  }
+  const rows = deadLetters.map((letter) => [
+    String(letter.position),
+    letter.command,
+    letter.key,
+    letter.id,
+    letter.code,
+    age(letter.diedAt),
+    letter.blocks ? terminal.style('yellow', 'blocks its key') : '',
+  ])
+  const heading = ['position', 'command', 'key', 'id', 'code', 'age', ''].map((name) => terminal.style('dim', name))
+  for (const line of table([heading, ...rows], ['right'])) terminal.print(line)
+  terminal.print()
+  terminal.print(
+    more
+      ? `Showing the first ${formatCount(deadLetters.length)}. Continue with ${`${filterText(options)} --after`.trimStart()} ${deadLetters.at(-1)?.position}.`
+      : `${pluralize(deadLetters.length, 'dead letter')}. headrace dlq show <position> shows the details.`,
+  )
+}
+
+/** Who looks for dead letters also hears of events that wait for a person. */
+async function pointToEvents(terminal: Terminal, options: Options): Promise<number> {
+  const found = await eventsOf(options, 0, 1).catch((error: unknown) => {
+    // An owner of an earlier version knows of none.
+    if (error instanceof CliError) return null
+    throw error
+  })
+  if (found?.deadEvents[0] !== undefined)
+    terminal.print(terminal.style('yellow', 'There are dead events: headrace dlq ls --events lists them.'))
+  return exitCodes.ok
+}
+
+function eventsOf(options: Options, after: number, limit: number): Promise<{ deadEvents: DeadItem[]; more: boolean }> {
+  return options.data === undefined
+    ? askNodeJson(options, 'GET', `/admin/dead-events?after=${after}&limit=${limit}`)
+    : localDeadEvents(options.data, { after, limit })
+}
+
+async function listEvents(terminal: Terminal, options: Options): Promise<number> {
+  const { after = 0, limit = 100 } = options
+  const { deadEvents, more } = await eventsOf(options, after, limit)
+  for (const event of deadEvents) terminal.document(event)
+  if (deadEvents.length === 0) {
+    terminal.print(after === 0 ? 'No dead events.' : `No dead events after position ${after}.`)
+    return exitCodes.ok
+  }
+  const rows = deadEvents.map((event) => [String(event.position), event.topic, event.key, event.id, event.code, age(event.diedAt)])
+  const heading = ['position', 'topic', 'key', 'id', 'code', 'age'].map((name) => terminal.style('dim', name))
+  for (const line of table([heading, ...rows], ['right'])) terminal.print(line)
+  terminal.print()
+  for (const reason of new Set(deadEvents.map(({ message }) => message))) terminal.print(reason)
+  if (more) terminal.print(`Showing the first ${formatCount(deadEvents.length)}. Continue with --after ${deadEvents.at(-1)?.position}.`)
+  return exitCodes.ok
+}
+
+async function show(terminal: Terminal, options: Options, at: number): Promise<number> {
+  const letter =
+    options.data === undefined
+      ? await askNodeJson<LetterDocument>(options, 'GET', `/admin/dead-letters/${at}`)
+      : await localLetter(options.data, at)
+  terminal.document(letter)
+  const rows = [
+    ['command', letter.command],
+    ['key', letter.key],
+    ['id', letter.id],
+    ['tenant', letter.tenant],
+    ['caller', letter.caller === null ? '–' : JSON.stringify(letter.caller)],
+    ['position', String(letter.position)],
+    ['accepted', new Date(letter.acceptedAt).toISOString()],
+    ['failed', `${new Date(letter.diedAt).toISOString()}, after ${pluralize(letter.attempts, 'attempt')}`],
+    ['its key', letter.blocks ? terminal.style('yellow', 'blocked until redrive or drop') : 'not blocked'],
+    ['error', `${terminal.style('red', letter.code)}  ${letter.message}`],
+  ]
+  for (const line of table(rows.map(([name = '', value = '']) => [terminal.style('dim', name), value]))) terminal.print(line)
+  terminal.print()
+  terminal.print(`  ${terminal.style('dim', 'input')}`)
+  for (const line of JSON.stringify(letter.input, null, 2).split('\n')) terminal.print(`  ${line}`)
+  return exitCodes.ok
+}
+
+async function localLetter(data: string, at: number): Promise<LetterDocument> {
+  const { deadLetters } = await localDeadLetters(data, { after: at - 1, limit: 1 })
+  const [letter] = deadLetters
+  if (letter?.position !== at)
+    throw new CliError(exitCodes.failed, 'dead-letter-unknown', `There is no dead letter at position ${at}.`, 'List them: headrace dlq ls.')
+  return letter
+}
+
+async function redrive(terminal: Terminal, options: Options, positions: readonly number[]): Promise<number> {
+  const usage = (message: string, hint: string): CliError => new CliError(exitCodes.usage, 'usage', message, hint)
+  const filter = filterText(options)
+  if (positions.length > 0) {
+    if (options.all === true || filter !== '')
+      throw usage('Positions cannot be combined with --all or a filter.', 'Pass either positions or --all.')
+    return change(terminal, options, 'redrive', positions)
+  }
+  if (options.all !== true)
+    throw usage(
+      'No dead letters were specified.',
+      `Pass their positions, or redrive all of them: ${`headrace dlq redrive --all ${filter}`.trimEnd()}`,
+    )
+  const [{ redriveAll }, { interruption }] = await Promise.all([import('./redrive-all.ts'), import('../shell/shutdown-signals.ts')])
+  return redriveAll(terminal, options, options, { signal: interruption() })
+}
+
+async function change(terminal: Terminal, options: Options, verb: 'redrive' | 'drop', positions: readonly number[]): Promise<number> {
+  const path = options.events === true ? '/admin/dead-events' : '/admin/dead-letters'
+  let refused = 0
+  for (const at of positions) {
+    try {
+      const answer = await askNodeJson<{ done: string; message?: string }>(options, 'POST', `${path}/${at}/${verb}`)
+      terminal.document(answer)
+      terminal.print(`${at}  ${answer.message ?? (answer.done === 'redrive' ? 'queued again' : 'dropped')}`)
+    } catch (error) {
+      if (!(error instanceof CliError) || error.code !== 'dead-letter-unknown') throw error
+      refused += 1
+      terminal.document({ position: at, error: { code: error.code, message: error.message } })
+      terminal.print(`${at}  ${terminal.style('red', error.message)}`)
+    }
+  }
+  return refused === 0 ? exitCodes.ok : exitCodes.failed
+}
+
+function age(at: number): string {
+  return formatDuration(Math.max(0, Date.now() - at))
+}

@@ -1,0 +1,43 @@
+/** Asks a running node what is wrong. One of an earlier release has no route for that, and is examined from here by those that it has. */
+import type { BlockedKey, DeadLetter } from '../../home/contract.ts'
+import type { NodeStatus, OwnerStatus } from '../../link/contract.ts'
+import { diagnose } from '../../link/diagnosis.ts'
+import type { Report } from '../../link/finding-contract.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { fieldOf } from '../../std/errors/thrown.ts'
+import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { askNodeJson, type RemoteOptions } from '../shell/node-requests.ts'
+
+const isUnknownRoute = (error: unknown): boolean => fieldOf(error, 'code') === 'route-unknown'
+
+export async function examineNode(options: RemoteOptions): Promise<Report> {
+  try {
+    const report = await askNodeJson<Partial<Report> | null>(options, 'GET', '/admin/doctor')
+    if (Array.isArray(report?.findings)) return report as Report
+    throw new CliError(exitCodes.unavailable, 'answer-unreadable', `${options.url} answered with no findings.`, 'Is it a Headrace node?')
+  } catch (error) {
+    if (!isUnknownRoute(error)) throw error
+  }
+  return examineOlder(options)
+}
+
+async function examineOlder(options: RemoteOptions): Promise<Report> {
+  let refusal: unknown = null
+  const ask = <T>(route: string): Promise<T> => askNodeJson<T>(options, 'GET', `/admin/${route}`)
+  const lacking = (): Promise<never> => Promise.reject(new HeadraceError('route-unknown'))
+  const report = await diagnose({
+    status: () =>
+      ask<OwnerStatus>('status').catch((error: unknown) => {
+        // Every release has this route: the port is not that for operators, or the user is not let in.
+        if (isUnknownRoute(error) || fieldOf(error, 'code') === 'admin-refused') refusal = error
+        throw error
+      }),
+    nodes: async () => (await ask<{ nodes: NodeStatus[] }>('nodes')).nodes,
+    blockedKeys: async () => (await ask<{ blockedKeys: BlockedKey[] }>('blocked-keys')).blockedKeys,
+    deadLetters: async ({ limit }) => (await ask<{ deadLetters: DeadLetter[] }>(`dead-letters?limit=${limit}`)).deadLetters,
+    databases: lacking,
+    troubles: lacking,
+  })
+  if (refusal !== null) throw refusal
+  return report
+}

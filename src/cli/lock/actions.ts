@@ -1,0 +1,180 @@
+/** What `headrace lock ls`, `show` and `break` do. Looking at locks makes nothing: no file, no table. */
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { LockEngine } from '../../lock/contract.ts'
+import { breakLock, findLock, listLocks, type LockListing } from '../../lock/inspect.ts'
+import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
+import { confirmed } from '../shell/confirm.ts'
+import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { loaded } from '../../engines/load-driver.ts'
+import { placeOf } from '../../engines/engine-url.ts'
+import { requireTables } from '../shell/existing-tables.ts'
+import { table, type Terminal } from '../shell/terminal.ts'
+
+export interface LockFlags {
+  readonly url?: string
+  readonly prefix?: string
+  readonly schema?: string
+}
+
+export interface ListFlags extends LockFlags {
+  readonly max: number
+  readonly scan?: boolean
+}
+
+export interface BreakFlags extends LockFlags {
+  readonly id?: string
+  readonly yes?: boolean
+}
+
+/** Locks in one listing. */
+const keysMax = 100_000
+
+/** Resolves with the exit code. */
+export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
+  return withEngine(flags, async (engine) => {
+    // One more than is shown tells whether there are more.
+    const found = await listLocks(engine, { max: Math.min(flags.max + 1, keysMax), scan: flags.scan })
+    const locks = found.slice(0, flags.max)
+    for (const lock of locks) terminal.document(lock)
+    if (locks.length === 0) {
+      terminal.print('No lock is held or has waiters.')
+      return exitCodes.ok
+    }
+    const heading = ['key', 'kind', 'holder', 'token', 'lease ends in', 'waiting'].map((name) => terminal.style('dim', name))
+    const rows = locks.flatMap((lock) => rowsOf(terminal, lock))
+    for (const line of table([heading, ...rows], ['left', 'left', 'left', 'right', 'right', 'right'])) terminal.print(line)
+    terminal.print()
+    terminal.print(
+      found.length > locks.length
+        ? `${pluralize(locks.length, 'lock')} shown. Raise --max to see more.`
+        : `${pluralize(locks.length, 'lock')}. headrace lock show <key> shows the details.`,
+    )
+    return exitCodes.ok
+  })
+}
+
+/** A line for each holder; the key, its kind and its waiters stand in the first. */
+function rowsOf(terminal: Terminal, lock: LockListing): string[][] {
+  const waiting = lock.waiting === 0 ? '0' : terminal.style('yellow', formatCount(lock.waiting))
+  if (lock.holders.length === 0) return [[lock.key, kindOf(lock), terminal.style('dim', 'nobody'), '', '', waiting]]
+  return lock.holders.map(({ owner, token, permits, remainingMs }, index) => [
+    index === 0 ? lock.key : '',
+    index === 0 ? kindOf(lock) : '',
+    lock.kind === 'semaphore' ? `${owner} (${permits})` : owner,
+    String(token),
+    formatDuration(remainingMs),
+    index === 0 ? waiting : '',
+  ])
+}
+
+const kindOf = ({ kind, limit }: LockListing): string => (kind === 'semaphore' ? `semaphore of ${limit}` : kind)
+
+/** Resolves with the exit code. */
+export function show(terminal: Terminal, flags: LockFlags, key: string): Promise<number> {
+  return withEngine(flags, async (engine) => {
+    const lock = await lockOf(engine, key)
+    terminal.document(lock)
+    print(terminal, lock)
+    return exitCodes.ok
+  })
+}
+
+/** Resolves with the exit code. */
+export function breakOne(terminal: Terminal, flags: BreakFlags, key: string): Promise<number> {
+  const { id, yes } = flags
+  return withEngine(flags, async (engine) => {
+    const lock = await lockOf(engine, key)
+    const holders = lock.holders.filter((holder) => id === undefined || holder.id === id)
+    if (holders.length === 0) throw unheld(key, id)
+    const what = `Take ${JSON.stringify(key)} away from ${holders.map(({ owner }) => owner).join(', ')}`
+    if (!(await confirmed(terminal, { what, yes }))) return exitCodes.failed
+    // Those that were named, and not whoever has the lock by now.
+    const from: typeof holders = []
+    for (const holder of holders) if ((await breakLock(engine, key, { id: holder.id })) > 0) from.push(holder)
+    const broken = from.length
+    if (broken === 0) throw unheld(key, holders[0]?.id)
+    const left = await findLock(engine, key)
+    terminal.document({ key, broken, from, now: left })
+    terminal.print(`Broken: ${pluralize(broken, 'lease')} of ${JSON.stringify(key)}, token ${from.map(({ token }) => token).join(', ')}.`)
+    terminal.print('The holder stops when it is notified. Until then, only the guard in the database stops its writes.')
+    if (left !== null) {
+      terminal.print()
+      print(terminal, left)
+    }
+    return exitCodes.ok
+  })
+}
+
+function print(terminal: Terminal, lock: LockListing): void {
+  const dim = (text: string): string => terminal.style('dim', text)
+  const rows = [
+    ['key', lock.key],
+    ['kind', kindOf(lock)],
+    ['waiting', formatCount(lock.waiting)],
+    ['last token', String(lock.lastToken)],
+  ]
+  for (const line of table(rows.map(([name = '', value = '']) => [dim(name), value]))) terminal.print(line)
+  if (lock.holders.length === 0) return
+  terminal.print()
+  const holders = lock.holders.map(({ owner, token, permits, remainingMs, id }) => [
+    owner,
+    String(token),
+    String(permits),
+    formatDuration(remainingMs),
+    id,
+  ])
+  const heading = ['holder', 'token', 'permits', 'lease ends in', 'id'].map(dim)
+  for (const line of table([heading, ...holders], ['left', 'right', 'right', 'right'])) terminal.print(line)
+}
+
+async function lockOf(engine: LockEngine, key: string): Promise<LockListing> {
+  const lock = await findLock(engine, key)
+  if (lock === null) throw unheld(key, undefined)
+  return lock
+}
+
+function unheld(key: string, id: string | undefined): CliError {
+  return new CliError(
+    exitCodes.failed,
+    'lock-unknown',
+    id === undefined
+      ? `The lock ${JSON.stringify(key)} has no holders and no waiters.`
+      : `The lock ${JSON.stringify(key)} is not held by ${JSON.stringify(id)}.`,
+    "headrace lock ls lists the held locks, and headrace lock show <key> lists a lock's holders.",
+  )
+}
+
+async function withEngine(flags: LockFlags, run: (engine: LockEngine) => Promise<number>): Promise<number> {
+  const engine = await engineOf(flags)
+  try {
+    return await run(engine)
+  } catch (error) {
+    // The driver says how to make its functions; who only looks is to know that there is nothing to see.
+    if (!HeadraceError.is(error) || error.code === 'tables-outdated' || !error.message.includes('postgresLocksSql')) throw error
+    const schema = flags.schema ?? 'public'
+    throw new CliError(
+      exitCodes.failed,
+      'locks-missing',
+      `There are no locks in the schema ${schema} of this database: none was ever taken there.`,
+      'Check the database in --url, or specify another schema with --schema.',
+    )
+  } finally {
+    await engine.close()
+  }
+}
+
+async function engineOf({ url: given, prefix, schema }: LockFlags): Promise<LockEngine> {
+  const { engine, url, file } = placeOf(given, 'locks', ['redis', 'postgres', 'etcd', 'sqlite'])
+  if (engine === 'etcd') return (await import('../../lock/etcd/engine.ts')).etcdLocks({ url, prefix })
+  if (engine === 'redis') {
+    const { redisLocks } = await loaded('ioredis', () => import('../../entries/redis.ts'))
+    return redisLocks({ url, ...(prefix === undefined ? {} : { prefix }) })
+  }
+  if (engine === 'postgres') {
+    const { postgresLocks } = await loaded('pg', () => import('../../entries/postgres.ts'))
+    return postgresLocks({ url, setUp: false, ...(schema === undefined ? {} : { schema }) })
+  }
+  await requireTables(file, ['headrace_lock'], 'locks', 'sqliteLocks({ file })')
+  const { sqliteLocks } = await import('../../lock/sqlite/engine.ts')
+  return sqliteLocks({ file })
+}

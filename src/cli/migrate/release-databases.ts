@@ -1,0 +1,77 @@
+/**
+ * Lets another home take the databases of an app: what
+ * `headrace migrate --release` does.
+ *
+ * What must hold: nothing that the lost home has left prepared is forgotten
+ * about, since nobody else would ever end it.
+ */
+import type { Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
+import { claimOf } from '../../databases/sql/database-claim.ts'
+import { confirmed } from '../shell/confirm.ts'
+import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { chosenOf, givenDatabases } from '../shell/database-arguments.ts'
+import type { Terminal } from '../shell/terminal.ts'
+
+export interface ReleaseFlags {
+  readonly url?: readonly string[]
+  readonly only?: readonly string[]
+  readonly release?: boolean
+  readonly yes?: boolean
+}
+
+interface Claim {
+  readonly participant: Participant
+  /** The deployment that it belongs to; null when it belongs to none. */
+  readonly owner: string | null
+  /** Branches that its owner has left prepared. */
+  readonly prepared: number
+}
+
+/** What a release costs, in lines that fit a terminal. */
+const warning = [
+  "The next home has none of the lost home's ids, so it treats every id as new.",
+  'A resent command is applied twice, so stop retries and replays before the app',
+  'starts. Commands that were waiting in the lost home are not applied.',
+]
+
+/** Resolves with the exit code. */
+export async function release(terminal: Terminal, flags: ReleaseFlags, file: string | undefined): Promise<number> {
+  const { app, participants } = await givenDatabases(file, flags.url)
+  if (app === null) throw new CliError(exitCodes.usage, 'usage', '--release needs the app file.', 'headrace migrate app.ts --release')
+  const gid = claimOf(app.name)
+  const opened: Participant[] = []
+  try {
+    const claims: Claim[] = []
+    for (const handle of chosenOf(participants, flags.only)) claims.push(await claimOn(handle, gid, opened))
+    const left = claims.find(({ prepared }) => prepared > 0)
+    if (left !== undefined)
+      throw new CliError(
+        exitCodes.failed,
+        'release-refused',
+        `${left.participant.name} holds ${left.prepared} prepared transactions of ${left.owner}, which would never be resolved after a release.`,
+        'Resolve them first: headrace tx ls.',
+      )
+    const owned = claims.filter(({ owner }) => owner !== null)
+    const names = owned.map(({ participant, owner }) => `${participant.name} (of ${owner})`).join(', ')
+    if (owned.length > 0) {
+      const what = `Let any home of ${app.name} take over ${names} (the current home must be permanently lost, or never be started again)`
+      for (const line of warning) terminal.note(line)
+      if (!(await confirmed(terminal, { what, yes: flags.yes }))) return exitCodes.failed
+    }
+    for (const { participant } of owned) await participant.forget([gid])
+    terminal.document({ databases: claims.map(({ participant, owner }) => ({ name: participant.name, released: owner !== null, owner })) })
+    for (const { participant, owner } of claims)
+      terminal.print(`${participant.name}  ${owner === null ? 'belonged to no home' : `released; it belonged to ${owner}`}`)
+    return exitCodes.ok
+  } finally {
+    await Promise.allSettled(opened.map((each) => each.close()))
+  }
+}
+
+async function claimOn(handle: ParticipantHandle, gid: string, opened: Participant[]): Promise<Claim> {
+  const participant = await handle.connect({ branchesMax: 1 })
+  opened.push(participant)
+  const [owner = null] = (await participant.decision(gid))?.participants ?? []
+  const prepared = owner === null ? [] : await participant.prepared(`${owner}_`)
+  return { participant, owner, prepared: prepared.length }
+}

@@ -1,0 +1,32 @@
+/** `headrace new shop`: makes a small project that runs. */
+import { type Command, Option } from 'commander'
+import { act } from '../shell/action.ts'
+import { exitCodesHelp } from '../shell/exit-codes.ts'
+import type { ProjectFlags } from './project.ts'
+
+const help = `
+The project contains an app with two commands and a query, a test, tsconfig.json
+and scripts. The directory must be new or empty.
+
+If you installed Headrace from a clone or a tarball, a tarball of Headrace is
+put into the project, and the project depends on that file.
+
+Examples:
+  headrace new shop
+  headrace new shop --database postgres
+  headrace new shop --no-install         for pnpm, yarn or Bun
+${exitCodesHelp}`
+
+export function addNew(program: Command): void {
+  program
+    .command('new')
+    .description('create a small working project')
+    .argument('<folder>', "the project directory; its name becomes the app's name")
+    .addOption(new Option('--database <kind>', 'the database that stores the data').choices(['sqlite', 'postgres']).default('sqlite'))
+    .option('--no-install', 'write the files without installing packages')
+    .option('--json', 'print a summary of the project as one JSON object')
+    .addHelpText('after', help)
+    .action(
+      act<ProjectFlags>(async ({ terminal, options, words }) => (await import('./project.ts')).make(terminal, options, words[0] ?? '')),
+    )
+}

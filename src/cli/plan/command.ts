@@ -1,0 +1,57 @@
+/** `headrace plan`: the disk and memory that a rate needs, and from what a load run has measured, the nodes. */
+import { type Command, InvalidArgumentError } from 'commander'
+import { limitTable } from '../../app/options.ts'
+import { smallResultBytes } from '../../models/storage.ts'
+import { act } from '../shell/action.ts'
+import { exitCodesHelp } from '../shell/exit-codes.ts'
+import { lengthOfTime, share, wholeNumber } from '../shell/flags.ts'
+import type { PlanFlags } from './run.ts'
+
+const help = `
+Estimates what a command rate needs with home in SQLite or PostgreSQL: disk,
+memory, PostgreSQL's WAL, startup time, and the options to set. These estimates
+need only --rate.
+
+With the result of a load run, it also estimates the number of nodes, the load
+at which wait times start to climb, and the availability that each additional
+database costs.
+
+HTTP and query capacity grow with the number of nodes. Command capacity does
+not, because one owner applies all commands.
+
+Examples:
+  headrace plan --rate 10000 --retention 1d
+  headrace load order.buy --duration 30s --input '…' --json > run.json
+  headrace plan run.json --rate 5000
+  headrace load order.buy --input '…' --json | headrace plan -
+  headrace plan --node-rate 4000 --owner-rate 15000 --rate 9000
+
+Exits with code 1 if no number of nodes is enough.
+${exitCodesHelp}`
+
+export function addPlan(program: Command): void {
+  program
+    .command('plan')
+    .description('estimate the disk, memory and nodes that a command rate needs')
+    .argument('[run]', 'a file with the output of headrace load --json; - is stdin')
+    .option('-r, --rate <n>', 'commands per second to plan for (default: the highest rate before wait times climb)', wholeNumber(1))
+    .option('--retention <time>', 'how long outcomes are kept, such as 6h or 7d (default: 1d)', retention)
+    .option(
+      '--result-bytes <n>',
+      `size of a command's result, as JSON (default: ${smallResultBytes})`,
+      wholeNumber(0, limitTable.resultBytesMax.max),
+    )
+    .option('--node-rate <n>', 'commands per second that one node can accept over HTTP; overrides the measured rate', wholeNumber(1))
+    .option('--owner-rate <n>', 'commands per second that the owner applies; overrides the measured rate', wholeNumber(1))
+    .option('--available <share>', 'fraction of the time that each database is available', share, 0.999)
+    .option('--json', 'print the result as one JSON object')
+    .addHelpText('after', help)
+    .action(act<PlanFlags>(async ({ terminal, options, words: [run] }) => (await import('./run.ts')).plan(terminal, options, run ?? null)))
+}
+
+function retention(text: string): number {
+  const ms = lengthOfTime(text)
+  const { min } = limitTable.outcomeRetentionMs
+  if (ms < min) throw new InvalidArgumentError(`It must be at least ${min / 1_000}s.`)
+  return ms
+}

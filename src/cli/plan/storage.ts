@@ -1,0 +1,65 @@
+/** The room that a rate needs on each kind of home (`models/storage.ts`), and the options to set for it. */
+import { limitTable } from '../../app/options.ts'
+import { type HomeKind, homeKinds, outcomesMaxFor, outcomesWarnShare, type Room, roomFor } from '../../models/storage.ts'
+import { formatBytes, formatCount, formatDuration, formatPeriod } from '../../std/text/format.ts'
+import { table, type Terminal } from '../shell/terminal.ts'
+
+const optionNames = ['outcomesMax', 'outcomeRetentionMs', 'resultBytesMax'] as const
+
+interface HomePlan extends Room {
+  /** Those whose defaults do not do. */
+  readonly options: { readonly [Name in (typeof optionNames)[number]]?: number }
+}
+
+export interface RoomPlan extends Readonly<Record<HomeKind, HomePlan>> {
+  readonly retentionMs: number
+  readonly resultBytes: number
+}
+
+export function roomPlanOf(perSecond: number, retentionMs: number, resultBytes: number): RoomPlan {
+  const of = (home: HomeKind): HomePlan => {
+    const room = roomFor({ home, perSecond, retentionMs, resultBytes })
+    const options = {
+      ...(room.outcomes >= limitTable.outcomesMax.default * outcomesWarnShare && { outcomesMax: outcomesMaxFor(room.outcomes) }),
+      ...(retentionMs !== limitTable.outcomeRetentionMs.default && { outcomeRetentionMs: retentionMs }),
+      ...(resultBytes > limitTable.resultBytesMax.default && { resultBytesMax: resultBytes }),
+    }
+    return { ...room, options }
+  }
+  return { retentionMs, resultBytes, sqlite: of('sqlite'), postgres: of('postgres') }
+}
+
+export const homeTitles: Readonly<Record<HomeKind, string>> = { sqlite: 'SQLite', postgres: 'PostgreSQL' }
+
+/** What is shown of a home, here and in the manual; null where a home has no such thing. */
+export const roomRows: readonly (readonly [title: string, cell: (plan: HomePlan) => string | null])[] = [
+  ['stored outcomes', ({ outcomes }) => formatCount(outcomes)],
+  ['disk', ({ diskBytes }) => formatBytes(diskBytes)],
+  ['memory per node', ({ memoryBytes }) => formatBytes(memoryBytes)],
+  ['memory at startup', ({ startMemoryBytes }) => formatBytes(startMemoryBytes)],
+  ['time to load the ids', ({ startMs }) => (startMs < 1_000 ? 'under 1 s' : formatDuration(startMs))],
+  ['WAL per second', ({ server }) => server && formatBytes(server.walBytesPerSecond)],
+  ['WAL per day', ({ server }) => server && formatBytes(server.walBytesPerDay)],
+  ['max_wal_size', ({ server }) => server && `${server.maxWalBytes / 1024 ** 3}GB`],
+  ['server cache', ({ server }) => server && formatBytes(server.cacheBytes)],
+]
+
+export function printRoom(terminal: Terminal, plan: RoomPlan): void {
+  const homes = homeKinds.map((home) => plan[home])
+  const options = optionNames.filter((name) => homes.some((home) => name in home.options))
+  const rows = [
+    ['with a home in', ...homeKinds.map((home) => homeTitles[home])],
+    ...roomRows.map(([title, cell]) => [title, ...homes.map((home) => cell(home) ?? '–')]),
+    ...options.map((name) => [terminal.style('bold', `set ${name}`), ...homes.map((home) => String(home.options[name] ?? 'default'))]),
+  ]
+  terminal.print(
+    `  At this rate all day, with outcomes kept for ${formatPeriod(plan.retentionMs)} and results of ${formatBytes(plan.resultBytes)}:`,
+  )
+  terminal.print()
+  for (const line of table(rows, ['left', 'right', 'right'])) terminal.print(line)
+  terminal.print()
+  if (options.length === 0) terminal.print('  The default options sustain this rate.')
+  terminal.print("  The app's own rows and their WAL are not included. On SQLite, startup waits")
+  terminal.print('  until the ids are loaded. On PostgreSQL, commands run meanwhile, but slowly.')
+  terminal.print("  The server's cache holds the newest part of the outcome index.")
+}

@@ -1,0 +1,105 @@
+/** Opens the engine, the topics and the groups that a subcommand of `headrace queue` works on. Nothing is created or upgraded. */
+import { placeOf } from '../../engines/engine-url.ts'
+import { queueEngineFromUrl, queueEngines } from '../../engines/open-engine.ts'
+import type { QueueEngine, QueueTopic } from '../../queue/contract.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { requireTables } from '../shell/existing-tables.ts'
+import { CliError, exitCodes } from '../shell/exit-codes.ts'
+
+export interface QueueFlags {
+  readonly url?: string
+  readonly schema?: string
+}
+
+/** Longest time for one call of a command, in milliseconds: what a person does may move many messages at once. */
+const callTimeoutMs = 10_000
+
+/** Opens the engine that the flags name, where it is there already, and closes it afterwards. */
+export async function withQueues(flags: QueueFlags, run: (engine: QueueEngine) => Promise<number>): Promise<number> {
+  const { url, schema } = flags
+  const { engine: kind, file } = placeOf(url, 'queues', queueEngines)
+  if (kind === 'sqlite') await requireCurrentQueue(file)
+  const engine = await queueEngineFromUrl(url, { make: false, timeoutMs: callTimeoutMs, ...(schema === undefined ? {} : { schema }) })
+  try {
+    return await run(engine)
+  } catch (error) {
+    throw asCliError(error, schema ?? 'public')
+  } finally {
+    await engine.close()
+  }
+}
+
+/** Opening a SQLite queue creates or upgrades its tables, so a subcommand checks the file first. */
+async function requireCurrentQueue(file: string): Promise<void> {
+  await requireTables(file, ['topic', 'place', 'message'], 'queues', 'sqliteQueue({ file })')
+  if ((await import('../../queue/sqlite/file.ts')).needsUpgrade(file))
+    throw new HeadraceError(
+      'tables-outdated',
+      `The queue in ${file} was created by an earlier release, which could no longer open the file if this command upgraded it. Open the queue once with your program: see docs/operate/upgrading.md.`,
+    )
+}
+
+/** Answers that are a no and not a failure: exit code 1. */
+function asCliError(error: unknown, schema: string): unknown {
+  if (!HeadraceError.is(error)) return error
+  switch (error.code) {
+    case 'tables-missing':
+      return new CliError(
+        exitCodes.failed,
+        'queues-missing',
+        `There are no queues in the schema ${schema} of this database: no topic was ever declared there.`,
+        'Check the database in --url, or specify another schema with --schema.',
+      )
+    case 'topic-invalid':
+      return new CliError(exitCodes.usage, error.code, error.message)
+    case 'topic-unknown':
+      return new CliError(
+        exitCodes.failed,
+        error.code,
+        error.message,
+        'headrace queue ls shows the topics and groups of PostgreSQL and SQLite.',
+      )
+    case 'queue-unsupported':
+      return new CliError(exitCodes.failed, error.code, error.message)
+    default:
+      return error
+  }
+}
+
+/** A topic and one of its groups: the one named, the only one, or 'default'. */
+export async function openGroup(
+  engine: QueueEngine,
+  name: string,
+  given: string | undefined,
+): Promise<{ readonly topic: QueueTopic; readonly group: string }> {
+  const [topic] = await openTopics(engine, name, given === undefined ? [] : [given])
+  const groups = await (topic as QueueTopic).groups()
+  const group = given ?? (groups.length === 1 ? (groups[0] as string) : 'default')
+  if (groups.includes(group)) return { topic: topic as QueueTopic, group }
+  throw new CliError(
+    exitCodes.failed,
+    'topic-unknown',
+    `The topic '${name}' has no group '${group}'.`,
+    groups.length === 0
+      ? 'The topic has no groups, because it has never been consumed.'
+      : `Its groups are ${groups.join(', ')}. Specify one: --group ${groups[0]}`,
+  )
+}
+
+/** The topic of that name, or all. Nothing is made. */
+export async function openTopics(engine: QueueEngine, name: string | undefined, groups: readonly string[]): Promise<QueueTopic[]> {
+  if (engine.find !== undefined) {
+    if (name === undefined)
+      throw new CliError(
+        exitCodes.usage,
+        'usage',
+        'RabbitMQ does not list topics.',
+        "Specify a topic, and its groups unless they are 'default': headrace queue ls orders --group billing --group mail",
+      )
+    return [await engine.find(name, groups.length === 0 ? ['default'] : groups)]
+  }
+  const names = name === undefined ? await engine.topics() : [name]
+  const topics: QueueTopic[] = []
+  for (const each of names) topics.push(await engine.open(each))
+  return topics
+}

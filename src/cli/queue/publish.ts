@@ -1,0 +1,90 @@
+/** What `headrace queue publish` and `status` do. */
+import { type Priority, type QueueTopic, topicFull } from '../../queue/contract.ts'
+import { newMessage, publication } from '../../queue/message.ts'
+import { queueLimitTable } from '../../queue/options.ts'
+import { statusOf } from '../../queue/status/status.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { errorMessage } from '../../std/errors/thrown.ts'
+import { parseJson } from '../../std/json/json-input.ts'
+import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { shortened, type Terminal } from '../shell/terminal.ts'
+import { openGroup, type QueueFlags, withQueues } from './open.ts'
+
+export interface PublishFlags extends QueueFlags {
+  readonly group?: string
+  readonly id?: string
+  readonly key?: string
+  readonly priority?: Priority
+  /** In milliseconds, as `wait`. */
+  readonly delay?: number
+  readonly wait?: number
+}
+
+export interface StatusFlags extends QueueFlags {
+  readonly group?: string
+  readonly id: string
+  readonly wait?: number
+}
+
+/** Characters of a progress or a result on one line. */
+const valueCharacters = 200
+
+/** Resolves with the exit code. */
+export function publish(terminal: Terminal, flags: PublishFlags, name: string, body: string): Promise<number> {
+  return withQueues(flags, async (engine) => {
+    const { topic, group } = await openGroup(engine, name, flags.group)
+    const { id, key, priority, delay, wait } = flags
+    const given = Object.entries({ id, key, priority, delay }).filter(([, value]) => value !== undefined)
+    const options = { ...Object.fromEntries(given), track: wait !== undefined }
+    const message = usable(() => newMessage(parsed(body), options, topic, queueLimitTable.messageBytesMax.default, Date.now()))
+    const [answer] = await topic.append([publication(message, topic)])
+    if (answer === 'full') throw topicFull(name)
+    if (wait !== undefined) return follow(terminal, topic, group, message.id, wait)
+    terminal.document({ topic: name, id: message.id, duplicate: answer === 'duplicate' })
+    terminal.print(answer === 'duplicate' ? `${message.id} is already queued in ${name}.` : `Published ${message.id} to ${name}.`)
+    return exitCodes.ok
+  })
+}
+
+/** Resolves with the exit code. */
+export function status(terminal: Terminal, flags: StatusFlags, name: string): Promise<number> {
+  return withQueues(flags, async (engine) => {
+    const { topic, group } = await openGroup(engine, name, flags.group)
+    return follow(terminal, topic, group, flags.id, flags.wait ?? 0)
+  })
+}
+
+async function follow(terminal: Terminal, topic: QueueTopic, group: string, id: string, waitMs: number): Promise<number> {
+  const show = (value: unknown): string => shortened(JSON.stringify(value), valueCharacters)
+  const { state, progress, result, reason } = await statusOf(topic, group, id, {
+    waitMs,
+    onProgress: (value) => terminal.note(`${id}: ${show(value)}`),
+  })
+  terminal.document({ topic: topic.name, group, id, state, progress, result, reason })
+  const words = {
+    done: show(result),
+    open: `${id} is queued or being handled.`,
+    dead: `${id} is a dead letter: ${shortened(reason?.message ?? '', valueCharacters)}`,
+    cancelled: `${id} was cancelled or purged.`,
+    unknown: `${id} has no status: it was not published with track or --wait, or its status has expired.`,
+  }
+  terminal.print(words[state])
+  return state === 'done' ? exitCodes.ok : exitCodes.failed
+}
+
+function parsed(body: string): unknown {
+  try {
+    return parseJson(body, { name: 'The message' })
+  } catch (error) {
+    throw new HeadraceError('message-invalid', errorMessage(error))
+  }
+}
+
+/** What is wrong with a message is wrong with the command line. */
+function usable<T>(make: () => T): T {
+  try {
+    return make()
+  } catch (error) {
+    throw HeadraceError.is(error) ? new CliError(exitCodes.usage, error.code, error.message) : error
+  }
+}

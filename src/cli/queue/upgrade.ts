@@ -1,0 +1,37 @@
+/** What `headrace queue upgrade` does. */
+import { standardGroup } from '../../queue/contract.ts'
+import { pluralize } from '../../std/text/format.ts'
+import { confirmed } from '../shell/confirm.ts'
+import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import type { Terminal } from '../shell/terminal.ts'
+import { type QueueFlags, withQueues } from './open.ts'
+
+export interface UpgradeFlags extends QueueFlags {
+  readonly group?: readonly string[]
+  readonly yes?: boolean
+}
+
+/** Resolves with the exit code. */
+export function upgrade(terminal: Terminal, flags: UpgradeFlags, topic: string): Promise<number> {
+  const { group: groups = [standardGroup], yes } = flags
+  return withQueues(flags, async (engine) => {
+    if (engine.upgrade === undefined)
+      throw new CliError(
+        exitCodes.failed,
+        'queue-unsupported',
+        'Only RabbitMQ needs this step.',
+        'This queue is upgraded when your program opens it.',
+      )
+    const what = `Replace the queues of ${topic} (publishers must be stopped, and no policy may limit the queues)`
+    if (!(await confirmed(terminal, { what, yes }))) return exitCodes.failed
+    const { queues, messages } = await engine.upgrade(topic, groups)
+    terminal.document({ topic, groups, queues, messages })
+    const whose = `${topic} for ${groups.join(', ')}`
+    terminal.print(
+      queues === 0
+        ? `The queues of ${whose} are up to date.`
+        : `Replaced ${pluralize(queues, 'queue')} of ${whose}, and moved ${pluralize(messages, 'message')}.`,
+    )
+    return exitCodes.ok
+  })
+}

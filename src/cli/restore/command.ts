@@ -1,0 +1,66 @@
+/** `headrace restore`: puts a backup back in the place of an app that does not run. */
+import { existsSync } from 'node:fs'
+import type { Command } from 'commander'
+import { pluralize } from '../../std/text/format.ts'
+import { act } from '../shell/action.ts'
+import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
+import { dataOption } from '../shell/flags.ts'
+import { withCopyProgress } from '../shell/progress.ts'
+import { requireReadable, requireReadableData } from '../shell/file-permissions.ts'
+import { table, type Terminal } from '../shell/terminal.ts'
+
+interface Options {
+  readonly data: string
+  readonly replace?: boolean
+}
+
+const help = `
+Verifies the backup, then copies its files to the app's locations. The app must
+be stopped. If the app's files exist, the restore is refused unless you pass
+--replace. --replace deletes these files, and everything that was written after
+the backup is lost. Copy the files elsewhere first.
+
+A killed restore leaves either the old files or the new files, never a mix. The
+next start or the next restore finishes the interrupted work.
+
+Examples:
+  headrace restore backups/monday
+  headrace restore backups/monday --data /tmp/trial
+  headrace restore backups/monday --replace
+${exitCodesHelp}`
+
+export function addRestore(program: Command): void {
+  program
+    .command('restore')
+    .description('verify a backup and restore it')
+    .argument('<folder>', 'a directory created by headrace backup')
+    .addOption(dataOption("the app's data directory, into which home is restored"))
+    .option('--replace', "delete the app's existing files")
+    .option('--json', 'print a summary of the restore as one JSON object')
+    .addHelpText('after', help)
+    .action(act<Options>(async ({ terminal, options, words: [folder = ''] }) => restore(terminal, options, folder)))
+}
+
+async function restore(terminal: Terminal, { data, replace }: Options, folder: string): Promise<number> {
+  const { filesOfCopy, restoreApp } = await import('../../home/sqlite/backup/restore.ts')
+  requireReadableData(folder)
+  requireReadable(data)
+  const files = filesOfCopy(folder, data)
+  const taken = files.filter(({ path }) => existsSync(path) || existsSync(`${path}-wal`)).map(({ path }) => path)
+  if (taken.length > 0 && replace !== true)
+    throw new CliError(
+      exitCodes.usage,
+      'files-taken',
+      `These files already exist: ${taken.join(', ')}. Nothing was changed.`,
+      'Copy them elsewhere and pass --replace, which deletes them. Or pass --data with another folder.',
+    )
+  const { outcomes, waiting, dead } = await withCopyProgress(terminal, (onProgress) => restoreApp(files, onProgress))
+  terminal.document({ files: files.map(({ name, path }) => ({ name, path })), outcomes, waiting, dead })
+  for (const line of table(files.map(({ name, path }) => [name, path]))) terminal.print(line)
+  terminal.print()
+  terminal.print(
+    `${terminal.style('green', 'Restored')}: ${pluralize(outcomes, 'outcome')}, ${pluralize(waiting, 'waiting command')}, ${pluralize(dead, 'dead letter')}. Start the app now.`,
+  )
+  terminal.print('Then have callers resend their commands since the backup, with the same ids.')
+  return exitCodes.ok
+}

@@ -1,0 +1,55 @@
+/** `headrace run worker.ts`: runs a program in TypeScript, as an app is run: without a build, on every Node. */
+import type { Command } from 'commander'
+import { existing, runProgram } from '../../process/app-file.ts'
+import { act, leave, report } from '../shell/action.ts'
+import { signalWhenOrphaned } from '../shell/shutdown-signals.ts'
+import { createTerminal, withTimes } from '../shell/terminal.ts'
+import { watched } from '../watch/watched-process.ts'
+
+const help = `
+Arguments after the file are passed to the program. The program exits when it
+has nothing left to do, and handles signals itself. Types are not checked.
+
+The program is not Node's main module: require.main is not the program, and
+cluster.fork() cannot start it. Node itself loads JavaScript files, by its own
+rules.
+
+Examples:
+  headrace run worker.ts
+  headrace run --watch worker.ts
+  headrace run import.ts orders.csv --dry-run
+
+Exit codes: the program's exit code; 2 if the file does not exist; 0 if a signal
+stops --watch.
+`
+
+interface Flags {
+  readonly watch?: boolean
+  readonly json?: boolean
+}
+
+export function addRun(program: Command): void {
+  program
+    .command('run')
+    .description('run a TypeScript program, such as a queue worker')
+    .argument('<program>', 'the program file, such as worker.ts')
+    .argument('[arguments...]', 'arguments for the program')
+    .option('--watch', 'restart when the program or a file that it imports changes')
+    .option('--json', "print this command's own messages to stdout as JSON lines")
+    .addHelpText('after', help)
+    .action(async (file: string, words: string[], _own: Flags, command: Command) => {
+      const { watch, json } = command.optsWithGlobals<Flags>()
+      if (watch === true && watched === null)
+        return act(async ({ terminal }) => (await import('../watch/watch.ts')).watch(terminal, file), { logs: true })(command)
+      try {
+        process.argv = [process.execPath, existing(file), ...words]
+      } catch (error) {
+        await leave(report(withTimes(createTerminal(json === true)), error))
+      }
+      // To a program, a reader that goes away is an error.
+      for (const stream of [process.stdout, process.stderr]) stream.removeAllListeners('error')
+      signalWhenOrphaned()
+      // What it throws is left to Node, which shows it with its stack.
+      await runProgram(process.argv[1] as string)
+    })
+}

@@ -1,0 +1,90 @@
+/** Runs the action of a command: gives it a terminal, turns what it throws into a message and an exit code. */
+import type { Command } from 'commander'
+import { EngineUrlError } from '../../engines/engine-url.ts'
+import { showCrashes } from '../../process/uncaught-errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { errorMessage, isInstance, textFieldOf } from '../../std/errors/thrown.ts'
+import { shownLines } from '../../std/text/escape.ts'
+import { CliError, exitCodes } from './exit-codes.ts'
+import { createTerminal, noteTrouble, type Terminal, withTimes } from './terminal.ts'
+
+export interface Invocation<Options> {
+  readonly terminal: Terminal
+  readonly options: Options & { readonly json?: boolean }
+  /** The arguments that are no options, in order. */
+  readonly words: readonly string[]
+}
+
+/** Resolves with the exit code. */
+export type Action<Options> = (invocation: Invocation<Options>) => Promise<number>
+
+/**
+ * Makes an action of commander from one of ours. The process ends with the exit code, whatever handles are still open.
+ * `logs`: the command goes on until it is stopped, and its JSON lines are a log.
+ */
+export function act<Options>(action: Action<Options>, { logs = false } = {}): (...given: unknown[]) => Promise<void> {
+  return async (...given) => {
+    showCrashes()
+    const command = given.at(-1) as Command
+    const options = command.optsWithGlobals() as Options & { json?: boolean }
+    const plain = createTerminal(options.json === true)
+    const terminal = logs ? withTimes(plain) : plain
+    await leave(await attempt(terminal, () => action({ terminal, options, words: command.args })))
+  }
+}
+
+async function attempt(terminal: Terminal, run: () => Promise<number>): Promise<number> {
+  try {
+    return await run()
+  } catch (error) {
+    return report(terminal, error)
+  }
+}
+
+/** Shows an error to people and programs, and gives the exit code for it. */
+export function report(terminal: Terminal, error: unknown): number {
+  const { exitCode, code, hint: shownHint, message: shownMessage } = asCliError(error)
+  const message = withoutPasswords(shownMessage)
+  const hint = shownHint === undefined ? undefined : withoutPasswords(shownHint)
+  terminal.document({ error: { code, message, ...(hint === undefined ? {} : { hint }) } })
+  noteTrouble(terminal, 'error', message)
+  for (const line of hint === undefined ? [] : shownLines(hint)) terminal.note(line)
+  return exitCode
+}
+
+/** A text without the passwords of the urls in it: messages of the parser repeat words of the command line. */
+export function withoutPasswords(text: string, words: readonly string[] = process.argv): string {
+  // Only a whole word tells where a password with spaces ends.
+  const given = words.flatMap((word) => /:\/\/[^:/]*(:.*@)/s.exec(word)?.[1] ?? [])
+  return given
+    .reduce((rest, password) => rest.replaceAll(password, ':***@'), text)
+    .replace(/(\w:\/\/[^\s:/]*:)\S*@/g, '$1***@')
+    .replace(/(password\w*=)[^&\s]*/gi, '$1***')
+    .replace(/([?&](?:ssl|tls)[\w-]*=)(?:\{|%7B)[^&]*(?:key|passphrase)[^&]*/gi, '$1***')
+}
+
+/** The command line, or the file that it names, is not right. */
+const usageCodes: ReadonlySet<string> = new Set([
+  'option-unknown',
+  'option-invalid',
+  'app-invalid',
+  'app-missing',
+  'file-missing',
+  'file-failed',
+])
+
+function asCliError(error: unknown): CliError {
+  if (isInstance(error, CliError)) return error
+  if (isInstance(error, EngineUrlError)) return new CliError(exitCodes.usage, 'usage', error.message, error.hint)
+  if (HeadraceError.is(error)) {
+    const usage = usageCodes.has(error.code)
+    return new CliError(usage ? exitCodes.usage : exitCodes.unavailable, error.code, error.message)
+  }
+  return new CliError(exitCodes.failed, 'unexpected', textFieldOf(error, 'stack') || errorMessage(error))
+}
+
+/** Ends the process once what was written has gone out. */
+export async function leave(code: number): Promise<never> {
+  for (const stream of [process.stdout, process.stderr]) await new Promise<void>((resolve) => stream.write('', () => resolve()))
+  process.exit(code)
+}

@@ -1,0 +1,191 @@
+/**
+ * The databases on servers that a command works on: those of an app file, those
+ * that the command line names, or both.
+ *
+ * A url may hold a password, so it is read here and not by the parser of the
+ * command line, whose messages repeat what was given.
+ */
+import { Option } from 'commander'
+import { withMysqlPassword } from '../../connections/mysql/url.ts'
+import type { DatabaseHandle } from '../../databases/contract.ts'
+import type { DecisionLog, ParticipantHandle } from '../../databases/participant-contract.ts'
+import type { App } from '../../app/contract.ts'
+import { appOf, importFile } from '../../process/app-file.ts'
+import type { EtcdDecisions } from '../../transaction/etcd/decisions.ts'
+import { loaded } from '../../engines/load-driver.ts'
+import { CliError, exitCodes } from './exit-codes.ts'
+
+export interface DatabaseFlags {
+  /** The file of an app. */
+  readonly app?: string
+  readonly url?: readonly string[]
+  /** The data directory of the app, when it is not the one that the app names. */
+  readonly data?: string
+  /** Of a log of decisions on etcd that a url names. Default: that of the log of this name which the file exports. */
+  readonly prefix?: string
+}
+
+/** A log of decisions outside of the databases. It connects with its first call. */
+export type GivenLog = DecisionLog & Partial<Pick<EtcdDecisions, 'prefix' | 'wasUsedBy' | 'close'>>
+
+export interface GivenDatabases {
+  /** Null when the file exports only databases, or none was given. */
+  readonly app: App | null
+  /** Those that take part in transactions over several databases. */
+  readonly participants: readonly ParticipantHandle[]
+  /** Those that do not: SQLite files of an app, which belong to the node that opens them. */
+  readonly others: readonly DatabaseHandle[]
+  readonly logs: readonly GivenLog[]
+}
+
+/** The flag for urls. Its value is only gathered here, and read by `givenDatabases`. */
+export function urlOption(): Option {
+  return new Option(
+    '--url <name=url>',
+    "a database's name and URL, such as stock=postgres://… or stock=env:VARIABLE; overrides the app's database of that name",
+  ).argParser(gathered)
+}
+
+/** For a flag that may be given several times. */
+export function gathered(value: string, before: readonly string[] = []): readonly string[] {
+  return [...before, value]
+}
+
+const engines: Readonly<Record<string, 'postgres' | 'mysql'>> = {
+  'postgres:': 'postgres',
+  'postgresql:': 'postgres',
+  'mysql:': 'mysql',
+  'mariadb:': 'mysql',
+}
+
+/** The options of the app that hold for another url of its database, too. */
+const ofTables: ReadonlySet<string> = new Set(['schema', 'headraceSchema'])
+
+/**
+ * With `ofLogs`, a url may name a log of decisions, too. Throws 'usage' when neither names
+ * a database, and what is wrong with a file or a url; never with the url in it.
+ */
+export async function givenDatabases(
+  file: string | undefined,
+  urls: readonly string[] = [],
+  ofLogs?: Pick<DatabaseFlags, 'prefix'>,
+): Promise<GivenDatabases> {
+  if (file === undefined && urls.length === 0)
+    throw new CliError(
+      exitCodes.usage,
+      'usage',
+      'No databases were specified.',
+      'Pass an app file, or --url NAME=postgres://… for each database.',
+    )
+  if (file !== undefined && URL.canParse(file) && file.includes('://'))
+    throw new CliError(
+      exitCodes.usage,
+      'usage',
+      'Expected an app file, but got a URL.',
+      "Pass the URL with the database's name: --url stock=postgres://…",
+    )
+  const { app, handles, logs } = file === undefined ? { app: null, handles: [], logs: [] } : await handlesOf(file)
+  const logsByName = new Map(logs.map((log) => [log.name, log]))
+  const byName = new Map(handles.map((handle) => [handle.name, handle]))
+  for (const given of urls) {
+    const { name, url } = splitUrl(given)
+    if (ofLogs !== undefined && /^\s*etcd:/i.test(url)) {
+      const prefix = ofLogs.prefix ?? logsByName.get(name)?.prefix
+      logsByName.set(name, (await import('../../transaction/etcd/decisions.ts')).etcdDecisions(name, { url, prefix }))
+      continue
+    }
+    const kept = Object.entries(byName.get(name)?.options ?? {}).filter(
+      ([option, value]) => ofTables.has(option) && typeof value === 'string',
+    )
+    byName.set(name, await handleOf(name, url, Object.fromEntries(kept)))
+  }
+  const all = [...byName.values()]
+  const takesPart = (handle: DatabaseHandle): handle is ParticipantHandle => isParticipant(handle, app !== null)
+  return { app, participants: all.filter(takesPart), others: all.filter((handle) => !takesPart(handle)), logs: [...logsByName.values()] }
+}
+
+/** Those that `only` names, or all. */
+export function chosenOf(participants: readonly ParticipantHandle[], only: readonly string[] | undefined): readonly ParticipantHandle[] {
+  if (only === undefined) return participants
+  const known = participants.map(({ name }) => name)
+  const unknown = only.find((name) => !known.includes(name))
+  if (unknown !== undefined)
+    throw new CliError(
+      exitCodes.usage,
+      'usage',
+      `There is no server database named '${unknown}'.`,
+      known.length === 0 ? 'There are no server databases at all.' : `The server databases are: ${known.join(', ')}.`,
+    )
+  return participants.filter(({ name }) => only.includes(name))
+}
+
+/** Where a database is, without credentials; null when only its pool knows. */
+export function addressOf({ options: { url, address } }: DatabaseHandle): string | null {
+  if (typeof address === 'string') return address
+  if (typeof url !== 'string' || !URL.canParse(url)) return null
+  const { host, pathname } = new URL(url)
+  return `${host}${pathname}`
+}
+
+/** The databases of the app that a file exports, or those that it exports itself; and the logs that it exports. */
+async function handlesOf(file: string): Promise<Pick<GivenDatabases, 'app' | 'logs'> & { readonly handles: readonly DatabaseHandle[] }> {
+  const exported = await importFile(file)
+  const app = appOf(exported)
+  const handles = app === null ? Object.values(exported).filter(isHandle) : app.definition.databases
+  if (app !== null || handles.length > 0) return { app, handles, logs: Object.values(exported).filter(isLog) }
+  throw new CliError(
+    exitCodes.usage,
+    'app-missing',
+    `${file} exports no app and no database.`,
+    'Add export default defineApp({ … }), or export the databases that postgres(…) and mysql(…) return.',
+  )
+}
+
+function splitUrl(given: string): { readonly name: string; readonly url: string } {
+  const place = given.indexOf('=')
+  const name = given.slice(0, place)
+  if (place < 1 || name.includes(':'))
+    throw new CliError(
+      exitCodes.usage,
+      'usage',
+      "--url needs the database's name before the URL.",
+      'Use the same name as the app: --url stock=postgres://user:password@host:port/database',
+    )
+  return { name, url: fromEnvironment(name, given.slice(place + 1)) }
+}
+
+/** Other users of the machine can read a command line, but not the environment. */
+function fromEnvironment(name: string, given: string): string {
+  const variable = /^env:(\w+)$/.exec(given)?.[1]
+  const url = variable === undefined ? given : (process.env[variable] ?? '')
+  if (variable === undefined || url !== '') return url
+  throw new CliError(exitCodes.usage, 'usage', `The variable ${variable} is not set.`, `Set it to the url of '${name}'.`)
+}
+
+async function handleOf(name: string, url: string, kept: object): Promise<ParticipantHandle> {
+  const engine = URL.canParse(url) ? engines[new URL(url).protocol] : undefined
+  if (engine === undefined)
+    throw new CliError(
+      exitCodes.usage,
+      'usage',
+      `The url of '${name}' is not the URL of a database server.`,
+      'It must begin with postgres:// or mysql:// (mariadb:// is the same).',
+    )
+  const options = { url: engine === 'mysql' ? withMysqlPassword(url) : url, ...kept }
+  if (engine === 'mysql') return (await loaded('mysql2', () => import('../../entries/mysql.ts'))).mysql(name, options)
+  return (await loaded('pg', () => import('../../entries/postgres.ts'))).postgres(name, options)
+}
+
+function isHandle(value: unknown): value is DatabaseHandle {
+  return typeof value === 'object' && value !== null && (value as { kind?: unknown }).kind === 'database'
+}
+
+function isLog(value: unknown): value is GivenLog {
+  return typeof value === 'object' && value !== null && typeof (value as Partial<DecisionLog>).beginDecision === 'function'
+}
+
+/** Files of an app belong to its home; those that are exported without one, to a coordinator. */
+function isParticipant(handle: DatabaseHandle & Partial<ParticipantHandle>, ofApp: boolean): boolean {
+  if (typeof handle.connect !== 'function') return false
+  return handle.embedded !== true || (!ofApp && typeof handle.options['file'] === 'string')
+}

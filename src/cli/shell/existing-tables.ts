@@ -1,0 +1,33 @@
+/** Checks that a SQLite file has the expected tables, for subcommands that must not create them. */
+import { existsSync } from 'node:fs'
+import { errorMessage } from '../../std/errors/thrown.ts'
+import { CliError, exitCodes } from './exit-codes.ts'
+import { requireReadable } from './file-permissions.ts'
+
+/**
+ * An engine makes its file and tables where they are missing; who only looks
+ * must find them there. Throws 'file-missing'. `what` is kept there by `maker`.
+ */
+export async function requireTables(file: string, names: readonly string[], what: string, maker: string): Promise<void> {
+  const missing = new CliError(
+    exitCodes.usage,
+    'file-missing',
+    `The file '${file}' does not exist or has no tables for ${what}.`,
+    `Specify the file that your program passes to ${maker}.`,
+  )
+  requireReadable(file)
+  if (!existsSync(file)) throw missing
+  const { openToRead } = await import('../../connections/sqlite/file.ts')
+  try {
+    const database = openToRead(file)
+    try {
+      const found = database.prepare('select name from sqlite_master').all() as { readonly name: string }[]
+      if (!names.every((name) => found.some((each) => each.name === name))) throw missing
+    } finally {
+      database.close()
+    }
+  } catch (error) {
+    if (error === missing) throw error
+    throw new CliError(exitCodes.usage, 'file-failed', `${file} cannot be read: ${errorMessage(error)}.`)
+  }
+}

@@ -1,0 +1,132 @@
+/** Asks a running node over HTTP, for commands of the command line that look and repair. */
+import { askAdmin } from '../../admin/request.ts'
+import { reasonOf as networkReasonOf } from '../../client/network-error.ts'
+import { type Redirect, redirectAdvice, redirectOf, spoils } from '../../client/redirect.ts'
+import { certificateTimeRemedy } from '../../connections/tls.ts'
+import { fieldOf, textFieldOf } from '../../std/errors/thrown.ts'
+import { CliError, exitCodes } from './exit-codes.ts'
+
+export interface RemoteOptions {
+  readonly url: string
+  readonly adminToken?: string | undefined
+  /** Of a request to an admin route, as JSON text. */
+  readonly body?: string | undefined
+}
+
+export interface RemoteReply {
+  readonly status: number
+  readonly text: string
+  readonly redirect?: Redirect | undefined
+}
+
+/** Longest wait for a reply, in milliseconds. */
+const replyTimeoutMs = 10_000
+
+export const defaultUrl = 'http://127.0.0.1:8080'
+
+/** Sends one request. Ends the command with 'unavailable' when the node cannot be reached, or a redirect has spoilt the request. */
+export async function askNode(
+  options: RemoteOptions,
+  method: 'GET' | 'POST',
+  path: string,
+  headers: Readonly<Record<string, string>> = {},
+): Promise<RemoteReply> {
+  const reply = await replyOf(options, method, path, headers)
+  const hadCredentials = path.startsWith('/admin/') || Object.keys(headers).some((name) => /^(authorization|cookie)$/i.test(name))
+  if (reply.redirect !== undefined && spoils(reply.redirect, options.url, reply.status, hadCredentials))
+    throw redirected(reply.redirect, options.url, path)
+  return reply
+}
+
+export function redirected(redirect: Redirect, url: string, path: string): CliError {
+  return new CliError(exitCodes.unavailable, 'url-redirected', redirectAdvice(redirect, url, path))
+}
+
+async function replyOf(
+  options: RemoteOptions,
+  method: 'GET' | 'POST',
+  path: string,
+  headers: Readonly<Record<string, string>>,
+): Promise<RemoteReply> {
+  try {
+    const signal = AbortSignal.timeout(replyTimeoutMs)
+    const response = path.startsWith('/admin/')
+      ? await askAdmin(options.url + path, { method, token: options.adminToken, body: options.body, signal })
+      : await fetch(options.url + path, { method, headers, signal })
+    return { status: response.status, text: await response.text(), redirect: redirectOf(response, options.url + path) }
+  } catch (error) {
+    throw new CliError(
+      exitCodes.unavailable,
+      'node-unreachable',
+      `Cannot reach ${options.url}: ${reasonOf(error)}.`,
+      unreachableHint(error),
+    )
+  }
+}
+
+function reasonOf(error: unknown): string {
+  if (fieldOf(error, 'name') === 'TimeoutError') return `no answer in ${replyTimeoutMs / 1000} s`
+  const code = textFieldOf(fieldOf(error, 'cause'), 'code')
+  return code === 'ECONNREFUSED'
+    ? 'nothing listens there'
+    : code === 'ENOTFOUND'
+      ? 'the host name cannot be resolved'
+      : networkReasonOf(error)
+}
+
+/** What to do when a request has failed with this error. */
+export function unreachableHint(error: unknown): string {
+  return certificateTimeRemedy(networkReasonOf(error)) ?? 'Start the node (headrace start app.ts), or specify its address: --url http://…'
+}
+
+/** The same, with the reply as JSON; a problem document ends the command with its code and words. */
+export async function askNodeJson<T>(
+  options: RemoteOptions,
+  method: 'GET' | 'POST',
+  path: string,
+  headers: Readonly<Record<string, string>> = {},
+): Promise<T> {
+  const { status, text, redirect } = await askNode(options, method, path, headers)
+  let document: unknown
+  try {
+    document = JSON.parse(text)
+  } catch {
+    if (redirect !== undefined) throw redirected(redirect, options.url, path)
+    throw new CliError(
+      exitCodes.unavailable,
+      'answer-unreadable',
+      `${options.url}${path} answered ${status} with something that is not JSON.`,
+      'Is it a Headrace node?',
+    )
+  }
+  if (status >= 400) throw problemError(options, path, status, document)
+  return document as T
+}
+
+function problemError(options: RemoteOptions, path: string, status: number, document: unknown): CliError {
+  const { code, detail, title } = document as { code?: unknown; detail?: unknown; title?: unknown }
+  const name = typeof code === 'string' ? code : `http-${status}`
+  const hint =
+    name === 'admin-refused'
+      ? "Run this command on the node's machine, as the user who runs the node. Or set HEADRACE_ADMIN_TOKEN."
+      : status === 404 && path.startsWith('/admin/') && name !== 'dead-letter-unknown'
+        ? 'Specify the operations port, such as --url :9090. That port is set by --operations-port or, in your own server, by the plugin option operations: { port: 9090 }.'
+        : undefined
+  return new CliError(
+    exitCodes.failed,
+    name,
+    typeof detail === 'string' ? detail : typeof title === 'string' ? title : `${options.url}${path} answered ${status}.`,
+    hint,
+  )
+}
+
+/** A node takes the tenant from who is calling, so `--tenant` would act for another tenant than it names. Throws 'usage'. */
+export function refuseTenant(tenant: string | undefined): void {
+  if (tenant === undefined || tenant === 'default') return
+  throw new CliError(
+    exitCodes.usage,
+    'usage',
+    'A client cannot choose its tenant in a request to a node.',
+    "Instead of --tenant, send the credentials that the app's `identify` expects, such as -H 'Authorization: Bearer …'.",
+  )
+}

@@ -1,0 +1,110 @@
+import { describe, expect, it } from 'vitest'
+import { formatBytes, formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
+import { amount, createTerminal, percent, shortened, table, type TerminalStreams, widthOf } from './terminal.ts'
+
+function streams(isTTY: boolean, environment: Record<string, string> = {}): TerminalStreams & { out: string; err: string } {
+  const written = { out: '', err: '' }
+  const stream = (name: 'out' | 'err') => ({
+    isTTY,
+    columns: 80,
+    write(text: string) {
+      written[name] += text
+    },
+  })
+  return Object.assign(written, { stdout: stream('out'), stderr: stream('err'), environment }) as unknown as TerminalStreams & {
+    out: string
+    err: string
+  }
+}
+
+describe('the terminal', () => {
+  it('shows colours on a terminal only, and never with NO_COLOR or TERM=dumb', () => {
+    const red = (written: ReturnType<typeof streams>): string => {
+      const terminal = createTerminal(false, written)
+      terminal.print(terminal.style('red', 'x'))
+      return written.out
+    }
+    expect(red(streams(true))).toBe('\u001b[31mx\u001b[39m\n')
+    expect(red(streams(false))).toBe('x\n')
+    expect(red(streams(true, { NO_COLOR: '1' }))).toBe('x\n')
+    expect(red(streams(true, { NO_COLOR: '' }))).toBe('\u001b[31mx\u001b[39m\n')
+    expect(red(streams(true, { TERM: 'dumb' }))).toBe('x\n')
+  })
+
+  it('takes no colour and no line from a text, though it has colours itself', () => {
+    const written = streams(true)
+    const terminal = createTerminal(false, written)
+    terminal.print(terminal.style('red', 'a\u001b[39m\n'))
+    terminal.note('\u001b[32mb\r')
+    expect(written.out).toBe('\u001b[31ma\\u001b[39m\\n\u001b[39m\n')
+    expect(written.err).toBe('\\u001b[32mb\\r\n')
+  })
+
+  it('aligns columns with escapes, accents and wide letters in them', () => {
+    const lines = table(['a\n', 'e\u0301', '東京', '🙂', 'abcde'].map((cell) => [cell, '|']))
+    expect(lines).toEqual(['  a\\n    |', '  e\u0301      |', '  東京   |', '  🙂     |', '  abcde  |'])
+  })
+
+  it('cuts a long text, and says so', () => {
+    expect(shortened('x'.repeat(50), 10)).toBe(`${'x'.repeat(9)}…`)
+    expect(shortened('x'.repeat(10), 10)).toBe('x'.repeat(10))
+    expect(shortened('🙂'.repeat(50), 4)).toBe('🙂🙂🙂…')
+    expect([...shortened('\u0000'.repeat(5_000_000), 10)]).toHaveLength(10)
+  })
+
+  it('keeps standard output for JSON with --json, and for results without it', () => {
+    const json = streams(false)
+    const terminal = createTerminal(true, json)
+    terminal.print('words')
+    terminal.note('passing')
+    terminal.document({ a: 1 })
+    expect(json.out).toBe('{"a":1}\n')
+    expect(json.err).toBe('words\npassing\n')
+
+    const plain = streams(false)
+    const other = createTerminal(false, plain)
+    other.print('words')
+    other.document({ a: 1 })
+    expect(plain.out).toBe('words\n')
+  })
+
+  it('aligns columns by what is seen, colours left out', () => {
+    const red = createTerminal(false, streams(true)).style('red', 'ab')
+    expect(widthOf(red)).toBe(2)
+    expect(
+      table(
+        [
+          ['a', '1'],
+          ['bcd', '100'],
+        ],
+        ['left', 'right'],
+      ),
+    ).toEqual(['  a      1', '  bcd  100'])
+    expect(
+      table([
+        [red, 'x'],
+        ['abc', 'y'],
+      ])[0],
+    ).toBe(`  ${red}   x`)
+  })
+
+  it('writes numbers as people read them', () => {
+    expect(formatCount(1234567)).toBe('1,234,567')
+    expect(pluralize(1, 'batch', 'batches')).toBe('1 batch')
+    expect(pluralize(2, 'batch', 'batches')).toBe('2 batches')
+    expect([0.008, 0.82, 12, 123.4, 3400, 125_000, 12_000_000, 440_000_000, Number.NaN].map(formatDuration)).toEqual([
+      '8 µs',
+      '0.82 ms',
+      '12.0 ms',
+      '123 ms',
+      '3.4 s',
+      '2 min 5 s',
+      '3 h 20 min',
+      '5 d 2 h',
+      '–',
+    ])
+    expect(percent(0.1234)).toBe('12.3 %')
+    expect([512, 2048, 5 * 1024 ** 3].map(formatBytes)).toEqual(['512 bytes', '2.0 KiB', '5.0 GiB'])
+    expect([123456, 5, -250].map(amount)).toEqual(['1,234.56', '0.05', '-2.50'])
+  })
+})

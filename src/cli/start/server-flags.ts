@@ -1,0 +1,31 @@
+/** The flags of the server of `headrace start`, and the log that they select. This file does not load the server. */
+import type { FastifyBaseLogger } from 'fastify'
+import { shownLogHooks } from '../../std/text/escape.ts'
+import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { createLog, type LogLevel, logLevels } from './console-log.ts'
+import { createTerminal } from '../shell/terminal.ts'
+
+/** Flags of `headrace start` that a server needs: plain data, so that they reach another process. */
+export interface ServerFlags extends Readonly<Record<string, unknown>> {
+  readonly json?: boolean
+  readonly host?: string
+  readonly port?: number
+  readonly logLevel?: LogLevel
+  readonly adminToken?: string
+  readonly operationsPort?: number
+  readonly operationsHost?: string
+  readonly shortWay?: boolean
+}
+
+export async function logOf({ json = false, logLevel }: ServerFlags): Promise<FastifyBaseLogger> {
+  const level = logLevel ?? logLevels.find((known) => known === process.env['HEADRACE_LOG_LEVEL']) ?? (json ? 'info' : 'warn')
+  if (!json) return createLog(createTerminal(json), level)
+  const { pino } = await import('pino')
+  return pino({ level, hooks: shownLogHooks }) as FastifyBaseLogger
+}
+
+/** Throws 'usage'. */
+export function checkServerFlags({ operationsPort, operationsHost }: ServerFlags): void {
+  if (operationsHost && operationsPort === undefined)
+    throw new CliError(exitCodes.usage, 'usage', '--operations-host needs a port.', 'Give --operations-port too, such as 9090.')
+}

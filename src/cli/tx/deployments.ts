@@ -1,0 +1,187 @@
+/**
+ * The databases of an operator, opened: each with what it says, or why it says nothing.
+ *
+ * What must hold: a database that is away is asked once, so a command ends
+ * within the time of one refused connection; and it keeps its name, so that what
+ * waits for it says so. The home of an app keeps the decisions of its own
+ * deployment alone: it knows nothing about the transactions of another. A log
+ * that cannot be the one of a prepared transaction is refused: that would look undecided.
+ */
+import { resolve } from 'node:path'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
+import { spareNotedMarkers } from '../../home/servers/lost-batches.ts'
+import { type Deployment, openDeployment } from '../../transaction/coordinator/deployment.ts'
+import { type Doubt, listDoubts } from '../../transaction/coordinator/in-doubt.ts'
+import { gidPrefix, homeTag, parseGid } from '../../transaction/coordinator/gid.ts'
+import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { type DatabaseFlags, type GivenDatabases, type GivenLog, givenDatabases } from '../shell/database-arguments.ts'
+import { type AppHome, ownHome, readHome } from './home.ts'
+
+/** Decisions of one database that are looked through for names of deployments. */
+const decisionsMax = 10_000
+
+export interface Away {
+  readonly name: string
+  readonly code: string
+  readonly message: string
+}
+
+export interface Deployments {
+  /** One for each deployment that has left something in the databases; or the one that was asked for. */
+  readonly deployments: readonly Deployment[]
+  /** Names of all databases. */
+  readonly databases: readonly string[]
+  /** Databases that could not be asked. */
+  readonly away: readonly Away[]
+  /** The app has SQLite files, or was not given. */
+  readonly mayHaveFiles: boolean
+  /** Everything in doubt, of all deployments, oldest first. */
+  doubts(): Promise<Doubt[]>
+  close(): Promise<void>
+}
+
+export interface OpenOptions {
+  /** Default: all that have left something. */
+  readonly deployment?: string | undefined
+  /** To write to the home of the app; refused while a node runs. */
+  readonly toWrite?: boolean
+}
+
+/** Opens what the command line names. Throws 'databases-missing' when none of it is on a server, and 'log-unused' for a wrong log. */
+export async function openDeployments(flags: DatabaseFlags, { deployment, toWrite = false }: OpenOptions = {}): Promise<Deployments> {
+  const given = await givenDatabases(flags.app, flags.url, flags)
+  const { participants: handles, others } = given
+  if (handles.length === 0)
+    throw new CliError(
+      exitCodes.usage,
+      'databases-missing',
+      `No database is on a server. Other databases: ${others.map(({ name, engine }) => `${name} (${engine})`).join(', ') || 'none'}.`,
+      'With only SQLite files, no transaction is in doubt after startup, because home decides.',
+    )
+  const closers: (() => Promise<void>)[] = given.logs.map((log) => async () => log.close?.())
+  const close = async (): Promise<void> => {
+    await Promise.allSettled(closers.map((closer) => closer()))
+  }
+  try {
+    const home = await homeOf(given, flags, toWrite ? deployment : undefined)
+    if (home !== null) closers.push(() => home.close())
+    const opened = await openAll(handles)
+    closers.push(...opened.map((each) => () => each.close()))
+    if (home !== null) for (const each of opened) spareNotedMarkers(each, home.deployment, home.log)
+    const [looked, logs] = await Promise.all([Promise.all(opened.map(look)), Promise.all(given.logs.map(lookAtLog))])
+    const prepared = looked.flatMap((each) => each.prepared)
+    for (const { log } of logs) await mustBeUsed(log, prepared, deployment)
+    const away = [...looked, ...logs].flatMap(({ away: each }) => (each === null ? [] : [each]))
+    const found = [...looked, ...logs].flatMap(({ deployments }) => deployments)
+    if (home !== null && (await home.log.decisions(gidPrefix(home.deployment), 1)).length > 0) found.push(home.deployment)
+    const databases = looked.map(({ participant }) => participant)
+    const deployments = await Promise.all(
+      (deployment === undefined ? [...new Set(found)].sort() : [deployment]).map((name) =>
+        openDeployment({
+          deployment: name,
+          databases,
+          logs: [...logs.map(({ log }) => log), ...(home?.deployment === name ? [home.log] : [])],
+        }),
+      ),
+    )
+    return {
+      deployments,
+      databases: handles.map(({ name }) => name),
+      away,
+      mayHaveFiles: given.app === null || others.length > 0,
+      async doubts() {
+        const lists = await Promise.all(deployments.map((opened) => listDoubts(opened)))
+        return lists.flat().sort((a, b) => (a.since ?? Infinity) - (b.since ?? Infinity))
+      },
+      close,
+    }
+  } catch (error) {
+    await close()
+    throw error
+  }
+}
+
+/** The home of the app: read, or taken over when it is home of the deployment to write for. */
+async function homeOf({ app }: GivenDatabases, flags: DatabaseFlags, toWriteFor: string | undefined): Promise<AppHome | null> {
+  if (app === null) return null
+  const dataDir = resolve(flags.data ?? app.definition.options.dataDir)
+  const home = await readHome(app, dataDir)
+  if (home === null || home.deployment !== toWriteFor) return home
+  await home.close()
+  return ownHome(app, dataDir, home)
+}
+
+async function openAll(handles: readonly ParticipantHandle[]): Promise<Participant[]> {
+  const ends = await Promise.allSettled(handles.map((handle) => handle.connect({ branchesMax: 2 })))
+  const opened = ends.flatMap((end) => (end.status === 'fulfilled' ? [end.value] : []))
+  const failed = ends.find((end) => end.status === 'rejected')
+  if (failed === undefined) return opened
+  await closeAll(opened)
+  throw failed.reason
+}
+
+async function closeAll(participants: readonly Participant[]): Promise<void> {
+  await Promise.allSettled(participants.map((each) => each.close()))
+}
+
+interface Look {
+  /** As it is, or one that says at once that it is away. */
+  readonly participant: Participant
+  /** The gids of its prepared branches. */
+  readonly prepared: readonly string[]
+  readonly deployments: readonly string[]
+  readonly away: Away | null
+}
+
+async function look(participant: Participant): Promise<Look> {
+  try {
+    const [prepared, decisions] = await Promise.all([participant.prepared(''), participant.decisions('', decisionsMax)])
+    return { participant, prepared: prepared.map(({ gid }) => gid), deployments: deploymentsOf([...prepared, ...decisions]), away: null }
+  } catch (error) {
+    if (!HeadraceError.is(error)) throw error
+    const away = { name: participant.name, code: error.code, message: error.message }
+    return { participant: awayParticipant(participant, error), prepared: [], deployments: [], away }
+  }
+}
+
+async function lookAtLog(log: GivenLog): Promise<Pick<Look, 'deployments' | 'away'> & { readonly log: GivenLog }> {
+  try {
+    return { log, deployments: deploymentsOf(await log.decisions('', decisionsMax)), away: null }
+  } catch (error) {
+    if (!HeadraceError.is(error)) throw error
+    const { name } = log
+    const fail = (): Promise<never> => Promise.reject(error)
+    return {
+      log: { name, decision: fail, decideAbort: fail, decisions: fail, forget: fail },
+      deployments: [],
+      away: { name, code: error.code, message: error.message },
+    }
+  }
+}
+
+/** A deployment enters its log before it prepares, so the log is asked after the branches were listed. `only`: the deployment that was asked for. */
+async function mustBeUsed(log: GivenLog, prepared: readonly string[], only: string | undefined): Promise<void> {
+  const home = homeTag(log.name)
+  const names = prepared.map(parseGid).flatMap((parts) => (parts?.home === home ? [parts.deployment] : []))
+  for (const name of new Set(names)) {
+    if ((only !== undefined && name !== only) || (await log.wasUsedBy?.(name)) !== false) continue
+    throw new CliError(
+      exitCodes.usage,
+      'log-unused',
+      `The deployment '${name}' has prepared transactions, but has never used the log '${log.name}' with the prefix '${log.prefix}' in this etcd.`,
+      'Pass the URL and the --prefix that its coordinators use, or select another deployment with --deployment. If its log is permanently lost, pass only the databases, with --url.',
+    )
+  }
+}
+
+const deploymentsOf = (found: readonly { readonly gid: string }[]): string[] => found.flatMap(({ gid }) => parseGid(gid)?.deployment ?? [])
+
+/** The same by name; every call fails as the first one did, without waiting for it again. */
+function awayParticipant({ name, engine, canPrepare, canDecide }: Participant, error: HeadraceError): Participant {
+  const known = { name, engine, canPrepare, canDecide }
+  const fail = (): Promise<never> => Promise.reject(error)
+  return new Proxy(known as Participant, {
+    get: (target, property) => (property in target ? target[property as keyof Participant] : property === 'then' ? undefined : fail),
+  })
+}

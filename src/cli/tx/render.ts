@@ -1,0 +1,127 @@
+/** How doubts look to a person. */
+import { formatDuration } from '../../std/text/format.ts'
+import type { Doubt, DoubtBranch, DoubtState, DoubtVerdict } from '../../transaction/coordinator/in-doubt.ts'
+import { parseGid } from '../../transaction/coordinator/gid.ts'
+import { type Style, table, type Terminal } from '../shell/terminal.ts'
+import { shellWord } from '../../std/text/shell-quoting.ts'
+import { type Advice, mayHaveEnded } from './resolution-advice.ts'
+import type { Away } from './deployments.ts'
+
+const stateStyles: Readonly<Record<DoubtState, Style>> = {
+  'undecided': 'cyan',
+  'unfinished': 'cyan',
+  'away': 'yellow',
+  'home-unknown': 'yellow',
+  'heuristic': 'red',
+}
+
+const branchStyles: Readonly<Record<DoubtBranch['state'], Style>> = {
+  prepared: 'cyan',
+  committed: 'green',
+  aborted: 'dim',
+  gone: 'red',
+  away: 'yellow',
+  unknown: 'yellow',
+}
+
+const branchWords: Readonly<Record<DoubtBranch['state'], string>> = {
+  prepared: 'holds its locks until it is ended',
+  committed: 'proven by its marker',
+  aborted: 'proven by its marker',
+  gone: 'neither prepared nor marked: ended manually',
+  away: 'the database does not answer',
+  unknown: 'the database was not specified',
+}
+
+/** A table of doubts, each with what it means below it. */
+export function printDoubts(terminal: Terminal, doubts: readonly Doubt[]): void {
+  const rows = doubts.map((doubt) => [
+    doubt.gid,
+    terminal.style(stateStyles[doubt.state], doubt.state),
+    ageOf(doubt.since),
+    doubt.decision?.verdict ?? '–',
+    doubt.branches.map(({ participant, state }) => `${participant} ${state}`).join(', '),
+  ])
+  const heading = ['gid', 'state', 'age', 'decision', 'databases'].map((name) => terminal.style('dim', name))
+  const [first, ...lines] = table([heading, ...rows], ['left', 'left', 'right'])
+  terminal.print(first)
+  lines.forEach((line, index) => {
+    terminal.print(line)
+    const doubt = doubts[index] as Doubt
+    for (const words of [doubt.message, remedy(doubt)]) if (words !== null) terminal.print(`     ${terminal.style('dim', '→')} ${words}`)
+  })
+}
+
+/** All that is known about one. */
+export function printDoubt(terminal: Terminal, doubt: Doubt, advice: Advice | null): void {
+  const { gid, state, message, since, home, decision, branches } = doubt
+  const parts = parseGid(gid)
+  const made =
+    parts === null ? gid : `deployment ${parts.deployment}, node ${parts.node}, incarnation ${parts.incarnation}, number ${parts.number}`
+  const rows = [
+    ['gid', gid],
+    ['state', terminal.style(stateStyles[state], state)],
+    ['meaning', message],
+    ['since', since === null ? 'unknown: its databases do not record the time' : `${at(since)}, ${ageOf(since)} ago`],
+    ['started by', made],
+    ['home', home ?? 'not among the specified databases'],
+    ['decision', decision === null ? 'none' : `${decision.verdict}, at ${at(decision.decidedAt)}, for ${decision.participants.join(', ')}`],
+  ]
+  for (const line of table(rows.map(([name = '', value = '']) => [terminal.style('dim', name), value]))) terminal.print(line)
+  terminal.print()
+  printBranches(terminal, branches)
+  terminal.print()
+  const [first, ...more] = advice?.ifHomeIsLost ? [advice.ifHomeIsLost] : possibleVerdicts(doubt)
+  if (state !== 'heuristic' && state !== 'away') terminal.print(`  ${remedy(doubt) ?? ''}`)
+  if (advice !== null) for (const line of ['', ...advice.why, '']) terminal.print(line && `  ${line}`)
+  if (first === undefined) return
+  const isUnproven = state === 'home-unknown' && doubt.verdict === null
+  if (first === 'forget') terminal.print('  After you have repaired the databases:')
+  else terminal.print(isUnproven ? '  Only if home is lost for good:' : '  To resolve it manually, if no node will:')
+  for (const verdict of [first, ...more]) terminal.print(`    headrace tx resolve ${shellWord(gid)} ${verdict}`)
+}
+
+export function printBranches(terminal: Terminal, branches: readonly DoubtBranch[]): void {
+  const rows = branches.map(({ participant, state, preparedAt }) => [
+    participant,
+    terminal.style(branchStyles[state], state),
+    preparedAt === null ? branchWords[state] : `since ${at(preparedAt)}; ${branchWords[state]}`,
+  ])
+  for (const line of table(rows)) terminal.print(line)
+}
+
+/** Databases that could not be asked: what is missing above may be there. */
+export function printAway(terminal: Terminal, away: readonly Away[]): void {
+  for (const { message } of away) terminal.print(`${terminal.style('red', 'not checked')}: ${message}`)
+}
+
+/** Beside what it means: what there is to do. */
+function remedy({ state, gid }: Doubt): string | null {
+  switch (state) {
+    case 'undecided':
+    case 'unfinished':
+      return 'A node of its deployment resolves it within seconds. Start a node if none is running.'
+    case 'heuristic':
+      return `After you have repaired the databases: headrace tx resolve ${shellWord(gid)} forget`
+    case 'home-unknown':
+      return "The decision may be in an app's home. Pass the app file, and --data if the app uses another data directory."
+    default:
+      return null
+  }
+}
+
+/** What `resolve` would not refuse, as far as can be told. */
+function possibleVerdicts(doubt: Doubt): readonly DoubtVerdict[] {
+  const { state, home, verdict, branches } = doubt
+  if (!branches.some((branch) => branch.state === 'prepared')) return state === 'heuristic' ? ['forget'] : []
+  if (verdict !== null) return [verdict]
+  if (mayHaveEnded(doubt)) return []
+  return home === null || state === 'away' ? ['commit', 'abort'] : ['abort']
+}
+
+const at = (ms: number): string => new Date(ms).toISOString()
+
+/** By the clock of this machine against that of the database. */
+function ageOf(since: number | null): string {
+  return since === null ? '–' : formatDuration(Math.max(0, Date.now() - since))
+}

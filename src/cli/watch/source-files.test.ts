@@ -1,0 +1,87 @@
+import { mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { dirname, join, relative } from 'node:path'
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { temporaryFolder } from '../../../test/support/apps.ts'
+import { namesIn, Sources } from './source-files.ts'
+
+function project(files: Readonly<Record<string, string>>) {
+  const folder = temporaryFolder()
+  const at = (file: string): string => join(folder, file)
+  const write = (file: string, text: string): void => {
+    mkdirSync(dirname(at(file)), { recursive: true })
+    writeFileSync(at(file), text)
+  }
+  for (const [file, text] of Object.entries(files)) write(file, text)
+  const sources = new Sources(at('app.ts'))
+  return { at, write, changed: () => sources.look().map((file) => relative(folder, file)) }
+}
+
+test.each([
+  ["import { a } from './a.ts'", 'a.ts'],
+  ["import { a } from './a.js'", 'a.ts'],
+  ['export * from "./a"', 'a/index.ts'],
+  ["import './a.mjs'", 'a.mjs'],
+  ['await import(\n  `./a.ts`\n)', 'a.ts'],
+  ["const a = require('./a.json')", 'a.json'],
+  ["readFileSync(new URL('./sql/shop.sql', import.meta.url))", 'sql/shop.sql'],
+  ["const file = join(import.meta.dirname, 'shop.sql')\nload(file)", 'shop.sql'],
+  ["import { a } from './a.ts'\nthis is { no TypeScript", 'a.ts'],
+])('a program that says %j is made of %s, too', (text, file) => {
+  const { write, changed } = project({ 'app.ts': text, [file]: '1' })
+  expect(changed()).toEqual([])
+  write(file, '22')
+  expect(changed()).toEqual([file])
+  expect(changed()).toEqual([])
+})
+
+test('follows imports of imports, in a circle too, and lets go of what is imported no more', () => {
+  const { write, changed } = project({ 'app.ts': "import './a.ts'", 'a.ts': "import './b.ts'", 'b.ts': "import './app.ts'" })
+  write('b.ts', "import './app.ts' // changed")
+  expect(changed()).toEqual(['b.ts'])
+  write('a.ts', '')
+  expect(changed()).toEqual(['a.ts', 'b.ts'])
+  write('b.ts', '')
+  expect(changed()).toEqual([])
+})
+
+test('sees a file that is made after its import, removed, replaced, or given another ending', () => {
+  const { at, write, changed } = project({ 'app.ts': "import './a'" })
+  write('a.js', '1')
+  expect(changed()).toEqual(['a.js'])
+  write('saved', '2')
+  renameSync(at('saved'), at('a.js'))
+  expect(changed()).toEqual(['a.js'])
+  renameSync(at('a.js'), at('a.ts'))
+  expect(changed()).toEqual(['a.js', 'a.ts'])
+  rmSync(at('a.ts'))
+  expect(changed()).toEqual(['a.ts'])
+})
+
+test('leaves alone what the program writes and what is installed, but not a package of the same workspace', () => {
+  const { at, write, changed } = project({
+    'app.ts': "import 'pg'\nimport 'node:fs'\nwriteFileSync('./state.json', '')\nwriteFileSync('./dump.sql', '')",
+    'state.json': '',
+    'node_modules/pg/index.js': '',
+    'packages/rules/index.js': '',
+  })
+  symlinkSync(at('packages/rules'), at('node_modules/rules'))
+  write('state.json', '{}')
+  write('dump.sql', '')
+  write('node_modules/pg/index.js', '1')
+  expect(changed()).toEqual([])
+  write('app.ts', "import 'rules'")
+  changed()
+  write('packages/rules/index.js', '1')
+  expect(changed()).toEqual(['packages/rules/index.js'])
+})
+
+test('finds an import whatever stands before and after its line', () => {
+  const text = fc.string({ unit: fc.constantFrom('from', 'import', 'require', '(', ' ', '\n', '"', "'", '`', '\0', '.sql', './', 'ä') })
+  fc.assert(
+    fc.property(text, text, (before, after) => {
+      expect(namesIn(`${before};\nimport a from './a.ts'\n${after}`).imports).toContain('./a.ts')
+    }),
+    { seed: 22 },
+  )
+})

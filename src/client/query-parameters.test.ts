@@ -1,0 +1,75 @@
+/** What `app.query` takes, the client sends: to a node of today, and as far as that can be to one of a release. */
+import { expect, test } from 'vitest'
+import { z } from 'zod'
+import { afterTest, temporaryFolder } from '../../test/support/apps.ts'
+import { serveShort } from '../edge/server/serve.ts'
+import { sqlite } from '../entries/sqlite.ts'
+import { defineApp, query } from '../index.ts'
+import { createClient, type Fetch } from './index.ts'
+import { parametersOf } from './query-parameters.ts'
+
+async function open(fetch?: Fetch) {
+  let loads = 0
+  const echo = <Schema extends z.ZodType>(name: string, input: Schema) => query(name, { input, load: (given) => given })
+  const queries = [
+    echo('any', z.unknown()),
+    echo('typed', z.object({ page: z.number().optional(), ids: z.array(z.string()).min(1).optional() })),
+    echo('strict', z.strictObject({ page: z.coerce.number() })),
+    echo('text', z.object({ page: z.string().transform(Number), after: z.string().optional() })),
+    echo('split', z.object({ ids: z.preprocess((text) => (text as string).split(','), z.array(z.string())) })),
+    query('cached', {
+      input: z.object({ page: z.coerce.number() }),
+      databases: { db: sqlite('db') },
+      key: ({ page }) => `page:${page}`,
+      load: () => ++loads,
+    }),
+  ]
+  const app = defineApp({ name: 'echo', commands: [], queries, dataDir: temporaryFolder() })
+  const server = await serveShort(app, { port: 0, logLevel: 'silent' })
+  afterTest(() => server.close())
+  return { app, url: server.url, any: queries[0] as ReturnType<typeof echo>, ask: createClient({ urls: server.url, fetch }).query }
+}
+
+test('a query gets what app.query gives it, and equal inputs share their cached answer', async () => {
+  const { app, url, any, ask } = await open()
+  const fields = [{ a: 2, b: false, c: null, d: undefined }, { a: [] }, { a: ['x'] }, { a: [1, null] }, { a: { b: [new Date(0)] } }]
+  for (const input of [...fields, 7, 'a', null, [1]]) expect(await ask.any(input)).toEqual(await app.query(any, input))
+  expect([
+    await ask.cached({ page: 2 }),
+    await ask.cached({ page: '2' }),
+    await (await fetch(`${url}/queries/cached?page=2`)).json(),
+  ]).toEqual([1, 1, 1])
+})
+
+test('a schema that is written for text gets text, and any other refusal is that of the input as it was given', async () => {
+  const { ask } = await open()
+  expect(await ask.text({ page: 2, after: null })).toEqual({ page: 2 })
+  expect(await ask.split({ ids: ['a'] })).toEqual({ ids: ['a'] })
+  expect(await ask.any({ id: 2n ** 64n })).toEqual({ id: '18446744073709551616' })
+  await expect(ask.typed({ page: true })).rejects.toThrow('received boolean')
+  await expect(ask.typed({ ids: [] })).rejects.toMatchObject({ code: 'input-invalid' })
+})
+
+test('a node of a release, to which $json is a field like others, answers what it did', async () => {
+  const { ask } = await open((url, init) => fetch(url.replaceAll('$', '_'), init))
+  expect(await ask.strict({ page: 2 })).toEqual({ page: 2 })
+  expect(await ask.text({ page: 2, after: null })).toEqual({ page: 2 })
+  await expect(ask.typed({ page: 2 })).rejects.toMatchObject({ code: 'input-invalid' })
+})
+
+test('an input that is too long for an address is named as the cause', async () => {
+  const { ask } = await open()
+  for (const length of [20_000, 900_000, 2_000_000])
+    await expect(ask.any({ a: 'x'.repeat(length) }, { timeoutMs: 10_000 })).rejects.toThrow(`takes ${length + 2} bytes in the URL`)
+})
+
+const ring: Record<string, unknown> = {}
+ring['a'] = ring
+
+test.each([
+  [{ a: { b: [new Set()] } }, 'input.a.b.0 is a Set'],
+  [{ a: () => 1 }, 'input.a is a Function'],
+  [new URLSearchParams(), 'input is a URLSearchParams'],
+  [ring, 'circular'],
+  [undefined, 'needs an input'],
+])('what JSON cannot hold is refused by name: %#', (input, why) => expect(() => parametersOf(input)).toThrow(why))

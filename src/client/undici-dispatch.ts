@@ -1,0 +1,115 @@
+/** A request on a dispatcher of undici, and its whole reply: no streams, and no objects of `fetch`. */
+import type { FetchInit, FetchReply } from './single-request.ts'
+import { wasNeverSent } from './network-error.ts'
+
+export interface Dispatcher {
+  dispatch(request: Dispatched, handler: ReturnType<typeof handlerOf>): unknown
+}
+
+export interface Dispatched extends Omit<FetchInit, 'signal'> {
+  readonly origin: string
+  readonly path: string
+}
+
+type Fields = Readonly<Record<string, string | readonly string[] | undefined>>
+
+interface Abortable {
+  abort(reason: Error): void
+}
+
+/** Of a reply that is longer than `bytesMax`, little more than that is read. */
+export function dispatch(dispatcher: Dispatcher, request: Dispatched, signal: AbortSignal | null, bytesMax: number): Promise<FetchReply> {
+  return new Promise((resolve, reject) => {
+    signal?.throwIfAborted()
+    dispatcher.dispatch(request, handlerOf(resolve, reject, request.method, signal, bytesMax))
+  })
+}
+
+/** A plain object, as that of `fetch`: an interceptor may copy it. */
+function handlerOf(
+  resolve: (reply: FetchReply) => void,
+  reject: (error: unknown) => void,
+  method: Dispatched['method'],
+  signal: AbortSignal | null,
+  bytesMax: number,
+) {
+  const reply = new WholeReply()
+  let bytes = 0
+  let request: Abortable | undefined
+  // The signal is that of this request alone, and goes with it.
+  signal?.addEventListener('abort', () => {
+    reject(signal.reason)
+    request?.abort(signal.reason)
+  })
+  const start = (started: Abortable): void => {
+    reply.repeated = request !== undefined
+    request = started
+    if (signal?.aborted === true) started.abort(signal.reason)
+  }
+  const head = (status: number, fields: Fields): boolean => {
+    Object.assign(reply, { status, fields })
+    return true
+  }
+  const data = (piece: Uint8Array): boolean => {
+    reply.pieces.push(piece)
+    bytes += piece.length
+    if (bytes <= bytesMax) return true
+    resolve(reply.tooLong())
+    request?.abort(new Error('the reply is too long'))
+    return false
+  }
+  const end = (): void => resolve(reply)
+  // A dispatcher that tries again tells of its last try alone, and an earlier one may have had its effect.
+  const fail = (error: unknown): void => {
+    const hidesTry = method === 'POST' && request !== undefined && (reply.repeated || wasNeverSent(error))
+    reject(hidesTry ? new Error('the dispatcher sent the request, and its retries failed') : error)
+  }
+  return {
+    onRequestStart: start,
+    onResponseStart: (_request: unknown, status: number, fields: Fields) => head(status, fields),
+    onResponseData: (_request: unknown, piece: Uint8Array) => data(piece),
+    onResponseEnd: end,
+    onResponseError: (_request: unknown, error: Error) => fail(error),
+    // The same under the names that undici had before version 7, as in Node.js 20 and 22.
+    onConnect: (abort: (reason?: Error) => void) => start({ abort }),
+    onHeaders: (status: number, namesAndValues: readonly unknown[]) => head(status, fieldsOf(namesAndValues)),
+    onData: data,
+    onComplete: end,
+    onError: fail,
+  }
+}
+
+function fieldsOf(namesAndValues: readonly unknown[]): Fields {
+  const fields: Record<string, string> = {}
+  for (let at = 0; at < namesAndValues.length; at += 2) fields[String(namesAndValues[at]).toLowerCase()] = String(namesAndValues[at + 1])
+  return fields
+}
+
+/** Made at its first use: not every platform that loads the client has one. */
+let decoder: InstanceType<typeof TextDecoder> | undefined
+
+class WholeReply implements FetchReply {
+  status = 0
+  repeated = false
+  fields: Fields = {}
+  body: FetchReply['body'] = null
+  readonly pieces: Uint8Array[] = []
+
+  get headers(): FetchReply['headers'] {
+    return { get: (name) => this.fields[name]?.toString() ?? null }
+  }
+
+  async text(): Promise<string> {
+    decoder ??= new TextDecoder()
+    let text = ''
+    for (const [index, piece] of this.pieces.entries()) text += decoder.decode(piece, { stream: index < this.pieces.length - 1 })
+    return text
+  }
+
+  /** Gives it a body: whoever reads one holds it to its limit. */
+  tooLong(): this {
+    const pieces = this.pieces.values()
+    this.body = { getReader: () => ({ read: async () => ({ done: false, value: pieces.next().value }), cancel: async () => {} }) }
+    return this
+  }
+}

@@ -1,0 +1,60 @@
+/** A node among others, struck at every step of a command: by its stop, and by a lost connection to home. */
+import { describe, expect, test } from 'vitest'
+import { because } from '../../test/crash/disk.ts'
+import { sampled } from '../../test/support/sample.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { atEveryStep, type Scene } from '../../test/support/every-step.ts'
+import { serverMissing } from '../dev-servers/test-support/servers.ts'
+import { connected, countingApp, database, started } from './test-support/harness.ts'
+
+const missing = serverMissing('postgres')
+
+/** Errors after which a command may have been applied. */
+const inDoubt: ReadonlySet<string> = new Set(['outcome-unknown', 'storage-failed'])
+
+async function sceneOf(role: 'owns home' | 'stands by'): Promise<Scene> {
+  const url = await database()
+  const client = await connected(url)
+  if (role === 'stands by') await started(countingApp(url, { nodeName: 'other' }))
+  let ids = 0
+  return {
+    port: Number(new URL(url).port),
+    async open(port) {
+      const nodeName = `node-${++ids}`
+      const { app, add, count } = countingApp(Object.assign(new URL(url), { port: String(port) }).href, { nodeName })
+      await app.start()
+      const applied = new Map<string, Promise<boolean | null>>()
+      return {
+        async call() {
+          const id = `id-${++ids}`
+          const outcome = app.submit(add, { id }, { id })
+          applied.set(
+            id,
+            outcome.then(
+              ({ status }) => status === 'committed',
+              (error: unknown) => (HeadraceError.is(error) && inDoubt.has(error.code) ? null : false),
+            ),
+          )
+          expect((await outcome).status).toBe('committed')
+          expect(await app.query(count, { id })).toBe(1)
+        },
+        close: () => app.stop(),
+        async check() {
+          for (const [id, told] of applied) {
+            const { rows } = await client.query('select n::int from counter where id = $1', [id])
+            expect(rows).toEqual(((await told) ?? rows.length > 0) ? [{ n: 1 }] : [])
+          }
+        },
+      }
+    },
+  }
+}
+
+describe.skipIf(missing !== null)(`a node${because(missing)}`, () => {
+  const cases = (['owns home', 'stands by'] as const).flatMap((role) =>
+    (['close', 'cut'] as const).map((strike) => [role, strike] as const),
+  )
+  test.each(sampled(cases, 1))('that %s bears %s at every step', { timeout: 1_800_000 }, async (role, strike) => {
+    await atEveryStep(strike, await sceneOf(role))
+  })
+})

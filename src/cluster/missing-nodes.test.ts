@@ -1,0 +1,88 @@
+import { expect, test } from 'vitest'
+import type { NodeRow } from '../home/cluster-contract.ts'
+import { MissedNodes } from './missing-nodes.ts'
+import { Signs } from './failure-detector.ts'
+
+function watcher() {
+  let now = 0
+  const signs = new Signs(() => now)
+  const missed = new MissedNodes(() => now)
+  const beats = new Map<string, number>()
+  /** Lets so many seconds pass in which home lists the nodes that `live` and those that are `silent`. Returns who is missed then. */
+  return (seconds: number, live: string, silent = ''): string => {
+    for (const until = now + seconds * 1_000; now < until; now += 500) {
+      for (const name of live) beats.set(name, now)
+      const nodes = [...live, ...silent].map((name) => ({ name, beat: beats.get(name) ?? 0, about: { fit: true } }) as NodeRow)
+      signs.hear({ nodes })
+      missed.hear({ nodes }, signs)
+    }
+    return missed
+      .read()
+      .flatMap(({ name, isUp }) => (isUp ? [] : name))
+      .join('')
+  }
+}
+
+test('a node that fell silent is missed after home has forgotten it, also over a restart of another, until it is back', () => {
+  const pass = watcher()
+  pass(2, 'abc')
+
+  expect([pass(60, 'ab', 'c'), pass(60, 'ab'), pass(5, 'a'), pass(5, 'ad'), pass(2, 'ac')]).toEqual(['c', 'c', 'c', 'c', ''])
+})
+
+test('a node is not missed when another has taken its place, however soon', () => {
+  for (const seconds of [0.5, 10]) {
+    const pass = watcher()
+    pass(2, 'abc')
+    pass(seconds, 'ab', 'c')
+
+    expect(pass(10, 'abd', 'c')).toBe('')
+  }
+})
+
+test('of two dead nodes, one is still missed when the other is back or replaced', () => {
+  for (const seconds of [0.5, 2, 10])
+    for (const [comes, stays] of ['bc', 'cb', 'dc']) {
+      const pass = watcher()
+      pass(2, 'abc')
+      pass(seconds, 'ac', 'b')
+      pass(60, 'a', 'bc')
+
+      expect(pass(5, `a${comes}`)).toBe(stays)
+    }
+})
+
+test('a node that dies during the restart of another is still missed after it', () => {
+  for (const comes of 'bd') {
+    const pass = watcher()
+    pass(2, 'abc')
+    pass(2, 'ac')
+    pass(10, 'a', 'c')
+
+    expect([pass(5, `a${comes}`, 'c'), pass(5, `a${comes}e`, 'c')]).toEqual(['c', ''])
+  }
+})
+
+test('a node that has left long ago needs no replacement', () => {
+  const pass = watcher()
+  pass(2, 'abc')
+  pass(200, 'ac')
+  pass(10, 'a', 'c')
+
+  expect(pass(5, 'ad', 'c')).toBe('')
+})
+
+test('a node is not missed that has left, even after a long stop, or that was never seen to live', () => {
+  const pass = watcher()
+  pass(2, 'abc', 'x')
+
+  expect([pass(5, 'ab', 'x'), pass(5, 'a', 'bx'), pass(1, 'a', 'x')]).toEqual(['', 'b', ''])
+})
+
+test('a node is missed for an hour at most', () => {
+  const pass = watcher()
+  pass(2, 'ab')
+  pass(60, 'a', 'b')
+
+  expect([pass(3_500, 'a'), pass(100, 'a')]).toEqual(['b', ''])
+})

@@ -1,0 +1,82 @@
+/** A node that holds commands which the owner does not know yet, and others behind them. */
+import { join } from 'node:path'
+import { describe, expect, it } from 'vitest'
+import { z } from 'zod'
+import { because } from '../../test/crash/disk.ts'
+import { afterTest, codeOf, temporaryFolder } from '../../test/support/apps.ts'
+import { postgres } from '../databases/postgres/database.ts'
+import { accept, type App, command, defineApp } from '../index.ts'
+import type { CommandAddress, QueryLoader } from '../link/contract.ts'
+import { sqliteQueue } from '../queue/sqlite/engine.ts'
+import { serverMissing } from '../dev-servers/test-support/servers.ts'
+import { newLife } from './node-identity.ts'
+import { database, started } from './test-support/harness.ts'
+import { openApp, type RunningApp } from './open.ts'
+
+const missing = serverMissing('postgres')
+describe.skipIf(missing !== null)(`a node that holds commands${because(missing)}`, () => {
+  /** An owner that does not know the command 'early', and a node that waits for one that does. `checks`: what is checked, and what is declared then. */
+  async function holding(): Promise<{ owner: App; node: RunningApp; checks: unknown[]; send(name: string, n: number): CommandAddress }> {
+    const counters = postgres('counters', { url: await database() })
+    let declared: readonly number[] = []
+    const checks: unknown[] = []
+    const make = (name: string) =>
+      command(name, {
+        input: z.object({ n: z.number() }),
+        key: ({ n }) => {
+          checks.push([n, ...declared])
+          return 'k'
+        },
+        databases: { counters },
+        run: async () => accept(),
+      })
+    const [known, early] = [make('known'), make('early')]
+    const owner = await started({ app: defineApp({ name: 'held', commands: [known], nodeName: 'a' }) })
+    const queue = sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') })
+    // So it cannot serve home.
+    await queue.close()
+    const node = await openApp({
+      definition: defineApp({ name: 'held', commands: [known, early], nodeName: 'b', queue, queuePartitions: 1, stopTimeoutMs: 1 })
+        .definition,
+      dataDir: temporaryFolder(),
+      leaveQueue: false,
+      past: null,
+      life: newLife(),
+      version: '0',
+      services: {},
+      identify: async () => ({ tenant: 'default', caller: '' }),
+      openLoader: async () => ({}) as QueryLoader,
+      watch: null,
+      links: { watch: { checks: (_client, numbers) => (declared = numbers), checked: () => (declared = []) } },
+    })
+    afterTest(() => node.stop())
+    const send = (name: string, n: number): CommandAddress => {
+      const caller = { settled: () => {}, kept: () => {}, refused: () => {}, sent: [1, n] as const }
+      const address = { command: name, tenant: 'default', id: String(n) }
+      const flags = { patient: false, prompt: false, again: false, suspect: false }
+      node.take({ ...address, ...flags, caller: '', input: JSON.stringify({ n }) }, caller)
+      return address
+    }
+    return { owner: owner.app, node, checks, send }
+  }
+
+  it('names each one whose input it checks to whoever watches', async () => {
+    const { checks, send } = await holding()
+    send('early', 1)
+    send('known', 2)
+    expect(checks).toEqual([
+      [1, 1],
+      [2, 2],
+    ])
+  })
+
+  it('denies none of them, and no other one does', async () => {
+    const { owner, node, send } = await holding()
+    const states = (address: CommandAddress) => Promise.all([owner.link, node].map(async (link) => (await link.outcome(address)).state))
+    await expect.poll(() => states({ command: 'known', tenant: 'default', id: '0' })).toEqual(['unknown', 'unknown'])
+    send('early', 1)
+    const address = send('known', 2)
+    expect(await codeOf(node.awaitOutcome(address, AbortSignal.timeout(500)))).toBe('wait-aborted')
+    expect(await states(address)).toEqual(['pending', 'pending'])
+  })
+})

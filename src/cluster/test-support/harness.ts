@@ -1,0 +1,87 @@
+/** Apps that share a home in PostgreSQL, for the tests of this folder. */
+import pg from 'pg'
+import { z } from 'zod'
+import { onFinished } from '../../../test/support/concurrent.ts'
+import { newDatabase } from '../../../test/support/shared-servers.ts'
+import { postgres } from '../../databases/postgres/database.ts'
+import { accept, type App, type AppOptions, command, defineApp, type EventOptions, query, type Rates } from '../../index.ts'
+import type { NodeStatus } from '../../link/contract.ts'
+
+const schema =
+  'create table if not exists counter (id text primary key, n bigint not null); create table if not exists step (id text primary key, n bigint not null)'
+
+/** Whether the command that only newer apps have can be applied. */
+export const resets = { may: true }
+
+/** Counts, and remembers in which order. `extra`: a newer app, with a command more. It emits to the topic 'counted', if there is one. */
+export function countingApp(
+  url: string,
+  options: AppOptions & { readonly rates?: Rates; readonly events?: EventOptions } = {},
+  extra = false,
+) {
+  const counters = postgres('counters', { url, schema })
+  const add = command('counter.add', {
+    input: z.object({ id: z.string() }),
+    key: ({ id }) => id,
+    databases: { counters },
+    invalidates: ({ id }) => [id],
+    async run({ id, input, position, databases }) {
+      await databases.counters.insertMany('step', [{ id, n: position }])
+      await databases.counters.upsertMany('counter', 'id', [{ id: input.id, n: 1 }], { add: ['n'] })
+      const [row] = await databases.counters.selectIn('counter', 'id', [input.id])
+      return accept({ n: Number(row?.['n']) }, { emit: options.events?.topics['counted'] ? [{ topic: 'counted', message: id }] : [] })
+    },
+  })
+  const count = query('counter.count', {
+    input: z.object({ id: z.string() }),
+    key: ({ id }) => id,
+    databases: { counters },
+    async load({ id }, databases) {
+      const [row] = await databases.counters.selectIn('counter', 'id', [id])
+      return Number(row?.['n'] ?? 0)
+    },
+  })
+  const reset = command('counter.reset', {
+    input: z.object({}),
+    key: () => 'reset',
+    databases: { counters },
+    retries: 1_000,
+    run: async ({ id, position, databases }) => {
+      if (!resets.may) throw new Error('not yet')
+      await databases.counters.insertMany('step', [{ id, n: position }])
+      return accept('done')
+    },
+  })
+  const app = defineApp({ name: 'counting', commands: extra ? [add, reset] : [add], queries: [count], ...options })
+  return { app, add, count, reset, counters }
+}
+
+/** A database with the tables of these apps. */
+export async function database(): Promise<string> {
+  return migrated(await newDatabase('postgres'))
+}
+
+/** Makes the tables of these apps in a database. */
+export async function migrated(url: string): Promise<string> {
+  const participant = await postgres('counters', { url, schema }).connect()
+  await participant.migrate()
+  await participant.close()
+  return url
+}
+
+/** Starts an app, and stops it after the test. */
+export async function started<T extends { readonly app: App }>(made: T): Promise<T> {
+  onFinished(() => made.app.stop())
+  await made.app.start()
+  return made
+}
+
+export const nodes = (app: App): Promise<readonly NodeStatus[]> => app.link.operations.nodes()
+
+/** Speaks to home past Headrace. */
+export async function connected(url: string): Promise<pg.Client> {
+  const client = new pg.Client(url)
+  onFinished(() => client.end())
+  await client.connect()
+  return client
+}

@@ -1,0 +1,77 @@
+/** Kafka as a log beside the write path. */
+import { nodeUnfit } from '../../connections/kafka/client.ts'
+import { Cluster } from '../../connections/kafka/cluster.ts'
+import { kafkaUrl } from '../../connections/kafka/url.ts'
+import { checkBounds, checkNames, numberOption } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { commandTopic, type LogCapabilities, type LogEngine } from '../contract.ts'
+import { KafkaReader } from './reader.ts'
+import { KafkaWriter } from './writer.ts'
+
+export const kafkaLogCapabilities: LogCapabilities = Object.freeze({ positions: true, receipts: true })
+
+export interface KafkaLogOptions {
+  /** `kafka://user:password@host:9092,other:9092`, with the parameters `mechanism`, `topics`, `passGap`, and those of TLS. */
+  readonly url: string | undefined
+  /**
+   * Where commands come from. With `command`, all messages of a topic are that command and need no header.
+   * In the url: `topics=shop.commands,orders:order.buy`. Default: `<app>.commands`.
+   */
+  readonly topics?: readonly (string | { readonly name: string; readonly command: string })[] | undefined
+  /** As the error 'log-gap' gives it: reading goes on without the commands that it names as missing. */
+  readonly passGap?: string | undefined
+  /** Longest wait for one answer of a broker, in milliseconds. Default: 10,000. */
+  readonly timeoutMs?: number | undefined
+}
+
+const limitTable = { timeoutMs: numberOption(10_000, 1_000, 300_000, 'Longest wait for one response from a broker.') }
+
+/**
+ * Commands from Kafka and events to Kafka, as `queue` of an app or of its events. It connects when the app starts.
+ * Throws 'option-invalid' and 'option-unknown', and 'engine-refused' on a Node.js before 22.22.
+ */
+export function kafkaLog(options: KafkaLogOptions): LogEngine {
+  checkNames('kafkaLog', options, ['url', 'topics', 'passGap', 'timeoutMs'])
+  const url = kafkaUrl(options.url, ['topics', 'passGap'])
+  const { timeoutMs } = checkBounds(limitTable, options)
+  const named = topicsOf(options.topics ?? url.parameters.get('topics')?.split(',').map(topicIn))
+  const passGap = options.passGap ?? url.parameters.get('passGap')
+  const unfit = nodeUnfit()
+  if (unfit !== null) throw new HeadraceError('engine-refused', unfit)
+  const cluster = new Cluster(url, timeoutMs)
+  const topics = (app: string): ReadonlyMap<string, string | null> => named ?? new Map([[commandTopic(app), null]])
+  return {
+    kind: 'log',
+    engine: 'kafka',
+    capabilities: kafkaLogCapabilities,
+    commandTopics: (app) => [...topics(app).keys()],
+    reader: (given) => cluster.session((session) => KafkaReader.open(session, { ...given, topics: topics(given.app), passGap })),
+    writer: (given) => cluster.session((session) => KafkaWriter.open(session, given)),
+    close: async () => cluster.close(),
+  }
+}
+
+type GivenTopic = NonNullable<KafkaLogOptions['topics']>[number]
+
+function topicIn(text: string): GivenTopic {
+  const [name = '', ...command] = text.trim().split(':')
+  return command.length === 0 ? name : { name, command: command.join(':') }
+}
+
+function topicsOf(given: readonly GivenTopic[] | undefined): Map<string, string | null> | null {
+  if (given === undefined) return null
+  const invalid = (why: string): HeadraceError =>
+    new HeadraceError('option-invalid', `topics of kafkaLog ${why}.`, { details: { option: 'topics' } })
+  if (!Array.isArray(given) || given.length === 0)
+    throw invalid("must be a list, such as ['shop.commands', { name: 'orders', command: 'order.buy' }]")
+  const topics = new Map<string, string | null>()
+  for (const each of given as readonly GivenTopic[]) {
+    const [name, command] = typeof each === 'string' ? [each, null] : [each?.name, each?.command]
+    if (typeof name !== 'string' || !/^[\w.-]{1,249}$/.test(name))
+      throw invalid('has a name that is not valid: Kafka accepts letters, digits, dots, dashes and _')
+    if (command !== null && (typeof command !== 'string' || command === '')) throw invalid(`has no valid command name for '${name}'`)
+    if (topics.has(name)) throw invalid(`has '${name}' twice`)
+    topics.set(name, command)
+  }
+  return topics
+}

@@ -1,0 +1,84 @@
+/**
+ * The topic `<app>.receipts`: compacted, with one partition, and the name of a topic of events as key.
+ * The offset of a consumer group would be no place for them: it is deleted a week after its last commit.
+ */
+import type { Session } from '../../connections/kafka/cluster.ts'
+import { codes } from '../../connections/kafka/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { insist, isPassing } from '../../std/async/retry.ts'
+import { type Fetched, fetchFrom } from './fetch.ts'
+import { describe, offsetsOf, type Partition, partitionsIn, reading } from './topics.ts'
+
+/** Only segments that are closed are compacted. */
+const settings = { 'cleanup.policy': 'compact', 'segment.bytes': String(16 * 1024 ** 2) }
+/** Offsets that are read first, from the end; each further look reads so many times as many. */
+const firstSpan = 16
+const spanTimes = 8
+
+export const receiptTopic = (app: string): string => `${app}.receipts`
+
+/** Makes the topic, and waits until a broker knows it. */
+export async function makeReceiptTopic(session: Session, name: string, replicas: number): Promise<Partition> {
+  const configs = Object.entries(settings).map(([setting, value]) => ({ name: setting, value }))
+  const topic = { name, numPartitions: 1, replicationFactor: replicas, assignments: [], configs }
+  const { topics } = await session.callAny((client, connection) =>
+    client.createTopicsV7.api.async(connection, [topic], session.cluster.timeoutMs, false),
+  )
+  const byHand = `kafka-topics.sh --bootstrap-server HOST --create --topic ${name} --partitions 1${configs.map((each) => ` --config ${each.name}=${each.value}`).join('')}`
+  if (topics[0]?.errorCode !== codes.topicExists)
+    session.check(topics[0]?.errorCode, {
+      what: `create the topic '${name}'`,
+      rights: `Create on the topic, or create the topic yourself: ${byHand}`,
+    })
+  const isOnItsWay = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'topic-unknown'
+  return patiently(session, async () => partitionsIn(await describe(session, [name]), name)[0] as Partition, isOnItsWay)
+}
+
+/** The last committed receipt under this key. Call it when no transaction with that key is open. */
+export async function lastReceipt(session: Session, partition: Partition, key: string): Promise<string | null> {
+  const offset = async (edge: 'first' | 'end' | 'stable'): Promise<number> => {
+    const [found] = await offsetsOf(session, [partition], edge)
+    if (typeof found !== 'number') throw found
+    return found
+  }
+  const isKafkas = (error: unknown): boolean => isPassing(error) && error.details?.['kafka'] !== undefined
+  const end = await patiently(session, () => offset('end'), isKafkas)
+  const isOpen = new HeadraceError(
+    'engine-unavailable',
+    `An open transaction in the topic '${partition.topic}' hides the latest receipts. If the problem persists, find the transaction with kafka-transactions.sh find-hanging.`,
+  )
+  const settled = async (): Promise<void> => {
+    if ((await offset('stable')) < end) throw isOpen
+  }
+  await patiently(session, settled, (error) => error === isOpen)
+  const first = await offset('first')
+  for (let to = end, span = firstSpan; to > first; to -= span, span *= spanTimes) {
+    const found = await lastBetween(session, partition, Buffer.from(key), Math.max(first, to - span), to)
+    if (found !== undefined) return found?.toString() ?? null
+  }
+  return null
+}
+
+async function lastBetween(
+  session: Session,
+  partition: Partition,
+  key: Buffer,
+  start: number,
+  end: number,
+): Promise<Buffer | null | undefined> {
+  let found: Buffer | null | undefined
+  for (let offset = start; offset < end; ) {
+    const [fetched] = (await fetchFrom(session, [{ partition, from: { offset, epoch: -1 } }], 0)) as [Fetched]
+    session.check(fetched.errorCode, reading(partition.topic))
+    for (const { record } of fetched.records) if (record.key?.equals(key) === true) found = record.value
+    // Nothing is left of the rest, unless the leader is new and does not know yet what its followers have.
+    if (fetched.next.offset === offset && fetched.stable < end) session.check(codes.leaderNotAvailable, reading(partition.topic))
+    offset = fetched.next.offset === offset ? end : fetched.next.offset
+  }
+  return found
+}
+
+/** Repeats a call that fails for a moment, for the time of one call. */
+export function patiently<T>(session: Session, call: () => Promise<T>, passes: (error: unknown) => boolean): Promise<T> {
+  return insist(call, { passes, signal: session.life.signal, patienceMs: session.cluster.timeoutMs, baseMs: 2, maxMs: 100 })
+}

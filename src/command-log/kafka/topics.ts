@@ -1,0 +1,110 @@
+/** What brokers tell of topics: their partitions and leaders, their offsets, whether they are compacted. */
+import type { Session } from '../../connections/kafka/cluster.ts'
+import { type Attempt, codes } from '../../connections/kafka/errors.ts'
+import type { Broker } from '../../connections/kafka/url.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { groupBy } from '../../std/collections/group-by.ts'
+
+export interface Partition {
+  readonly topic: string
+  /** A topic that is made anew under its name has another one. */
+  readonly topicId: string
+  readonly index: number
+  /** Null while it has none. One object for each broker. */
+  readonly leader: Broker | null
+  readonly leaderEpoch: number
+  readonly replicas: number
+}
+
+/** The resource type of a topic in DescribeConfigs. */
+const topicResource = 2
+
+export const nameOf = ({ topic, index }: Pick<Partition, 'topic' | 'index'>): string => `${topic}/${index}`
+
+export const reading = (topic: string): Attempt => ({ what: `read the topic '${topic}'`, rights: 'Read on the topic' })
+
+/** The partitions of each topic in their order, or why it has none. Makes no topic, whatever the broker would do. */
+export async function describe(session: Session, names: readonly string[]): Promise<Map<string, Partition[] | HeadraceError>> {
+  const answer = await session.callAny((client, connection) => client.metadataV12.api.async(connection, [...names], false, false))
+  const brokers = new Map(answer.brokers.map(({ nodeId, host, port }) => [nodeId, { host, port }]))
+  session.cluster.heardOf([...brokers.values()])
+  const partitionsOf = (topic: string): Partition[] | HeadraceError => {
+    const found = answer.topics.find(({ name }) => name === topic)
+    if (found?.errorCode === codes.unknownTopic) return missing(topic)
+    if (found?.errorCode !== 0)
+      return session.refusal(found?.errorCode, { what: `see the topic '${topic}'`, rights: 'Read or Write on the topic' })
+    return found.partitions
+      .map(({ partitionIndex: index, leaderId, leaderEpoch, replicaNodes }) => {
+        return { topic, topicId: found.topicId, index, leader: brokers.get(leaderId) ?? null, leaderEpoch, replicas: replicaNodes.length }
+      })
+      .sort((a, b) => a.index - b.index)
+  }
+  return new Map(names.map((topic) => [topic, partitionsOf(topic)]))
+}
+
+/** Throws what `describe` gives in place of partitions. */
+export function partitionsIn(described: ReadonlyMap<string, Partition[] | HeadraceError>, topic: string): Partition[] {
+  const found = described.get(topic) ?? missing(topic)
+  if (Array.isArray(found)) return found
+  throw found
+}
+
+const missing = (topic: string): HeadraceError =>
+  new HeadraceError(
+    'topic-unknown',
+    `Kafka has no topic '${topic}'. Create it: kafka-topics.sh --bootstrap-server HOST --create --topic ${topic} --partitions 8`,
+    { details: { topic } },
+  )
+
+export const leaderless = (partition: Partition): HeadraceError =>
+  new HeadraceError(
+    'engine-unavailable',
+    `The partition ${nameOf(partition)} of Kafka has no leader: too many of its brokers are unavailable.`,
+  )
+
+export function leaderOf(partition: Partition): Broker {
+  if (partition.leader === null) throw leaderless(partition)
+  return partition.leader
+}
+
+/** The first offset that is left, the one behind the last message, and the one behind the last that no open transaction precedes. */
+const edges = { first: [-2n, 0], end: [-1n, 0], stable: [-1n, 1] } as const
+
+/** An offset for each of the partitions of one leader, or why there is none. */
+export async function offsetsOf(
+  session: Session,
+  partitions: readonly Partition[],
+  edge: keyof typeof edges,
+): Promise<(number | HeadraceError)[]> {
+  const [timestamp, isolation] = edges[edge]
+  const topics = [...groupBy(partitions, ({ topic }) => topic)].map(([name, own]) => ({
+    name,
+    partitions: own.map(({ index, leaderEpoch }) => ({ partitionIndex: index, currentLeaderEpoch: leaderEpoch, timestamp })),
+  }))
+  const answer = await session.call(leaderOf(partitions[0] as Partition), (client, connection) =>
+    client.listOffsetsV7.api.async(connection, -1, isolation, topics),
+  )
+  return partitions.map(({ topic, index }) => {
+    const found = answer.topics.find(({ name }) => name === topic)?.partitions.find(({ partitionIndex }) => partitionIndex === index)
+    return found?.errorCode === 0 ? Number(found.offset) : session.refusal(found?.errorCode, reading(topic))
+  })
+}
+
+/** Throws 'topic-invalid' for a compacted one. Returns the topics whose settings this user may not see. */
+export async function refuseCompacted(session: Session, names: readonly string[]): Promise<string[]> {
+  const resources = names.map((resourceName) => ({ resourceType: topicResource, resourceName, configurationKeys: ['cleanup.policy'] }))
+  const { results } = await session.callAny((client, connection) =>
+    client.describeConfigsV4.api.async(connection, resources as never, false, false),
+  )
+  for (const { resourceName: topic, errorCode, configs } of results) {
+    if (errorCode === codes.topicNotAllowed) continue
+    session.check(errorCode, { what: `show the settings of the topic '${topic}'`, rights: 'DescribeConfigs on the topic' })
+    if (configs.some(({ name, value }) => name === 'cleanup.policy' && value?.includes('compact')))
+      throw new HeadraceError(
+        'topic-invalid',
+        `The topic '${topic}' of Kafka is compacted: it would delete all but the last command of each key. Set its cleanup.policy to delete.`,
+        { details: { topic } },
+      )
+  }
+  return results.flatMap(({ resourceName, errorCode }) => (errorCode === 0 ? [] : [resourceName]))
+}

@@ -1,0 +1,232 @@
+/**
+ * Publishes pages of one topic, each in a transaction with its receipt.
+ *
+ *   open      FindCoordinator, InitProducerId: fences older writers, and ends their transaction. Then the last receipt.
+ *   publish   AddPartitionsToTxn, Produce, EndTxn. This decides.
+ *
+ * No call is repeated whose effect is in doubt: after a failure the next writer reads the receipt.
+ * AddPartitionsToTxn has version 3, since later ones are for brokers and need the right ClusterAction.
+ */
+import type { MessageRecord, NumericMap } from '@platformatic/kafka'
+import type { Session } from '../../connections/kafka/cluster.ts'
+import { type Attempt, codes } from '../../connections/kafka/errors.ts'
+import { addressOf } from '../../std/net/address.ts'
+import type { Broker } from '../../connections/kafka/url.ts'
+import { crashPoint } from '../../std/crash-point.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { groupBy } from '../../std/collections/group-by.ts'
+import { partitionHash } from '../../std/hash.ts'
+import type { LogEvent, LogWriter, WriterOptions } from '../contract.ts'
+import { lastReceipt, makeReceiptTopic, patiently, receiptTopic } from './receipts.ts'
+import { describe, leaderOf, nameOf, type Partition, partitionsIn } from './topics.ts'
+
+/** The key type of FindCoordinator, and the acks of Produce. */
+const ofTransactions = 1
+const allReplicas = -1
+/** A transaction may take as long as so many calls; then the broker aborts it. */
+const transactionCalls = 3
+/** Between two looks for new partitions, in milliseconds. */
+const lookEveryMs = 30_000
+/** Of one batch, until the broker refuses one for its size. Its default limit is 1 MiB. */
+const batchBytesMax = 900 * 1024
+const sequencesMax = 2 ** 31
+
+/** A coordinator says these while it is made, moves, or ends the last transaction. */
+const forAMoment: readonly unknown[] = ['CONCURRENT_TRANSACTIONS', 'COORDINATOR_LOAD_IN_PROGRESS']
+const whileItMoves: readonly unknown[] = [...forAMoment, 'COORDINATOR_NOT_AVAILABLE', 'NOT_COORDINATOR']
+const isOneOf = (ids: readonly unknown[]) => (error: unknown) => HeadraceError.is(error) && ids.includes(error.details?.['kafka'])
+
+interface Producer {
+  readonly transactionalId: string
+  readonly producerId: bigint
+  readonly producerEpoch: number
+}
+
+interface Letter {
+  /** Null for the receipt. */
+  readonly id: string | null
+  readonly record: MessageRecord
+  readonly bytes: number
+}
+
+/** What is left to send to one partition. */
+interface Share {
+  readonly partition: Partition
+  readonly letters: Letter[]
+}
+
+export class KafkaWriter implements LogWriter {
+  readonly receipt: string | null
+  readonly #session: Session
+  readonly #topic: string
+  readonly #coordinator: Broker
+  readonly #producer: Producer
+  readonly #attempt: Attempt
+  readonly #sequences: NumericMap
+  #partitions: readonly Partition[]
+  #receipts: Partition
+  #lookedAt = performance.now()
+  #batchBytesMax = batchBytesMax
+
+  static async open(session: Session, { app, topic }: WriterOptions): Promise<KafkaWriter> {
+    const own = receiptTopic(app)
+    const described = await describe(session, [topic, own])
+    const partitions = partitionsIn(described, topic)
+    const found = described.get(own)
+    const receipts =
+      HeadraceError.is(found) && found.code === 'topic-unknown'
+        ? await makeReceiptTopic(session, own, partitions[0]?.replicas ?? 1)
+        : (partitionsIn(described, own)[0] as Partition)
+    const [coordinator, producer] = await patiently(session, () => fence(session, `${app}.${topic}`), isOneOf(whileItMoves))
+    return new KafkaWriter(session, { topic, partitions, receipts, coordinator, producer }, await lastReceipt(session, receipts, topic))
+  }
+
+  private constructor(
+    session: Session,
+    found: { topic: string; partitions: Partition[]; receipts: Partition; coordinator: Broker; producer: Producer },
+    receipt: string | null,
+  ) {
+    this.receipt = receipt
+    this.#session = session
+    this.#topic = found.topic
+    this.#partitions = found.partitions
+    this.#receipts = found.receipts
+    this.#coordinator = found.coordinator
+    this.#producer = found.producer
+    this.#attempt = { what: `publish to the topic '${found.topic}'`, rights: `Write on the topic, and on '${found.receipts.topic}'` }
+    this.#sequences = new session.client.NumericMap()
+  }
+
+  async publish(events: readonly LogEvent[], receipt: string): Promise<void> {
+    if (performance.now() - this.#lookedAt > lookEveryMs) await this.#look()
+    const shares = this.#sharesOf(events, receipt)
+    const byLeader = groupBy(shares, ({ partition }) => addressOf(leaderOf(partition)))
+    await patiently(this.#session, () => this.#begin(shares), isOneOf(forAMoment))
+    await Promise.all([...byLeader.values()].map((own) => this.#produce(own)))
+    crashPoint('log.before-page')
+    const { transactionalId, producerId, producerEpoch } = this.#producer
+    const { errorCode } = await this.#session.call(this.#coordinator, (client, connection) =>
+      client.endTxnV3.api.async(connection, transactionalId, producerId, producerEpoch, true),
+    )
+    this.#session.check(errorCode, this.#attempt)
+  }
+
+  async close(): Promise<void> {
+    this.#session.close()
+  }
+
+  async #look(): Promise<void> {
+    const described = await describe(this.#session, [this.#topic, this.#receipts.topic])
+    this.#partitions = partitionsIn(described, this.#topic)
+    this.#receipts = partitionsIn(described, this.#receipts.topic)[0] as Partition
+    this.#lookedAt = performance.now()
+  }
+
+  /** A key has the partition that Java's producer gives it. */
+  #sharesOf(events: readonly LogEvent[], receipt: string): Share[] {
+    const shares = [...groupBy(events, ({ key }) => partitionHash(key) % this.#partitions.length)].map(([index, own]) => {
+      const partition = this.#partitions[index] as Partition
+      return { partition, letters: own.map(({ key, id, headers, body }) => letterOf(id, partition, key, body, { id, ...headers })) }
+    })
+    return [...shares, { partition: this.#receipts, letters: [letterOf(null, this.#receipts, this.#topic, receipt, {})] }]
+  }
+
+  async #begin(shares: readonly Share[]): Promise<void> {
+    const topics = [...groupBy(shares, ({ partition }) => partition.topic)].map(([name, own]) => ({
+      name,
+      partitions: own.map(({ partition }) => partition.index),
+    }))
+    const { resultsByTransaction } = await this.#session.call(this.#coordinator, (client, connection) =>
+      client.addPartitionsToTxnV3.api.async(connection, [{ ...this.#producer, verifyOnly: false, topics }]),
+    )
+    const results = resultsByTransaction.flatMap(({ topicResults }) => topicResults.flatMap(({ resultsByPartition }) => resultsByPartition))
+    const failures = results.map(({ partitionErrorCode }) => partitionErrorCode).filter((code) => code !== 0)
+    // Beside the one that has failed, the others say that they were not tried.
+    if (failures.length > 0) this.#session.check(failures.find((code) => code !== codes.notAttempted) ?? failures[0], this.#attempt)
+  }
+
+  /** To one leader, a batch for each partition at a time. A batch that is refused for what it holds has used no sequence numbers. */
+  async #produce(shares: readonly Share[]): Promise<void> {
+    const options = { ...this.#producer, sequences: this.#sequences, partitionLeaderEpoch: -1 }
+    // The broker says that replicas lack before the call runs out of time.
+    const waitMs = Math.ceil(this.#session.cluster.timeoutMs * 0.8)
+    for (let left = shares; left.length > 0; left = left.filter(({ letters }) => letters.length > 0)) {
+      const batches = left.map(({ letters }) => firstOf(letters, this.#batchBytesMax))
+      const records = batches.flat().map(({ record }) => record)
+      const answer = await this.#session.call(leaderOf(left[0]?.partition as Partition), (client, connection) =>
+        client.produceV9.api.async(connection, allReplicas, waitMs, records, options),
+      )
+      const responses = typeof answer === 'boolean' ? [] : answer.responses
+      const answered = new Map(
+        responses.flatMap(({ name, partitionResponses }) => partitionResponses.map((each) => [`${name}/${each.index}`, each])),
+      )
+      for (const [index, share] of left.entries())
+        this.#sent(share, batches[index] as Letter[], answered.get(nameOf(share.partition))?.errorCode)
+    }
+  }
+
+  #sent({ partition, letters }: Share, batch: readonly Letter[], errorCode: number | undefined): void {
+    const isTooLarge = errorCode === codes.messageTooLarge || errorCode === codes.recordListTooLarge
+    const { id, bytes } = batch[0] as Letter
+    if (id !== null && (isTooLarge || errorCode === codes.invalidRecord)) {
+      const why = isTooLarge
+        ? `its ${bytes} bytes exceed the topic's max.message.bytes`
+        : 'a compacted topic needs a key, or a check has failed'
+      if (batch.length === 1)
+        throw new HeadraceError(
+          isTooLarge ? 'message-too-large' : 'message-invalid',
+          `Kafka refuses an event of '${partition.topic}': ${why}.`,
+          {
+            details: { id },
+          },
+        )
+      this.#batchBytesMax = Math.min(this.#batchBytesMax, batch.reduce((sum, each) => sum + each.bytes, 0) / 2)
+      return
+    }
+    this.#session.check(errorCode, this.#attempt)
+    letters.splice(0, batch.length)
+    const name = `${partition.topic}:${partition.index}`
+    this.#sequences.set(name, (this.#sequences.getWithDefault(name, 0) + batch.length) % sequencesMax)
+  }
+}
+
+async function fence(session: Session, transactionalId: string): Promise<[coordinator: Broker, producer: Producer]> {
+  const attempt = { what: `begin transactions as '${transactionalId}'`, rights: 'Write on that transactional id' }
+  const { coordinators } = await session.callAny((client, connection) =>
+    client.findCoordinatorV4.api.async(connection, ofTransactions, [transactionalId]),
+  )
+  const coordinator = coordinators[0] as (typeof coordinators)[number]
+  session.check(coordinator?.errorCode, attempt)
+  const { errorCode, producerId, producerEpoch } = await session.call(coordinator, (client, connection) =>
+    client.initProducerIdV4.api.async(connection, transactionalId, transactionCalls * session.cluster.timeoutMs, -1n, -1),
+  )
+  session.check(errorCode, attempt)
+  return [coordinator, { transactionalId, producerId, producerEpoch }]
+}
+
+function letterOf(
+  id: string | null,
+  { topic, index }: Partition,
+  key: string,
+  body: string,
+  given: Readonly<Record<string, string>>,
+): Letter {
+  const value = Buffer.from(body)
+  const headers = new Map<Buffer, Buffer>()
+  let bytes = value.length + key.length
+  for (const [name, text] of Object.entries(given)) {
+    headers.set(Buffer.from(name), Buffer.from(text))
+    bytes += name.length + text.length
+  }
+  return { id, bytes, record: { topic, partition: index, value, headers, ...(key !== '' && { key: Buffer.from(key) }) } }
+}
+
+/** One at least. */
+function firstOf(letters: readonly Letter[], bytesMax: number): Letter[] {
+  let sum = 0
+  const end = letters.findIndex(({ bytes }, index) => {
+    sum += bytes
+    return index > 0 && sum > bytesMax
+  })
+  return letters.slice(0, end === -1 ? letters.length : end)
+}

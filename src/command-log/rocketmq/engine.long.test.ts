@@ -1,0 +1,353 @@
+/** The bridge by its contract, on a broker that stays up. */
+import { execFileSync } from 'node:child_process'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { inspect } from 'node:util'
+import { deflateSync, gzipSync } from 'node:zlib'
+import definition from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/definition_pb.js'
+import service from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/service_pb.js'
+import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { z } from 'zod'
+import { afterTest, heard, started, temporaryFolder } from '../../../test/support/apps.ts'
+import { trackConcurrentTests } from '../../../test/support/concurrent.ts'
+import { nowhere } from '../../../test/support/nowhere.ts'
+import { rounds, sampled } from '../../../test/support/sample.ts'
+import { check, type Route, Session } from '../../connections/rocketmq/session.ts'
+import { rocketmqUrl } from '../../connections/rocketmq/url.ts'
+import { accept, command, defineApp } from '../../index.ts'
+import { atEveryStep, type Strike } from '../../../test/support/every-step.ts'
+import { type RocketmqServer, startRocketmq, startRocketmqProxy } from '../../dev-servers/test-support/servers.ts'
+import { TcpProxy } from '../../testing/tcp-proxy.ts'
+import type { LogEntry, LogReader } from '../contract.ts'
+import { rocketmqLog } from './engine.ts'
+import {
+  byCounter,
+  eventsReaderOf,
+  idOf,
+  logAt,
+  newApp,
+  publish,
+  readerOf,
+  skipped,
+  step,
+  steps,
+  take,
+  urlAt,
+} from './test-support/harness.ts'
+import { messageFor } from './message.ts'
+import { Source } from './broker-topic.ts'
+
+describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
+  let broker: RocketmqServer
+  let folder = ''
+  const certificate = (): string => join(folder, 'proxy.crt')
+
+  beforeAll(async () => {
+    folder = mkdtempSync(join(tmpdir(), 'headrace-test-'))
+    const made = '-x509 -newkey rsa:2048 -nodes -subj /CN=proxy -addext subjectAltName=IP:127.0.0.1 -out proxy.crt -keyout proxy.key'
+    execFileSync('openssl', ['req', ...made.split(' ')], { cwd: folder, stdio: 'ignore' })
+    broker = await startRocketmq({ tls: { certificate: certificate(), key: join(folder, 'proxy.key') } })
+  })
+  afterAll(async () => {
+    await broker?.stop()
+    rmSync(folder, { recursive: true, force: true })
+  })
+
+  /** A new app whose topic has these steps. */
+  async function appWith(count: number, counters: number): Promise<string> {
+    const app = await newApp(broker)
+    await publish(logAt(broker.url), `${app}.commands`, steps(count, counters))
+    return app
+  }
+
+  async function readFor(reader: LogReader, ms: number): Promise<LogEntry[]> {
+    const entries: LogEntry[] = []
+    for (const until = performance.now() + ms; performance.now() < until; ) entries.push(...(await reader.read()))
+    return entries
+  }
+
+  async function proxied(): Promise<TcpProxy> {
+    const proxy = await TcpProxy.to(broker.port)
+    afterTest(() => proxy.close())
+    return proxy
+  }
+
+  describe('its reader', () => {
+    trackConcurrentTests()
+
+    test('gives what a writer has published, in order per message group', async () => {
+      const app = await appWith(200, 5)
+      const entries = await take(await readerOf(logAt(broker.url), app), 200)
+      expect(byCounter(new Set(entries.map(idOf)))).toEqual(byCounter(steps(200, 5).map(({ id }) => id)))
+      expect(entries.find((entry) => idOf(entry) === 'c1-2')?.message).toEqual({
+        topic: `${app}.commands`,
+        id: expect.stringMatching(/^[0-9A-F]{32}$/),
+        place: expect.stringMatching(new RegExp(`^message \\w{32}, offset \\d+ of ${app}_commands/broker-\\d+/\\d$`)),
+        key: 'c1',
+        headers: { type: 'counter.add', id: 'c1-2' },
+        body: Buffer.from('{"name":"c1","n":2}'),
+      })
+    })
+
+    test.concurrent('leaves to the next reader what it has not acknowledged, under the same ids, and nothing else', async () => {
+      const app = await appWith(3, 1)
+      const first = await readerOf(logAt(broker.url, { invisibleMs: 5_000 }), app)
+      const given = await take(first, 3, { keeps: true })
+      // Closing waits for it.
+      const acknowledging = first.acknowledge?.(given.slice(0, 1))
+      await Promise.all([first.close(), acknowledging])
+      const again = await take(await readerOf(logAt(broker.url), app), 2)
+      expect(again.map(({ message }) => message)).toEqual(given.slice(1).map(({ message }) => message))
+    })
+
+    test.concurrent('gives a message once while it waits, however often it comes, and acknowledges its last delivery', async () => {
+      const app = await appWith(2, 1)
+      const reader = await readerOf(logAt(broker.url, { invisibleMs: 4_000 }), app)
+      const given = await take(reader, 2, { keeps: true })
+      await publish(logAt(broker.url), `${app}.commands`, [step('c0', 3)])
+      // The third comes only when the first two come again.
+      const later = await take(reader, 1, { keeps: true })
+      expect(later.map(idOf)).toEqual(['c0-3'])
+      await reader.acknowledge?.([...given, ...later])
+      await publish(logAt(broker.url), `${app}.commands`, [step('c0', 4)])
+      expect((await take(reader, 1)).map(idOf)).toEqual(['c0-4'])
+    })
+
+    test.concurrent('is not settled before what an earlier reader has left has come again', async () => {
+      const app = await appWith(1, 1)
+      const first = await readerOf(logAt(broker.url, { invisibleMs: 6_000 }), app)
+      await take(first, 1, { keeps: true })
+      await first.close()
+      const reader = await readerOf(logAt(broker.url, { invisibleMs: 6_000 }), app)
+      const entries: LogEntry[] = []
+      while (reader.settledAt === null) {
+        const more = await reader.read()
+        entries.push(...more)
+        await reader.acknowledge?.(more)
+      }
+      expect(entries.map(idOf)).toContain('c0-1')
+      expect(reader.settledAt).toBeLessThan(performance.now())
+    })
+
+    test.concurrent('reads several topics, and names each as the app does', async () => {
+      const app = await appWith(1, 1)
+      const log = logAt(broker.url, { topics: [`${app}.commands`, `${app}_events`] })
+      await publish(log, `${app}.events`, [step('other', 1)])
+      const entries = await take(await readerOf(log, app), 2)
+      expect(entries.map(({ message }) => message?.topic).toSorted()).toEqual(log.commandTopics(app).toSorted())
+    })
+
+    test('gives odd messages as they are meant: packed, with any id, of 4 MiB', async () => {
+      const app = await newApp(broker, 1)
+      const url = rocketmqUrl(broker.url, [])
+      const session = new Session(url, 30_000)
+      afterTest(() => session.life.end())
+      const large = Buffer.alloc(4 * 1024 ** 2, 'a')
+      const bomb = gzipSync(Buffer.alloc(5 * 1024 ** 2))
+      const { GZIP, IDENTITY } = definition.Encoding
+      const cases = [
+        { sent: gzipSync('{"a":1}'), encoding: GZIP, given: Buffer.from('{"a":1}') },
+        { sent: deflateSync('{"a":2}'), encoding: GZIP, given: Buffer.from('{"a":2}') },
+        { sent: Buffer.from([1, 2, 255]), encoding: GZIP, given: Buffer.from([1, 2, 255]) },
+        { sent: bomb, encoding: GZIP, given: bomb },
+        { sent: large, encoding: IDENTITY, given: large },
+      ]
+      for (const [index, { sent, encoding }] of cases.entries()) {
+        const message = messageFor(`${app}_commands`, step('c', index)).setBody(sent)
+        message
+          .getSystemProperties()
+          ?.setBodyEncoding(encoding)
+          .setMessageId(`ü ${'x'.repeat(200)}${index}`)
+        const request = new service.SendMessageRequest().setMessagesList([message])
+        const [answer] = await session.call(url.proxies, { method: 'SendMessage', request, answer: service.SendMessageResponse })
+        check(answer?.getStatus(), 'send')
+      }
+      const messages = (await take(await readerOf(logAt(broker.url), app), cases.length)).map(({ message }) => message)
+      expect(cases.map(({ given }, index) => messages[index]?.body?.equals(given))).toEqual(cases.map(() => true))
+      expect(new Set(messages.map((message) => /^[!-~]{1,128}$/.exec(message?.id ?? '')?.[0])).size).toBe(cases.length)
+    })
+
+    test('tells of a lost connection, and goes on by itself', async () => {
+      const app = await newApp(broker)
+      const proxy = await proxied()
+      const reader = await readerOf(logAt(urlAt(broker, proxy.port), { invisibleMs: 2_000 }), app)
+      proxy.cut()
+      while (reader.trouble === null) await reader.read()
+      expect(reader.trouble).toMatchObject({ code: 'engine-unavailable' })
+      proxy.heal()
+      await publish(logAt(broker.url), `${app}.commands`, steps(3, 1))
+      await take(reader, 3)
+      while (reader.trouble !== null) await reader.read()
+    })
+
+    test('reads nothing more from a group that has stopped keeping order', async () => {
+      const app = await newApp(broker)
+      const proxy = await proxied()
+      const reader = await readerOf(logAt(urlAt(broker, proxy.port)), app)
+      await broker.makeGroup(app, { isOrdered: false })
+      proxy.cut()
+      while (reader.trouble === null) await reader.read()
+      proxy.heal()
+      await publish(logAt(broker.url), `${app}.commands`, steps(1, 1))
+      while (reader.trouble?.code !== 'engine-refused') expect(await reader.read()).toEqual([])
+      expect(await readFor(reader, 600)).toEqual([])
+    })
+
+    test('is given nothing by a proxy that it has not joined, which would not know that its group keeps order', async () => {
+      const app = await appWith(1, 1)
+      const session = new Session(rocketmqUrl(broker.url, []), 30_000)
+      afterTest(() => session.life.end())
+      const [route] = (await session.routes(`${app}_commands`, 'read')) as [Route]
+      const source = new Source(session, { topics: [], group: app, invisibleMs: 10_000 }, `${app}.commands`, route)
+      source.join = async () => 0
+      await expect(source.receive()).rejects.toThrow(`RocketMQ could not read the topic '${app}_commands'`)
+    })
+
+    test('warns of a group that gives commands up', async () => {
+      const app = await newApp(broker)
+      const notices = heard('headrace:notice')
+      await readerOf(logAt(broker.url), app)
+      expect(notices).toEqual([])
+      await broker.makeGroup(app, { retries: 16 })
+      await readerOf(logAt(broker.url), app)
+      expect(notices).toMatchObject([{ app, level: 'warn', message: expect.stringContaining('after 17 deliveries') }])
+    })
+  })
+
+  describe('its writer', () => {
+    test('publishes no event again for another one of its page that is refused', async () => {
+      const name = await newApp(broker)
+      const topic = `${name}.events`
+      const reader = await eventsReaderOf(broker, name)
+      const emit = Array.from({ length: 10 }, (_, message) => ({
+        topic,
+        message,
+        headers: { note: message % 2 === 0 ? 'fine' : 'two\nlines' },
+      }))
+      const burst = command('burst', { input: z.null(), key: () => 'one', run: async () => accept(null, { emit }) })
+      const events = { topics: { [topic]: {} }, queue: logAt(broker.url) }
+      const app = await started(defineApp({ name, commands: [burst], dataDir: temporaryFolder(), events }))
+      await app.submit(burst, null)
+      expect((await take(reader, 5)).map(({ message }) => `${message?.body}`).slice(0, 5)).toEqual(['0', '2', '4', '6', '8'])
+    })
+
+    test('keeps the order of keys that are no message groups', async () => {
+      const app = await newApp(broker)
+      const keys = ['k'.repeat(63), 'k'.repeat(64), 'ü'.repeat(40), ' ', 'a\nb', '\ud800', 'größe 😀']
+      const events = [1, 2, 3].flatMap((n) => keys.map((key, index) => ({ ...step(`k${index}`, n), key })))
+      await publish(logAt(broker.url), `${app}.events`, [...events, { ...step('none', 1), key: '', headers: { odd: '\ud800' } }])
+      const entries = await take(await eventsReaderOf(broker, app), events.length + 1)
+      expect(byCounter(entries.map(idOf))).toEqual(byCounter([...events.map(({ id }) => id), 'none-1']))
+      const groups = new Set(entries.map(({ message }) => message?.key ?? ''))
+      expect(groups.size).toBe(keys.length + 1)
+      expect(keys.filter((key) => groups.has(key))).toEqual([keys[0], keys[6]])
+    })
+
+    test.each([
+      ['message-too-large', 'a body', { body: 'x'.repeat(4 * 1024 ** 2 + 1) }],
+      ['message-too-large', 'headers', { headers: { long: 'x'.repeat(17_000) } }],
+      ['message-invalid', 'no body', { body: '' }],
+      ['message-invalid', "a header of RocketMQ's own", { headers: { TAGS: 'a' } }],
+      ['message-invalid', 'a line break in a header', { headers: { note: 'a\nb' } }],
+    ])('names an event as %s for %s, and sends no later one of its key', async (code, _, odd) => {
+      const app = await newApp(broker)
+      const log = logAt(broker.url)
+      const publishing = publish(log, `${app}.events`, [step('c', 1), { ...step('c', 2), ...odd }, step('c', 3)])
+      await expect(publishing).rejects.toMatchObject({ code, details: { id: 'c-2' } })
+      await publish(log, `${app}.events`, [step('c', 4)])
+      expect((await take(await eventsReaderOf(broker, app), 2)).map(idOf)).toEqual(['c-1', 'c-4'])
+    })
+  })
+
+  describe('its start', () => {
+    test('refuses a topic or a group that is missing or keeps no order', async () => {
+      const app = await newApp(broker)
+      await broker.makeTopic('plain', { type: 'NORMAL' })
+      await broker.makeGroup('unordered', { isOrdered: false })
+      const refusal = (code: string, text: string): object => ({ code, retryable: false, message: expect.stringContaining(text) })
+      const unknown = { code: 'engine-unavailable', message: expect.stringContaining("could not find the topic 'no_such'") }
+      const plain = refusal('engine-refused', "The RocketMQ topic 'plain' does not preserve order")
+      await expect(readerOf(logAt(broker.url, { topics: ['no.such'] }), app)).rejects.toMatchObject(unknown)
+      await expect(publish(logAt(broker.url), 'no.such', [])).rejects.toMatchObject(unknown)
+      await expect(readerOf(logAt(broker.url, { topics: ['plain'] }), app)).rejects.toMatchObject(plain)
+      await expect(publish(logAt(broker.url), 'plain', [])).rejects.toMatchObject(plain)
+      for (const group of ['missing', 'unordered'])
+        await expect(readerOf(logAt(broker.url, { group }), app)).rejects.toMatchObject(
+          refusal('engine-refused', `The RocketMQ group '${group}' is missing or does not preserve order`),
+        )
+    })
+
+    test.each(['key-of-tests:hunter2@', 'hunter2:hunter2@', ''])("refuses the login '%s', and does not show it", async (login) => {
+      const app = await newApp(broker)
+      const error: unknown = await readerOf(logAt(`rocketmq://${login}127.0.0.1:${broker.port}`), app).catch((thrown) => thrown)
+      expect(error).toMatchObject({ code: 'engine-refused', message: expect.stringContaining('access key and secret') })
+      expect(inspect(error, { depth: 9, showHidden: true })).not.toMatch(/hunter2|key-of-tests/)
+    })
+
+    test('passes over a proxy that is away', async () => {
+      const app = await appWith(1, 1)
+      await take(await readerOf(logAt(broker.url.replace('@', `@${nowhere},`)), app), 1)
+    })
+
+    test('ends in time at a proxy that is silent, and at a port that is no proxy', async () => {
+      const proxy = await proxied()
+      proxy.hold()
+      await expect(readerOf(logAt(urlAt(broker, proxy.port), { timeoutMs: 1_000 }), 'a')).rejects.toMatchObject({ code: 'engine-timeout' })
+      await expect(readerOf(logAt(urlAt(broker, broker.cluster.port)), 'a')).rejects.toThrow('must point to the gRPC port of a proxy')
+    })
+
+    test('checks the certificate and its name, and sends nothing in plain text', async () => {
+      const app = await appWith(1, 1)
+      const trusted = `sslrootcert=${certificate()}`
+      const byName = broker.url.replace('127.0.0.1', 'localhost')
+      const refusal = (text: string): object => ({ message: expect.stringContaining(text), details: { tls: true } })
+      await expect(readerOf(logAt(`${broker.url}?sslmode=require`), app)).rejects.toMatchObject(refusal('not trusted here'))
+      await expect(readerOf(logAt(`${byName}?sslmode=verify-full&${trusted}`), app)).rejects.toMatchObject(refusal('for another host'))
+      await readerOf(logAt(`${byName}?sslmode=verify-ca&${trusted}`), app)
+      await take(await readerOf(logAt(`${broker.url}?sslmode=verify-full&${trusted}`), app), 1)
+    })
+  })
+
+  const strikes: Strike[] = ['close', 'silence-and-close', ...sampled<Strike>(['cut', 'silence'], 1)]
+  test.each(strikes)("ends each call, and leaves nothing behind, at '%s' at every step", async (strike) => {
+    const app = await newApp(broker)
+    await atEveryStep(strike, {
+      port: broker.port,
+      open(port) {
+        const log = rocketmqLog({ url: urlAt(broker, port), invisibleMs: 1_000, timeoutMs: strike === 'silence' ? 3_000 : 20_000 })
+        return {
+          async call() {
+            await publish(log, `${app}.commands`, steps(2, 2))
+            const reader = await readerOf(log, app)
+            await reader.acknowledge?.(await reader.read())
+          },
+          close: () => log.close(),
+        }
+      },
+    })
+  })
+
+  const onlyWithAll = rounds({ some: 0, all: 1 }) > 0 ? '' : ' (skipped: runs with HEADRACE_CASES=all)'
+  test.skipIf(onlyWithAll !== '')(`reads and writes a topic on two brokers${onlyWithAll}`, { timeout: 600_000 }, async () => {
+    const second = await startRocketmq({ beside: broker })
+    afterTest(() => second.stop())
+    const proxy = await startRocketmqProxy(broker)
+    afterTest(() => proxy.stop())
+    const app = await newApp(broker)
+    await second.makeTopic(`${app}_commands`)
+    await second.makeGroup(app)
+    const hostsBy = async (url: string): Promise<unknown[]> => {
+      const session = new Session(rocketmqUrl(url, []), 30_000)
+      const routes = await session.routes(`${app}_commands`, 'read').finally(() => session.life.end())
+      return routes.map(({ proxies }) => proxies[0]?.host).toSorted()
+    }
+    // A proxy inside a broker sends its clients to the other one; a proxy of its own serves both.
+    await expect.poll(() => hostsBy(broker.url)).toEqual(['127.0.0.1', '127.0.0.2'])
+    await expect.poll(() => hostsBy(proxy.url)).toEqual(['127.0.0.1', '127.0.0.1'])
+    await publish(logAt(proxy.url), `${app}.commands`, steps(200, 20))
+    const entries = await take(await readerOf(logAt(proxy.url), app), 200)
+    expect(byCounter(new Set(entries.map(idOf)))).toEqual(byCounter(steps(200, 20).map(({ id }) => id)))
+    expect(new Set(entries.map(({ lane }) => lane.split('/')[1])).size).toBe(2)
+  })
+})

@@ -1,0 +1,86 @@
+/** RocketMQ as a log beside the write path. */
+import { closed, Session } from '../../connections/rocketmq/session.ts'
+import { rocketmqUrl } from '../../connections/rocketmq/url.ts'
+import { checkBounds, checkNames, numberOption } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
+import { commandTopic, type LogCapabilities, type LogEngine } from '../contract.ts'
+import { nameInRocketmq } from './message.ts'
+import { RocketmqReader } from './reader.ts'
+import { openWriter } from './writer.ts'
+
+export const rocketmqLogCapabilities: LogCapabilities = Object.freeze({ positions: false, receipts: false })
+
+export interface RocketmqLogOptions {
+  /** The gRPC port of proxies: `rocketmq://key:secret@host:8081,other:8081`, with the other options as parameters, and those of TLS. */
+  readonly url: string | undefined
+  /** Where commands come from; a dot is `_` in RocketMQ. In the url: `topics=shop.commands,orders`. Default: `<app>.commands`. */
+  readonly topics?: readonly string[] | undefined
+  /** The consumer group that reads them; a dot is `_` in RocketMQ. Default: the name of the app. */
+  readonly group?: string | undefined
+  /** After how long a message that is not acknowledged comes again, in milliseconds. Default: 10,000, the least that a proxy takes by default. */
+  readonly invisibleMs?: number | undefined
+  /** Longest wait for one answer of a proxy, in milliseconds. Default: 10,000. */
+  readonly timeoutMs?: number | undefined
+}
+
+const limitTable = {
+  invisibleMs: numberOption(10_000, 1_000, 3_600_000, 'Time after which an unacknowledged message is redelivered.'),
+  timeoutMs: numberOption(10_000, 1_000, 300_000, 'Longest wait for one response from a proxy.'),
+}
+
+const optionNames = ['topics', 'group', 'invisibleMs', 'timeoutMs']
+
+/**
+ * Commands from RocketMQ 5 and events to it, as `queue` of an app or of its events. It connects when the app starts.
+ * Throws 'option-invalid' and 'option-unknown'.
+ */
+export function rocketmqLog(options: RocketmqLogOptions): LogEngine {
+  checkNames('rocketmqLog', options, ['url', ...optionNames])
+  const url = rocketmqUrl(options.url, optionNames)
+  const numberOf = (name: keyof typeof limitTable): number | undefined =>
+    options[name] ?? (url.parameters.has(name) ? Number(url.parameters.get(name)) : undefined)
+  const { invisibleMs, timeoutMs } = checkBounds(limitTable, { invisibleMs: numberOf('invisibleMs'), timeoutMs: numberOf('timeoutMs') })
+  const named = options.topics ?? url.parameters.get('topics')?.split(',')
+  const group = options.group ?? url.parameters.get('group')
+  if (named !== undefined) checkTopics(named)
+  if (group !== undefined) checkName('group', group)
+  const commandTopics = (app: string): readonly string[] => named ?? [commandTopic(app)]
+  const life = new Lifetime(closed)
+  const withSession = async <T>(open: (session: Session) => Promise<T>): Promise<T> => {
+    const session = new Session(url, timeoutMs)
+    session.life.atClose(life.atClose(() => session.life.end()))
+    try {
+      return await open(session)
+    } catch (error) {
+      session.life.end()
+      throw error
+    }
+  }
+  return {
+    kind: 'log',
+    engine: 'rocketmq',
+    capabilities: rocketmqLogCapabilities,
+    commandTopics,
+    reader: ({ app }) =>
+      withSession((session) =>
+        RocketmqReader.open(session, { app, topics: commandTopics(app), group: nameInRocketmq(group ?? app), invisibleMs }),
+      ),
+    writer: ({ topic }) => withSession((session) => openWriter(session, nameInRocketmq(topic))),
+    close: async () => life.end(),
+  }
+}
+
+const invalid = (option: string, why: string): HeadraceError =>
+  new HeadraceError('option-invalid', `${option} of rocketmqLog ${why}.`, { details: { option } })
+
+function checkTopics(topics: readonly string[]): void {
+  if (!Array.isArray(topics) || topics.length === 0) throw invalid('topics', "must be a list, such as ['shop.commands', 'orders']")
+  for (const name of topics) checkName('topics', name)
+  if (new Set(topics.map(nameInRocketmq)).size < topics.length) throw invalid('topics', 'lists a topic twice')
+}
+
+function checkName(option: string, name: string): void {
+  if (typeof name !== 'string' || !/^[\w.-]{1,120}$/.test(name))
+    throw invalid(option, 'has a name that is not valid: use up to 120 letters, digits, dots, dashes and _')
+}

@@ -1,0 +1,62 @@
+/**
+ * Publishes events to one topic. The proxy places a message by its group only when a call has no other,
+ * so the events of a group go one after the other, each when the last is confirmed, and groups side by side.
+ */
+import definition from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/definition_pb.js'
+import service from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/service_pb.js'
+import { check, type Route, type Session } from '../../connections/rocketmq/session.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { groupBy } from '../../std/collections/group-by.ts'
+import { hash32 } from '../../std/hash.ts'
+import type { LogEvent, LogWriter } from '../contract.ts'
+import { groupOf, messageFor } from './message.ts'
+
+const { Code } = definition
+
+/** Calls at a time. A broker refuses what has waited for 200 ms in its line. */
+const callsMax = 16
+
+/** What the proxy says of a message that it will never take. */
+const refusals: ReadonlyMap<number | undefined, 'message-too-large' | 'message-invalid'> = new Map([
+  [Code.MESSAGE_BODY_TOO_LARGE, 'message-too-large'],
+  [Code.MESSAGE_PROPERTIES_TOO_LARGE, 'message-too-large'],
+  [Code.MESSAGE_BODY_EMPTY, 'message-invalid'],
+  [Code.ILLEGAL_MESSAGE_GROUP, 'message-invalid'],
+  [Code.ILLEGAL_MESSAGE_PROPERTY_KEY, 'message-invalid'],
+] as const)
+
+export async function openWriter(session: Session, topic: string): Promise<LogWriter> {
+  const routes = await session.routes(topic, 'write')
+
+  async function send(group: string, event: LogEvent): Promise<void> {
+    const { proxies } = routes[hash32(group) % routes.length] as Route
+    const request = new service.SendMessageRequest().setMessagesList([messageFor(topic, event)])
+    const [answer] = await session.call(proxies, { method: 'SendMessage', request, answer: service.SendMessageResponse })
+    const status = answer?.getStatus()
+    const refusal = refusals.get(status?.getCode())
+    if (refusal === undefined) return check(status, `write to the topic '${topic}'`)
+    const why = status?.getMessage().slice(0, 300)
+    throw new HeadraceError(refusal, `RocketMQ does not accept the event for the topic '${topic}': ${why}.`, { details: { id: event.id } })
+  }
+
+  return {
+    receipt: null,
+    async publish(events, _receipt, confirmed) {
+      session.life.check()
+      const groups = [...groupBy(events, groupOf)].reverse()
+      const failures: unknown[] = []
+      const work = async (): Promise<void> => {
+        for (let next = groups.pop(); next !== undefined; next = groups.pop())
+          for (const event of next[1])
+            if (failures.length === 0)
+              await send(next[0], event).then(
+                () => confirmed?.(event),
+                (error: unknown) => failures.push(error),
+              )
+      }
+      await Promise.all(Array.from({ length: callsMax }, work))
+      if (failures.length > 0) throw failures[0]
+    },
+    close: async () => session.life.end(),
+  }
+}

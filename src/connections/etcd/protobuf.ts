@@ -1,0 +1,107 @@
+/**
+ * The subset of protobuf that etcd's messages need.
+ *
+ * What must hold: whatever bytes come, reading them ends, takes no more memory than
+ * `messageBytesMax`, and gives a value or throws 'engine-failed'.
+ */
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { FrameDecoder } from '../grpc.ts'
+
+export const messageBytesMax = 32 * 1024 * 1024
+const varintBytesMax = 10
+const wireTypes = { varint: 0, fixed64: 1, bytes: 2, fixed32: 5 } as const
+const none: Buffer = Buffer.alloc(0)
+
+/** The number of a field, and its value; `undefined` leaves the field out. */
+export type Field = readonly [number, bigint | number | boolean | string | Buffer | undefined]
+
+const unreadable = (what: string): HeadraceError =>
+  new HeadraceError('engine-failed', `A response from etcd cannot be read: ${what}. Check that its url points to the client port of etcd.`)
+
+export function encode(fields: readonly Field[]): Buffer {
+  let room = 0
+  for (const [, value] of fields) room += 2 * varintBytesMax + (isBytes(value) ? Buffer.byteLength(value) : 0)
+  const bytes = Buffer.allocUnsafe(room)
+  let at = 0
+  for (const [number, value] of fields) {
+    if (value === undefined) continue
+    at = writeVarint(bytes, at, number * 8 + (isBytes(value) ? wireTypes.bytes : wireTypes.varint))
+    at = writeVarint(bytes, at, isBytes(value) ? Buffer.byteLength(value) : value)
+    if (isBytes(value)) at += typeof value === 'string' ? bytes.write(value, at) : value.copy(bytes, at)
+  }
+  return bytes.subarray(0, at)
+}
+
+const isBytes = (value: Field[1]): value is string | Buffer => typeof value === 'string' || typeof value === 'object'
+
+/** Returns where it ends. */
+function writeVarint(bytes: Buffer, from: number, value: bigint | number | boolean): number {
+  if (typeof value === 'number' && value >= 0 && value < 128) return bytes.writeUInt8(value, from)
+  let at = from
+  let rest = BigInt.asUintN(64, BigInt(value))
+  for (; rest > 127n; rest >>= 7n) bytes[at++] = Number(rest & 127n) | 128
+  return bytes.writeUInt8(Number(rest), at)
+}
+
+/** One message, read. A field that is absent, or has another wire type, has its default: 0, or nothing. */
+export class Message {
+  readonly #integers = new Map<number, bigint>()
+  readonly #parts = new Map<number, Buffer[]>()
+
+  constructor(bytes: Buffer) {
+    let at = 0
+    const varint = (): bigint => {
+      let value = 0n
+      for (let index = 0; index < varintBytesMax; index++) {
+        const byte = bytes[at++]
+        if (byte === undefined) throw unreadable('a number is cut off')
+        value |= BigInt(byte & 127) << BigInt(7 * index)
+        if (byte < 128) return value
+      }
+      throw unreadable('a number is too long')
+    }
+    const take = (length: number): Buffer => {
+      if (length > bytes.length - at) throw unreadable('a field is cut off')
+      at += length
+      return bytes.subarray(at - length, at)
+    }
+    while (at < bytes.length) {
+      const tag = varint()
+      const [number, type] = [Number(tag >> 3n), Number(tag & 7n)]
+      if (type === wireTypes.varint) this.#integers.set(number, BigInt.asIntN(64, varint()))
+      else if (type === wireTypes.bytes) {
+        const parts = this.#parts.get(number) ?? []
+        parts.push(take(Number(varint())))
+        this.#parts.set(number, parts)
+      } else if (type === wireTypes.fixed64) take(8)
+      else if (type === wireTypes.fixed32) take(4)
+      else throw unreadable(`a field has the wire type ${type}`)
+    }
+  }
+
+  integer(number: number): bigint {
+    return this.#integers.get(number) ?? 0n
+  }
+
+  flag(number: number): boolean {
+    return this.integer(number) !== 0n
+  }
+
+  bytes(number: number): Buffer {
+    return this.#parts.get(number)?.at(-1) ?? none
+  }
+
+  text(number: number): string {
+    return this.bytes(number).toString()
+  }
+
+  message(number: number): Message {
+    return new Message(this.bytes(number))
+  }
+
+  messages(number: number): Message[] {
+    return (this.#parts.get(number) ?? []).map((part) => new Message(part))
+  }
+}
+
+export const createFrameDecoder = (): FrameDecoder => new FrameDecoder(messageBytesMax, unreadable)

@@ -1,0 +1,152 @@
+/**
+ * Moves tables of Headrace to another schema (`schema.ts`). They stay the same objects, with
+ * their rows, indexes, sequences and rights. Tables that hold anything are never dropped.
+ */
+import { HeadraceError } from '../../std/errors/errors.ts'
+import {
+  allSchemas,
+  inSchema,
+  nameText,
+  notePrefix,
+  type Placed,
+  quoted,
+  refuseRowSecurity,
+  rowSecuritySql,
+  whereOf,
+  whereSql,
+} from './schema.ts'
+import { makeSchema } from './migration-steps.ts'
+
+/** Runs statements in the transaction of the move, and gives the rows of the last. */
+export type Run = (text: string) => Promise<readonly Readonly<Record<string, unknown>>[]>
+
+export interface Movable extends Placed {
+  /** Of `stepLocks`. */
+  readonly lock: string
+  /** Tables, views, and sequences of no table. Those that are missing are passed over. */
+  readonly relations: readonly string[]
+  /** The tables that are empty until somebody has used any. */
+  readonly telling: readonly string[]
+  /** Functions that go along, as a pattern of LIKE. */
+  readonly functions?: string
+  /** Where a move finds none, new ones are made next: it is refused if there are some that the search path does not lead to. */
+  readonly isExpected?: boolean
+  /** Throws while the tables must stay where they are. Called before they are locked, and after. */
+  refuseInUse?(run: Run, schema: string): Promise<void>
+  /** Statements that follow the move, such as a script that writes the schema into functions. */
+  after?(schema: string): string
+}
+
+export interface Move {
+  readonly to: string
+  /** The schema that an option names. */
+  readonly named: string | undefined
+  /** In messages, such as "PostgreSQL 'shop'". */
+  readonly database: string
+}
+
+/** Who is everybody on a hosted database: a move is how tables get out of their reach. */
+export const strangers = "('anon', 'authenticated')"
+
+/** Gives what was done, in sentences: none where there are no tables, or they are there already. Throws 'tables-outdated'. */
+export async function moveTables(run: Run, movable: Movable, { to, named, database }: Move): Promise<string[]> {
+  const { name, table, column } = movable
+  await run(`select pg_advisory_xact_lock(${movable.lock})`)
+  const where = async (schema: string) => whereOf(movable, schema, database, (await run(whereSql(movable, schema)))[0])
+  const { isMade: isTaken, byPath, base } = await where(to)
+  const isApart = named !== undefined && !byPath.includes(named) && (await where(named)).isMade
+  const sets = isApart ? [named] : byPath
+  const refusal = (message: string): HeadraceError => new HeadraceError('tables-outdated', `${database} ${message} Nothing was changed.`)
+  if (sets.length === 0 && !isTaken && movable.isExpected === true) {
+    const [{ others } = {}] = await run(`select ${allSchemas(movable)} as others`)
+    if (typeof others === 'string')
+      throw refusal(
+        `has ${name} in ${others}, which the search path of this account does not lead to. Add the app's search path to the url (?options=-c%20search_path%3D…), or set the app's headraceSchema to the schema of the tables. If the tables belong to another app, leave --schema out.`,
+      )
+  }
+  if (sets.every((schema) => schema === to)) return []
+  if (isTaken && !sets.includes(to))
+    throw refusal(`has ${name} in ${sets.join(' and ')}, and the tables of another app in ${to}. Specify another schema.`)
+
+  const found: Found[] = []
+  for (const schema of sets) found.push(await locked(run, movable, schema, { to, database }, sets.length === 1))
+  const used = found.filter(({ isUsed }) => isUsed)
+  if (used.length > 1)
+    throw refusal(
+      `has ${name} in ${used.map(({ schema }) => schema).join(' and ')}, and each set has been used. Drop the sets that you do not need, and run this again. ${used.map((each) => `For ${each.schema}: ${dropSql(each)}`).join(' ')}`,
+    )
+  const kept = used[0] ?? found.find(({ schema }) => schema === to) ?? (found[0] as Found)
+  const done: string[] = []
+  for (const each of found.filter((other) => other !== kept)) {
+    await run(dropSql(each))
+    done.push(`Dropped ${name} in ${each.schema}, which were never used.`)
+  }
+  if (kept.schema === to) return done
+  await run(moveSql(kept, to))
+  const note = isApart || base === null || base === to ? 'null' : nameText(notePrefix + base)
+  await run(`comment on column ${inSchema(to, table)}.${column} is ${note}; ${movable.after?.(to) ?? ''}`)
+  return [...done, `Moved ${name} from ${kept.schema} to ${to}.`]
+}
+
+interface Found {
+  readonly schema: string
+  readonly isUsed: boolean
+  /** Views come first, which depend on tables. */
+  readonly objects: readonly { readonly kind: 'view' | 'table' | 'sequence' | 'function'; readonly name: string }[]
+  /** Those with rights on the tables, as SQL names them. */
+  readonly accounts: readonly string[]
+}
+
+async function locked(run: Run, movable: Movable, schema: string, { to, database }: Omit<Move, 'named'>, isOnly: boolean): Promise<Found> {
+  const { relations, telling, functions = '' } = movable
+  const here = `(select oid from pg_namespace where nspname = ${nameText(schema)})`
+  const own = `relnamespace = ${here} and relname in (${relations.map(nameText).join(', ')})`
+  const objects = (await run(
+    `select case relkind when 'v' then 'view' when 'S' then 'sequence' else 'table' end as kind, relname::text as name from pg_class where ${own}
+union all select 'function', format('%I(%s)', proname, pg_get_function_identity_arguments(oid)) from pg_proc
+where pronamespace = ${here} and proname like '${functions}' order by 1 desc, 2`,
+  )) as unknown as Found['objects']
+  const tables = objects.flatMap(({ kind, name }) => (kind === 'table' || kind === 'view' ? [name] : []))
+  const holds = telling.filter((name) => tables.includes(name)).map((name) => `exists (select from ${inSchema(schema, name)})`)
+  const reading = Object.fromEntries(relations.map((name) => [name, ['select']]))
+  const [{ grants, hidden } = {}] = await run(
+    `select string_agg(distinct format('GRANT %I TO %I;', pg_get_userbyid(relowner), current_user), ' ') as grants, ${rowSecuritySql(schema, reading)} as hidden
+from pg_class where ${own} and not pg_has_role(relowner, 'usage')`,
+  )
+  if (schema !== to && typeof grants === 'string')
+    throw new HeadraceError(
+      'engine-refused',
+      `${database} allows only the table owner to move ${movable.name} in ${schema}. Use that account or a superuser, or have one of them run: ${grants} Nothing was changed.`,
+    )
+  refuseRowSecurity(database, hidden)
+  const look = async (): Promise<boolean> => {
+    const [{ used } = {}] = await run(`select ${holds.join(' or ') || 'false'} as used`)
+    if (schema !== to && (isOnly || used === true)) await movable.refuseInUse?.(run, schema)
+    return used === true
+  }
+  await look()
+  await run(`lock table ${tables.map((name) => inSchema(schema, name)).join(', ')}`)
+  const isUsed = await look()
+  const accounts = await run(
+    `select distinct quote_ident(rolname) as account from pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner))), pg_roles r
+where ${own} and r.oid = grantee and rolname not in ${strangers} and has_schema_privilege(r.oid, relnamespace, 'usage')`,
+  )
+  return { schema, isUsed, objects, accounts: accounts.map(({ account }) => String(account)) }
+}
+
+function dropSql({ schema, objects }: Found): string {
+  return (['function', 'view', 'table', 'sequence'] as const)
+    .flatMap((wanted) => {
+      const names = objects.flatMap(({ kind, name }) => (kind === wanted ? [inSchema(schema, name)] : []))
+      return names.length === 0 ? [] : [`DROP ${wanted.toUpperCase()} ${names.join(', ')};`]
+    })
+    .join(' ')
+}
+
+function moveSql({ schema, objects, accounts }: Found, to: string): string {
+  return [
+    `do $move$ declare headrace_schema text := ${nameText(to)}; begin ${makeSchema} end $move$`,
+    ...objects.map(({ kind, name }) => `alter ${kind} ${inSchema(schema, name)} set schema ${quoted(to)}`),
+    ...(accounts.length === 0 ? [] : [`grant usage on schema ${quoted(to)} to ${accounts.join(', ')}`]),
+  ].join(';\n')
+}

@@ -1,0 +1,75 @@
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { Worker } from 'node:worker_threads'
+import { afterAll, describe, expect, it } from 'vitest'
+import { makeDatabaseFile } from '../../std/os/private-files.ts'
+import { openDatabase } from './file.ts'
+import { retryWhileBusy } from './busy-retry.ts'
+
+const folder = mkdtempSync(join(tmpdir(), 'headrace-test-busy-'))
+afterAll(() => rmSync(folder, { recursive: true }))
+
+const soon = (ms: number): number => performance.now() + ms
+
+describe('a SQLite file that another process writes to', () => {
+  const path = join(folder, 'busy.sqlite')
+  const mine = openDatabase('busy', path, { synchronous: 'normal', busyTimeoutMs: 1 })
+  const other = openDatabase('busy', path, { synchronous: 'normal' })
+  const begin = (): void => mine.exec('begin immediate')
+
+  it('is waited for, with the event loop free', async () => {
+    other.exec('begin immediate')
+    const begun = retryWhileBusy('busy', soon(10_000), begin)
+    await new Promise(setImmediate)
+    other.exec('commit')
+    await begun
+    mine.exec('commit')
+  })
+
+  it('is waited for when it is new, and has no log yet', async () => {
+    const file = join(folder, 'new.sqlite')
+    makeDatabaseFile(file)
+    const writer = new Worker(
+      `const { parentPort, workerData } = require('node:worker_threads')
+      const database = new (require('@photostructure/sqlite').DatabaseSync)(workerData)
+      database.exec('begin immediate')
+      parentPort.once('message', () => setTimeout(() => database.close(), 50)).postMessage('writing')`,
+      { eval: true, workerData: file },
+    )
+    await once(writer, 'message')
+    writer.postMessage('opening')
+    const opened = openDatabase('new', file, { synchronous: 'normal', define: () => {} })
+    expect(opened.prepare('pragma journal_mode').get()).toEqual({ journal_mode: 'wal' })
+    opened.close()
+  })
+
+  it('is given up at the deadline, or when the signal ends it, and other errors are not repeated', async () => {
+    other.exec('begin immediate')
+    await expect(retryWhileBusy('busy', soon(20), begin)).rejects.toMatchObject({ code: 'sql-busy', retryable: true })
+    const giveUp = new AbortController()
+    const reason = new Error('given up')
+    const waiting = retryWhileBusy(
+      'busy',
+      soon(60_000),
+      () => {
+        if (giveUp.signal.aborted) throw reason
+        begin()
+      },
+      giveUp.signal,
+    )
+    giveUp.abort()
+    await expect(waiting).rejects.toMatchObject({ cause: reason })
+    other.exec('commit')
+    let tries = 0
+    const wrong = (): void => {
+      tries++
+      mine.exec('select')
+    }
+    await expect(retryWhileBusy('busy', soon(60_000), wrong)).rejects.toMatchObject({ code: 'sql-failed' })
+    expect(tries).toBe(1)
+    mine.close()
+    other.close()
+  })
+})

@@ -1,0 +1,271 @@
+/** What would fail later, found now: one look at each thing that the participant relies on. */
+import { coreOf, withholdsPassword } from '../../connections/mysql/driver.ts'
+import { plainLoginRemedy } from '../../connections/mysql/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { readOnlyDatabase } from '../failure-contract.ts'
+import type { Finding, FindingLevel } from '../participant-contract.ts'
+import { preparedOn } from './prepared-branches.ts'
+import { xidOf } from './system-tables/statements.ts'
+import { rowsOf } from '../../connections/mysql/results.ts'
+import { type Layout, layoutColumn, layoutOf, layoutsIn, tablesOf } from './system-tables/layout.ts'
+import { type Ask, findSets, placeRefusal, placeText, rightsIn } from './system-tables/location.ts'
+import type { PoolsOptions } from './pools.ts'
+import { type OwnTable, ownTableNames, tableRights } from '../sql/system-tables.ts'
+import type { Connection } from '../../connections/mysql/connection.ts'
+import { ownTablesIn } from './system-tables/tables.ts'
+import { selectVersion } from '../../connections/mysql/migration-steps.ts'
+import { versionRefusal } from '../../connections/migration-steps.ts'
+
+const levels: readonly FindingLevel[] = ['error', 'warning', 'ok']
+/** Names of tables or branches that a finding lists. */
+const namesMax = 10
+
+export async function checkDatabase(
+  { name, address, headraceSchema: place, statementTimeoutMs: timeoutMs }: PoolsOptions,
+  aside: <T>(run: (connection: Connection) => Promise<T>) => Promise<T>,
+): Promise<Finding[]> {
+  const findings: Finding[] = []
+  try {
+    await aside(async (connection) => {
+      const ask: Ask = async (text) => rowsOf((await connection.run(text, { timeoutMs, own: true, shape: text }))[0])
+      findings.push({ name: 'reachable', level: 'ok', message: `MySQL '${name}' responds at ${address}.` })
+      const layout = layoutOf((await ask(`select ${layoutColumn(place)}`))[0], layoutsIn(place))
+      for (const look of [version, branches, tables, rights, xaRights, readOnly, durability, binlog, engines])
+        findings.push(...(await look(ask, name, layout, place)))
+      if (withholdsPassword(coreOf(connection.client))) findings.push(...(await login(ask, name)))
+    })
+  } catch (error) {
+    if (!HeadraceError.is(error)) throw error
+    findings.push({ name: 'reachable', level: 'error', message: error.message })
+  }
+  return findings.sort((a, b) => levels.indexOf(a.level) - levels.indexOf(b.level))
+}
+
+async function version(ask: Ask, name: string): Promise<Finding[]> {
+  const [row] = await ask('select version() as version')
+  const text = String(row?.['version'])
+  const mariadb = /mariadb/i.test(text)
+  const [major = 0, minor = 0, patch = 0] = (/(\d+)\.(\d+)\.(\d+)/.exec(text) ?? []).slice(1).map(Number)
+  const number = major * 10_000 + minor * 100 + patch
+  const enough = number >= (mariadb ? 100_502 : 80_000)
+  return [
+    enough
+      ? { name: 'version', level: 'ok', message: `MySQL '${name}' is ${text}.` }
+      : {
+          name: 'version',
+          level: 'error',
+          message: `MySQL '${name}' is ${text}, which may lose a prepared branch when its connection ends.`,
+          remedy: 'Use MariaDB 10.5.2 or newer, or MySQL 8.0 or newer.',
+        },
+  ]
+}
+
+/** Such an account gets in only while the server remembers a login of it. */
+async function login(ask: Ask, name: string): Promise<Finding[]> {
+  const rows = await ask('show create user current_user()').catch(() => [])
+  if (!JSON.stringify(rows).includes('caching_sha2_password')) return []
+  const message = `After a restart of MySQL '${name}' the account cannot log in: it has a password, and the connection is not encrypted.`
+  return [{ name: 'login', level: 'warning', message, remedy: plainLoginRemedy }]
+}
+
+/** A cluster of Galera refuses XA, and so may a proxy. */
+async function branches(ask: Ask, name: string): Promise<Finding[]> {
+  const xid = xidOf('headrace_check', name)
+  try {
+    await ask(`xa start ${xid}`)
+    await ask(`xa end ${xid}`)
+    await ask(`xa rollback ${xid}`)
+  } catch (error) {
+    if (!HeadraceError.is(error) || error.code === 'engine-unavailable') throw error
+    // Taken: somebody else is trying the same.
+    if (error.code !== 'gid-taken')
+      return [
+        {
+          name: 'branches',
+          level: 'warning',
+          message: `Nothing can be written to MySQL '${name}', since its server refuses XA transactions: ${error.message}`,
+          remedy: 'Use a server without Galera.',
+        },
+      ]
+  }
+  return [{ name: 'branches', level: 'ok', message: `MySQL '${name}' accepts XA transactions.` }]
+}
+
+async function tables(ask: Ask, name: string, layout: Layout, place: string | null): Promise<Finding[]> {
+  const misplaced = placeRefusal(name, await findSets(ask, place))
+  if (misplaced !== null) return [{ name: 'tables', level: 'error', message: misplaced.message }]
+  const wanted = tablesOf(layout)
+  const list = wanted.map((table) => `'${table}'`).join(', ')
+  const rows = await ask(
+    `select table_name as name, engine as engine from information_schema.tables where table_schema = ${placeText(place)} and table_name in (${list})`,
+  )
+  const missing = wanted.filter((table) => !rows.some((row) => row['name'] === table))
+  if (missing.length > 0)
+    return [
+      {
+        name: 'tables',
+        level: 'error',
+        message: `MySQL '${name}' lacks the tables ${missing.join(', ')}${place === null ? '' : ` in ${place}, or the account has no privileges on them`}.`,
+        remedy: `Run headrace migrate with an account that may create tables${place === null ? '' : `, and ${rightsIn(place)}`}.`,
+      },
+    ]
+  const other = rows
+    .filter((row) => String(row['engine']).toLowerCase() !== 'innodb')
+    .map((row) => `${String(row['name'])} (${String(row['engine'])})`)
+  if (other.length > 0)
+    return [
+      {
+        name: 'tables',
+        level: 'error',
+        message: `Some of Headrace's tables in MySQL '${name}' are not InnoDB: ${other.join(', ')}.`,
+        remedy: 'alter table … engine=InnoDB.',
+      },
+    ]
+  const ownTables = ownTablesIn(place)
+  const found = Number((await ask(selectVersion(ownTables)))[0]?.['version'])
+  const refusal = versionRefusal(ownTables, `MySQL '${name}'`, found)
+  if (refusal !== null) return [{ name: 'tables', level: 'error', message: refusal.message }]
+  return [{ name: 'tables', level: 'ok', message: `Headrace's tables have version ${found}.` }]
+}
+
+/** Statements that change nothing, and need the rights all the same. */
+async function rights(ask: Ask, name: string, layout: Layout, place: string | null): Promise<Finding[]> {
+  const refused: string[] = []
+  const named: Record<OwnTable, string> = {
+    headrace_branch: layout.branches,
+    headrace_decision: layout.decisions,
+    headrace_epoch: layout.epochs,
+    headrace_meta: layout.meta,
+  }
+  for (const own of ownTableNames) {
+    const table = named[own]
+    const column = { headrace_meta: 'name', headrace_epoch: 'epoch', headrace_branch: 'gid', headrace_decision: 'gid' }[own]
+    const harmless = {
+      select: `select ${column} from ${table} where false`,
+      insert: `insert into ${table} select * from ${table} where false`,
+      update: `update ${table} set ${column} = ${column} where false`,
+      delete: `delete from ${table} where false`,
+    }
+    // Where a row is there already, it is left as it is by ON DUPLICATE KEY UPDATE.
+    const rights = new Set<keyof typeof harmless>([...tableRights[own], ...(own === 'headrace_meta' ? [] : (['update'] as const))])
+    const statements = [...rights].map((right) => harmless[right])
+    for (const text of statements) {
+      try {
+        await ask(text)
+      } catch (error) {
+        // That they are missing, or the server read-only, is a finding of its own.
+        if (readOnlyDatabase(error) !== null) continue
+        if (!HeadraceError.is(error) || error.code === 'engine-unavailable') throw error
+        if (error.code === 'engine-refused') refused.push(error.message)
+      }
+    }
+  }
+  if (refused.length === 0)
+    return [{ name: 'rights', level: 'ok', message: `The account may read and write Headrace's tables in MySQL '${name}'.` }]
+  return refused.slice(0, namesMax).map((message) => ({
+    name: 'rights',
+    level: 'error',
+    message,
+    remedy: place === null ? 'grant select, insert, update, delete on the database to the account.' : `${rightsIn(place)}.`,
+  }))
+}
+
+async function xaRights(ask: Ask, name: string): Promise<Finding[]> {
+  try {
+    const prepared = preparedOn(await ask('xa recover'))
+    if (prepared.length === 0) return [{ name: 'prepared branches', level: 'ok', message: `MySQL '${name}' holds no prepared branch.` }]
+    const some = prepared.slice(0, namesMax).map(({ gid, participant }) => `${gid} (${participant})`)
+    return [
+      {
+        name: 'prepared branches',
+        level: 'warning',
+        message: `The server of MySQL '${name}' holds ${prepared.length} prepared branches, and their locks: ${some.join(', ')}.`,
+        remedy:
+          'The branches of this deployment are resolved automatically. List other branches with xa recover, and resolve them by hand if no program does.',
+      },
+    ]
+  } catch (error) {
+    if (!HeadraceError.is(error) || error.code !== 'engine-refused') throw error
+    return [
+      {
+        name: 'prepared branches',
+        level: 'error',
+        message: `The account may not list prepared branches, so transactions in doubt would not be found: ${error.message}`,
+        remedy: 'MySQL 8: grant xa_recover_admin on *.* to the account.',
+      },
+    ]
+  }
+}
+
+async function readOnly(ask: Ask, name: string): Promise<Finding[]> {
+  const [row] = await ask('select @@global.read_only as read_only, @@global.innodb_read_only as innodb')
+  if (Number(row?.['read_only']) === 0 && Number(row?.['innodb']) === 0)
+    return [{ name: 'read-only', level: 'ok', message: `MySQL '${name}' accepts writes.` }]
+  return [
+    {
+      name: 'read-only',
+      level: 'error',
+      message: `The server of MySQL '${name}' is read-only.`,
+      remedy: "Connect to the primary, or turn off the server's read-only mode.",
+    },
+  ]
+}
+
+async function durability(ask: Ask, name: string): Promise<Finding[]> {
+  const [row] = await ask(
+    'select @@global.innodb_flush_log_at_trx_commit as flush, @@global.log_bin as log_bin, @@global.sync_binlog as sync_binlog',
+  )
+  const loose = [
+    ...(Number(row?.['flush']) === 1 ? [] : [`innodb_flush_log_at_trx_commit = ${String(row?.['flush'])}`]),
+    ...(Number(row?.['log_bin']) === 0 || Number(row?.['sync_binlog']) === 1 ? [] : [`sync_binlog = ${String(row?.['sync_binlog'])}`]),
+  ]
+  if (loose.length === 0)
+    return [{ name: 'durability', level: 'ok', message: `MySQL '${name}' writes every commit to disk before acknowledging it.` }]
+  return [
+    {
+      name: 'durability',
+      level: 'warning',
+      message: `MySQL '${name}' may lose acknowledged commits and prepared branches at a power cut: ${loose.join(', ')}.`,
+      remedy: 'Set them to 1.',
+    },
+  ]
+}
+
+async function binlog(ask: Ask, name: string): Promise<Finding[]> {
+  const [row] = await ask('select @@global.log_bin as log_bin, @@global.binlog_format as format')
+  if (Number(row?.['log_bin']) === 0) return [{ name: 'binlog', level: 'ok', message: `MySQL '${name}' writes no binary log.` }]
+  const format = String(row?.['format']).toUpperCase()
+  if (format === 'STATEMENT')
+    return [
+      {
+        name: 'binlog',
+        level: 'error',
+        message: `MySQL '${name}' has binlog_format = STATEMENT, which refuses writes under READ COMMITTED.`,
+        remedy: 'Set binlog_format = ROW.',
+      },
+    ]
+  return [
+    {
+      name: 'binlog',
+      level: format === 'ROW' ? 'ok' : 'warning',
+      message: `MySQL '${name}' replicates (binlog_format = ${format}): a prepared branch may not survive a failover to a replica.`,
+      ...(format === 'ROW' ? {} : { remedy: 'Set binlog_format = ROW, without filters on databases.' }),
+    },
+  ]
+}
+
+async function engines(ask: Ask, name: string): Promise<Finding[]> {
+  const rows = await ask(
+    "select table_name as name, engine as engine from information_schema.tables where table_schema = database() and table_type = 'BASE TABLE' and engine <> 'InnoDB' order by table_name",
+  )
+  if (rows.length === 0) return [{ name: 'engines', level: 'ok', message: `All tables of MySQL '${name}' are transactional.` }]
+  const some = rows.slice(0, namesMax).map((row) => `${String(row['name'])} (${String(row['engine'])})`)
+  return [
+    {
+      name: 'engines',
+      level: 'error',
+      message: `No transaction can undo writes to ${rows.length} tables of MySQL '${name}': ${some.join(', ')}. Writes to them are refused.`,
+      remedy: 'alter table … engine=InnoDB.',
+    },
+  ]
+}

@@ -1,0 +1,997 @@
+/** What MySQL and MariaDB do that a participant must not fall for, each on a real MariaDB. */
+import mysql2 from 'mysql2/promise'
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { pause } from '../../std/async/backoff.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Row } from '../contract.ts'
+import type { Branch, BranchStart, Participant } from '../participant-contract.ts'
+import { codeOf } from '../../testing/assertions.ts'
+import { mysqld, onlyOn, type Server, serverMissing, startMariadb } from '../../dev-servers/test-support/servers.ts'
+import { TcpProxy } from '../../testing/tcp-proxy.ts'
+import { endByHand } from '../../../test/support/mysql-client.ts'
+import { isShutOut, readOnlyDatabase } from '../failure-contract.ts'
+import { insist } from '../test-support/participant-conformance.ts'
+import { trustedMs } from '../../connections/read-only-server.ts'
+import { mysqlFenced, mysqlFenceSql } from '../../lock/mysql/fence.ts'
+import { type MysqlOptions, mysql } from './database.ts'
+
+const missing = serverMissing('mariadb')
+const schema = `
+  create table if not exists item (id varchar(100) collate utf8mb4_bin primary key, n bigint not null);
+  create table if not exists scratch (id varchar(100) primary key, n bigint) engine=MyISAM;`
+
+let names = 0
+const newGid = (): string => `t_${process.pid}_${names++}`
+const newId = (): string => `i-${names++}`
+
+async function thenAbort<T>(branch: { abort(): Promise<void> }, work: Promise<T>): Promise<T> {
+  try {
+    return await work
+  } finally {
+    await branch.abort()
+  }
+}
+
+describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' : ` (${missing})`}`, () => {
+  let server: Server
+  let proxy: TcpProxy
+  let admin: mysql2.Connection
+  const opened: Participant[] = []
+
+  const open = async (given: Partial<MysqlOptions> & { proxied?: boolean; name?: string } = {}): Promise<Participant> => {
+    const { proxied = false, name = 'wallet', ...options } = given
+    const url = `mysql://root@127.0.0.1:${proxied ? proxy.port : server.port}/test`
+    const participant = await mysql(name, { url, schema, connectTimeoutMs: 20_000, statementTimeoutMs: 20_000, ...options }).connect()
+    opened.push(participant)
+    return participant
+  }
+  const begin = (participant: Participant, gid = newGid(), given: Partial<BranchStart> = {}): Promise<Branch> =>
+    participant.begin({ gid, statementTimeoutMs: 20_000, ...given })
+  const add = async (participant: Participant, ...ids: string[]): Promise<void> => {
+    const branch = await begin(participant)
+    await branch.database.insertMany(
+      'item',
+      ids.map((id) => ({ id, n: 0 })),
+    )
+    await branch.commit()
+  }
+  const rows = async (text: string): Promise<Record<string, unknown>[]> => (await admin.query<mysql2.RowDataPacket[]>(text))[0]
+  const numberOf = async (id: string): Promise<unknown> => (await rows(`select n from item where id = '${id}'`))[0]?.['n']
+  const sessionOf = async (branch: Branch): Promise<number> => {
+    const [row] = await branch.database.sql<{ id: number }>`select connection_id() as id`
+    return row?.id ?? 0
+  }
+
+  const sleeping = (session: number) =>
+    rows(`select info from information_schema.processlist where id = ${session} and info like '%sleep%'`)
+
+  beforeAll(async () => {
+    server = await startMariadb()
+    proxy = await TcpProxy.to(server.port)
+    admin = await mysql2.createConnection({ uri: server.url, multipleStatements: true })
+    await (await open()).migrate()
+  })
+  afterEach(async () => {
+    proxy.heal()
+    await Promise.all(opened.splice(0).map((participant) => participant.close()))
+    for (const row of await rows('xa recover')) {
+      const data = String(row['data'])
+      const gid = data.slice(0, Number(row['gtrid_length']))
+      await endByHand(admin, `xa rollback '${gid}','${data.slice(gid.length)}'`)
+    }
+  })
+  afterAll(async () => {
+    admin?.destroy()
+    await proxy?.close()
+    await server?.stop()
+  })
+
+  it('a lock wait timeout undoes only the statement, and the server would prepare the rest: the branch refuses', async () => {
+    const one = await open()
+    const [first, locked] = [newId(), newId()]
+    await add(one, first, locked)
+    const holder = await begin(one)
+    await holder.database.addMany('item', 'id', [{ id: locked, n: 1 }])
+    for (const end of ['prepare', 'commit'] as const) {
+      const gid = newGid()
+      const waiter = await begin(one, gid, { lockTimeoutMs: 1_000 })
+      await waiter.database.addMany('item', 'id', [{ id: first, n: 1 }])
+      expect(await codeOf(waiter.database.addMany('item', 'id', [{ id: locked, n: 1 }]))).toBe('row-locked')
+      expect(await codeOf(waiter[end]())).toBe('row-locked')
+      await waiter.abort()
+      expect(await numberOf(first)).toBe(0)
+      expect(await one.marker(gid)).toBe(null)
+    }
+    await holder.commit()
+    expect(await one.prepared('t_')).toEqual([])
+  })
+
+  it('the server keeps the session of an owner that lost its power: the next owner ends it, and nobody else', async () => {
+    const [dead, next] = [await open(), await open()]
+    const owned = (epoch: number, deployment = 'power') => [{ deployment, partition: 0, epoch }]
+    const branch = await begin(dead, newGid(), { epochs: owned(1) })
+    const neighbour = await begin(dead, newGid(), { epochs: owned(1, 'neighbour') })
+    expect(await codeOf(next.raiseEpochs(owned(2)))).toBe('sql-busy')
+    await next.raiseEpochs(owned(2), true)
+    expect(await codeOf(branch.commit())).toBe('transaction-unknown')
+    expect(await next.settle(branch.gid)).toBe('aborted')
+    await neighbour.commit()
+
+    await admin.query('begin; select * from headrace_epoch for update')
+    expect(await codeOf(next.raiseEpochs(owned(3), true))).toBe('sql-busy')
+    await admin.query('rollback')
+
+    // The wait for its row is longer than a statement may take here.
+    const hasty = await open({ statementTimeoutMs: 500 })
+    await begin(dead, newGid(), { epochs: owned(3) })
+    await hasty.raiseEpochs(owned(4), true)
+  })
+
+  it('branches and named locks are those of the whole server: a copy of the database ends nothing of the original', async () => {
+    await admin.query('create database staging')
+    const url = `mysql://root@127.0.0.1:${server.port}/staging`
+    const [original, dead, copy] = [await open(), await open({ url }), await open({ url })]
+    await copy.migrate()
+    const [gid, id] = [newGid(), newId()]
+    const prepared = await begin(original, gid)
+    await prepared.database.insertMany('item', [{ id, n: 1 }])
+    await prepared.prepare()
+    await original.close()
+    expect([await copy.prepared('t_'), await copy.prepared(gid)]).toEqual([[], []])
+    expect(await codeOf(copy.commitPrepared(gid))).toBe('transaction-heuristic')
+    await copy.rollbackPrepared(gid)
+    const next = await open()
+    expect(await next.prepared('t_')).toMatchObject([{ gid }])
+    await insist(() => next.commitPrepared(gid))
+    expect(await numberOf(id)).toBe(1)
+
+    const owned = (epoch: number) => [{ deployment: 'copied', partition: 0, epoch }]
+    const living = await begin(next, newGid(), { epochs: owned(1) })
+    await begin(dead, newGid(), { epochs: owned(1) })
+    await copy.raiseEpochs(owned(2), true)
+    await living.commit()
+  })
+
+  it('a deadlock undoes the branch: no savepoint rescues it, it cannot be prepared, and its connection serves on', async () => {
+    const one = await open({ poolMax: 2 })
+    const [a, b] = [newId(), newId()]
+    await add(one, a, b)
+    const [left, right] = [await begin(one), await begin(one)]
+    await left.savepoint()
+    await right.savepoint()
+    await left.database.addMany('item', 'id', [{ id: a, n: 1 }])
+    await right.database.addMany('item', 'id', [{ id: b, n: 1 }])
+    const ends = await Promise.all([
+      codeOf(left.database.addMany('item', 'id', [{ id: b, n: 1 }])),
+      codeOf(right.database.addMany('item', 'id', [{ id: a, n: 1 }])),
+    ])
+    expect([...ends].sort()).toEqual(['nothing', 'sql-conflict'])
+    const [loser, winner] = ends[0] === 'nothing' ? [right, left] : [left, right]
+    expect(await codeOf(loser.rollbackToSavepoint())).toBe('sql-conflict')
+    expect(await codeOf(loser.database.insertMany('item', [{ id: newId(), n: 1 }]))).toBe('sql-conflict')
+    expect(await codeOf(loser.prepare())).toBe('sql-conflict')
+    await loser.abort()
+    await winner.commit()
+    expect([await numberOf(a), await numberOf(b)]).toEqual([1, 1])
+    for (let n = 0; n < 4; n++) await add(one, newId())
+  })
+
+  it.skipIf(onlyOn('MariaDB'))(
+    `while the session that prepared lives, another is told to come again, and then ends the branch${onlyOn('MariaDB')}`,
+    async () => {
+      const [one, other] = [await open(), await open()]
+      const [gid, id] = [newGid(), newId()]
+      const branch = await begin(one, gid)
+      await branch.database.insertMany('item', [{ id, n: 1 }])
+      await branch.prepare()
+      expect(await codeOf(other.commitPrepared(gid))).toBe('sql-busy')
+      expect(await codeOf(other.rollbackPrepared(gid))).toBe('sql-busy')
+      expect(await other.marker(gid)).toBe(null)
+      await one.close()
+      await insist(() => other.commitPrepared(gid))
+      expect(await numberOf(id)).toBe(1)
+    },
+  )
+
+  it('a process that stands still with a prepared branch is disconnected, and the branch ended within 5 seconds', async () => {
+    const [one, other] = [await open({ proxied: true }), await open()]
+    for (const end of ['commitPrepared', 'rollbackPrepared'] as const) {
+      const [gid, id] = [newGid(), newId()]
+      const branch = await begin(one, gid)
+      await branch.database.insertMany('item', [{ id, n: 1 }])
+      await branch.prepare()
+      proxy.hold()
+      await insist(() => other[end](gid), 5_000)
+      expect(await numberOf(id)).toBe(end === 'commitPrepared' ? 1 : undefined)
+      proxy.heal()
+      // The one that stood still finds out, and agrees.
+      await insist(() => one[end](gid))
+    }
+  })
+
+  it('a session that hangs before its commit is disconnected by who settles the branch, and undone', async () => {
+    const [one, other] = [await open({ proxied: true }), await open()]
+    const [gid, id] = [newGid(), newId()]
+    const branch = await begin(one, gid)
+    await branch.database.insertMany('item', [{ id, n: 1 }])
+    // Its marker is written, and its session says nothing more.
+    await (branch.client as mysql2.PoolConnection).query(
+      `insert into headrace_branch (gid, participant, committed, session) values ('${gid}', 'wallet', true, connection_id())`,
+    )
+    proxy.hold()
+    expect(await codeOf(other.settle(gid))).toBe('sql-busy')
+    expect(await insist(() => other.settle(gid))).toBe('aborted')
+    proxy.heal()
+    expect(await codeOf(branch.commit())).not.toBe('nothing')
+    await branch.abort()
+    expect(await numberOf(id)).toBe(undefined)
+  })
+
+  it('a branch that only read stays prepared when its connection ends, since it has its marker', async () => {
+    const [one, other] = [await open(), await open()]
+    const gid = newGid()
+    const branch = await begin(one, gid)
+    await branch.database.selectIn('item', 'id', ['x'])
+    expect(branch.wrote).toBe(false)
+    await branch.prepare()
+    await one.close()
+    expect((await insist(() => other.prepared(gid))).length).toBe(1)
+    await insist(() => other.commitPrepared(gid))
+    expect(await other.marker(gid)).toBe('committed')
+  })
+
+  it('the connection of a prepared branch is not reset, and serves the next branch', async () => {
+    const one = await open({ poolMax: 1 })
+    const sessions = new Set<number>()
+    for (let n = 0; n < 5; n++) {
+      const [gid, id] = [newGid(), newId()]
+      const branch = await begin(one, gid)
+      sessions.add(await sessionOf(branch))
+      await branch.database.insertMany('item', [{ id, n: 1 }])
+      await branch.prepare()
+      await one.commitPrepared(gid)
+      expect(await numberOf(id)).toBe(1)
+    }
+    expect(sessions.size).toBe(1)
+  })
+
+  it('prepared branches give their connections up when others need them, and are ended all the same', async () => {
+    const one = await open({ poolMax: 2 })
+    const gids = Array.from({ length: 5 }, newGid)
+    for (const gid of gids) {
+      const branch = await begin(one, gid)
+      await branch.database.insertMany('item', [{ id: gid, n: 1 }])
+      await branch.prepare()
+    }
+    expect((await one.prepared('t_')).length).toBe(5)
+    for (const gid of gids) await insist(() => one.commitPrepared(gid))
+    for (const gid of gids) expect(await numberOf(gid)).toBe(1)
+  })
+
+  it('a branch that is prepared while another one waits gives its connection up, too', async () => {
+    const one = await open({ poolMax: 1 })
+    const first = await begin(one)
+    const waiting = begin(one)
+    await first.prepare()
+    await (await waiting).abort()
+    await insist(() => one.rollbackPrepared(first.gid))
+  })
+
+  it.each<[string, (branch: Branch) => Promise<unknown>, unknown]>([
+    ['a verb', ({ database }) => database.insertMany('item', [{ id: newId(), n: 1 }]), { code: 'engine-unavailable' }],
+    ['the raw client', ({ client }) => (client as mysql2.PoolConnection).query("insert into item values ('raw', 1)"), { errno: 1290 }],
+  ])(
+    'a connection on which %s has found the server read-only is not used again: the address may lead to a new primary',
+    async (_, write, error) => {
+      await admin.query(
+        `create user if not exists plain@'%', plain@localhost; grant select, insert on test.* to plain@'%', plain@localhost`,
+      )
+      const one = await open({ url: `mysql://plain@127.0.0.1:${server.port}/test`, poolMax: 1 })
+      const refused = await begin(one)
+      const session = await sessionOf(refused)
+      await withDefaults({ read_only: 1 })
+      await expect(write(refused)).rejects.toMatchObject(error as object)
+      await refused.abort()
+      expect(await sessionOf(await begin(one))).not.toBe(session)
+    },
+  )
+
+  it('a connection on which a fence has found the server read-only does not go back to its pool', async () => {
+    await admin.query(
+      `create user if not exists plain@'%', plain@localhost; grant select, insert, update on test.* to plain@'%', plain@localhost`,
+    )
+    await admin.query(mysqlFenceSql)
+    const pool = mysql2.createPool({ uri: `mysql://plain@127.0.0.1:${server.port}/test`, connectionLimit: 1 })
+    onTestFinished(() => pool.end())
+    const session = () => mysqlFenced(pool, { tokens: new Map([['key', 1]]) }, async ({ threadId }) => threadId)
+    const before = await session()
+    await withDefaults({ read_only: 1 })
+    await expect(session()).rejects.toMatchObject({ errno: 1290 })
+    await admin.query('set global read_only = 0')
+    expect(await session()).not.toBe(before)
+  })
+
+  it('reads go on while a server is read-only, but over new connections', async () => {
+    const one = await open()
+    const session = async (): Promise<unknown> => {
+      await pause(trustedMs + 5)
+      return (await one.reader.sql`select connection_id() as id`)[0]?.['id']
+    }
+    const before = await session()
+    expect(await session()).toBe(before)
+    onTestFinished(async () => void (await admin.query('set global read_only = off')))
+    await admin.query('set global read_only = on')
+    expect(await session()).not.toBe(before)
+  })
+
+  it('recovery leaves a server that has turned read-only', async () => {
+    const one = await open()
+    const connections = async (): Promise<unknown> => {
+      await one.prepared('none')
+      return (await rows("show global status like 'Connections'"))[0]?.['Value']
+    }
+    const before = await connections()
+    await pause(trustedMs + 5)
+    onTestFinished(async () => void (await admin.query('set global read_only = off')))
+    await admin.query('set global read_only = on')
+    expect(await connections()).not.toBe(before)
+  })
+
+  it.each([
+    ['account lock', 'account unlock'],
+    ['password expire', "identified by ''"],
+  ])('no command is to blame after %s, and the account works again afterwards', async (shut, undo) => {
+    const alter = (how: string) => admin.query(`alter user guest@'127.0.0.1' ${how}`)
+    await admin.query(`drop user if exists guest@'127.0.0.1'; create user guest@'127.0.0.1'; grant all on test.* to guest@'127.0.0.1'`)
+    await alter(shut)
+    const one = await open({ url: `mysql://guest@127.0.0.1:${server.port}/test` })
+    await expect(add(one, newId())).rejects.toSatisfy((error) => HeadraceError.is(error) && isShutOut(error))
+    await alter(undo)
+    await add(one, newId())
+  })
+
+  it('a function may write, whatever its name', async () => {
+    await admin.query('create function списать() returns int return 1')
+    const branch = await begin(await open())
+    await branch.database.sql`select списать()`
+    expect(branch.wrote).toBe(true)
+  })
+
+  it('a statement is ended on the server while slow reads have all their connections', async () => {
+    const one = await open({ statementTimeoutMs: 600_000 })
+    const reads = Array.from({ length: 8 }, () => codeOf(one.reader.sql`select sleep(60) as slow_read`))
+    const slow = () => rows("select id from information_schema.processlist where info like 'select sleep(60) as slow_read'")
+    await expect.poll(slow).toHaveLength(4)
+    const branch = await begin(one, newGid(), { statementTimeoutMs: 600_000 })
+    const session = await sessionOf(branch)
+    const told = codeOf(branch.database.sql`select sleep(60)`)
+    await expect.poll(() => sleeping(session)).toHaveLength(1)
+    // That it is gone would not tell: SLEEP ends by itself when it finds its connection closed.
+    const kills = async (): Promise<number> => Number((await rows("show global status like 'Com_kill'"))[0]?.['Value'])
+    const before = await kills()
+    await Promise.all([branch.abort(), told])
+    await expect.poll(kills).toBe(before + 1)
+    await one.close()
+    await Promise.all(reads)
+    for (const { id } of await slow()) await admin.query(`kill ${Number(id)}`).catch(() => undefined)
+  })
+
+  it('a table that was refused for its engine is written to once it is InnoDB', async () => {
+    await admin.query('create table converted (id int primary key) engine=MyISAM')
+    const one = await open()
+    const write = async (): Promise<string> => {
+      const branch = await begin(one)
+      const code = await codeOf(branch.database.insertMany('converted', [{ id: 1 }]))
+      await branch.abort()
+      return code
+    }
+    expect(await write()).toBe('statement-refused')
+    await admin.query('alter table converted engine=InnoDB')
+    expect(await write()).toBe('nothing')
+  })
+
+  it('KILL CONNECTION after XA PREPARE keeps the branch, and it is committed by another connection', async () => {
+    const one = await open()
+    const [gid, id] = [newGid(), newId()]
+    const branch = await begin(one, gid)
+    await branch.database.insertMany('item', [{ id, n: 1 }])
+    const session = await sessionOf(branch)
+    await branch.prepare()
+    await admin.query(`kill connection ${session}`)
+    await insist(() => one.commitPrepared(gid))
+    expect(await numberOf(id)).toBe(1)
+  })
+
+  it('KILL CONNECTION before it undoes the branch, and says so', async () => {
+    const one = await open()
+    const [gid, id] = [newGid(), newId()]
+    const branch = await begin(one, gid)
+    await branch.database.insertMany('item', [{ id, n: 1 }])
+    await admin.query(`kill connection ${await sessionOf(branch)}`)
+    expect(await codeOf(branch.database.selectIn('item', 'id', [id]))).toBe('engine-unavailable')
+    expect(await codeOf(branch.prepare())).toBe('engine-unavailable')
+    await branch.abort()
+    expect(await insist(() => one.settle(gid))).toBe('aborted')
+    expect(await numberOf(id)).toBe(undefined)
+  })
+
+  it('a prepare whose answer is lost fails without waiting for its server, and nothing stays prepared', async () => {
+    const [one, other] = [await open({ proxied: true }), await open()]
+    const [gid, id] = [newGid(), newId()]
+    const branch = await begin(one, gid)
+    await branch.database.insertMany('item', [{ id, n: 1 }])
+    proxy.hold('down')
+    const preparing = codeOf(branch.prepare())
+    while ((await other.prepared(gid)).length === 0) await new Promise((resolve) => setImmediate(resolve))
+    proxy.drop()
+    expect(await preparing).toBe('engine-unavailable')
+    proxy.heal()
+    await branch.abort()
+    await expect.poll(() => other.marker(gid)).toBe('aborted')
+    expect(await other.prepared(gid)).toEqual([])
+    expect(await numberOf(id)).toBe(undefined)
+  })
+
+  it('a gid that is open on the server already is taken', async () => {
+    const [one, other] = [await open(), await open()]
+    const gid = newGid()
+    const id = newId()
+    const branch = await begin(one, gid)
+    await branch.database.insertMany('item', [{ id, n: 1 }])
+    const second = await begin(other, gid)
+    const outside = newId()
+    expect(await codeOf(second.database.insertMany('item', [{ id: outside, n: 1 }]))).toBe('gid-taken')
+    expect(await codeOf(second.commit())).toBe('gid-taken')
+    await second.abort()
+    await branch.commit()
+    expect(await numberOf(id)).toBe(1)
+    // The statement went in one call with XA START, and did not run without it.
+    expect(await numberOf(outside)).toBeUndefined()
+  })
+
+  it('writes nothing outside of a transaction where the server refuses XA START', async () => {
+    const pool = mysql2.createPool({ uri: server.url, multipleStatements: true })
+    // As a node of Galera does.
+    pool.on('connection', (connection) => {
+      const client = connection as unknown as { query(asked: { sql: string }, done: unknown): unknown }
+      const query = client.query.bind(client)
+      client.query = (asked, done) => query({ ...asked, sql: asked.sql.replace(/^xa start/, 'xa refused') }, done)
+    })
+    const write = ({ database }: Branch, id: string) => database.insertMany('item', [{ id, n: 1 }])
+    const raw = (branch: Branch, id: string) =>
+      (branch.client as mysql2.PoolConnection).query({ sql: `insert into item (id, n) values ('${id}', 1)` })
+    const attempts: ((branch: Branch, id: string) => Promise<unknown>)[] = [
+      write,
+      ({ database }, id) => database.sql`insert into item (id, n) values (${id}, 1)`,
+      raw,
+      // After a failure that was caught.
+      async (branch, id) => {
+        await branch.database.sql`select 1`.catch(() => undefined)
+        await write(branch, id)
+      },
+      async (branch, id) => {
+        void branch.database.sql`select 1`.catch(() => undefined)
+        await raw(branch, id)
+      },
+    ]
+    try {
+      for (const attempt of attempts) {
+        const id = newId()
+        // It knows no table yet.
+        const one = await mysql('wallet', { pool }).connect()
+        opened.push(one)
+        const branch = await begin(one)
+        const said = await codeOf(attempt(branch, id))
+        await branch.abort()
+        expect.soft([said, await numberOf(id)], String(attempt)).toEqual(['sql-failed', undefined])
+      }
+      expect(await opened.at(-1)?.check()).toContainEqual(expect.objectContaining({ name: 'branches', level: 'warning' }))
+    } finally {
+      await pool.end()
+    }
+  })
+
+  it('whoever finds its gid taken does not undo the prepared branch of that gid', async () => {
+    const pool = mysql2.createPool({ uri: server.url })
+    const attempts: Record<string, (other: Participant, gid: string) => Promise<unknown>> = {
+      'at its first statement': async (other, gid) => {
+        const branch = await begin(other, gid)
+        const said = await codeOf(branch.database.insertMany('item', [{ id: newId(), n: 1 }]))
+        await branch.abort()
+        return said
+      },
+      'after a failure of its own': async (other, gid) => {
+        const branch = await begin(other, gid)
+        await codeOf(branch.database.insertMany('no table', [{ id: newId(), n: 1 }]))
+        const said = await codeOf(branch.database.insertMany('item', [{ id: newId(), n: 1 }]))
+        await branch.abort()
+        return said
+      },
+      'at its prepare': async (other, gid) => codeOf((await begin(other, gid)).prepare()),
+      'as it begins, with epochs': (other, gid) =>
+        codeOf(begin(other, gid, { epochs: [{ deployment: newGid(), partition: 0, epoch: 1 }] })),
+      'as it begins, on a pool that takes one statement at a time': async (_, gid) => {
+        const another = await mysql('wallet', { pool }).connect()
+        opened.push(another)
+        return codeOf(begin(another, gid))
+      },
+    }
+    try {
+      for (const [when, attempt] of Object.entries(attempts)) {
+        const [one, other] = [await open(), await open()]
+        const [gid, id] = [newGid(), newId()]
+        const branch = await begin(one, gid)
+        await branch.database.insertMany('item', [{ id, n: 1 }])
+        await branch.prepare()
+        // Without its session, anybody may end it.
+        await one.close()
+        expect.soft(await attempt(other, gid), when).toBe('gid-taken')
+        expect.soft(await codeOf(insist(() => other.commitPrepared(gid))), when).toBe('nothing')
+        expect.soft(await numberOf(id), when).toBe(1)
+      }
+    } finally {
+      await pool.end()
+    }
+  })
+
+  it('a branch that is given up while it is being prepared does not stay prepared', async () => {
+    const [one, other] = [await open({ proxied: true }), await open()]
+    const [gid, id] = [newGid(), newId()]
+    const branch = await begin(one, gid)
+    await branch.database.insertMany('item', [{ id, n: 1 }])
+    proxy.hold('down')
+    const preparing = codeOf(branch.prepare())
+    await expect.poll(() => other.prepared(gid)).toHaveLength(1)
+    const aborting = branch.abort()
+    proxy.heal()
+    await aborting
+    expect(await preparing).not.toBe('nothing')
+    await expect.poll(() => other.prepared(gid)).toEqual([])
+    await add(other, id)
+  })
+
+  it('a table whose comments speak of its counter is not taken to change with each row', async () => {
+    const one = await open()
+    await admin.query(`create table counted (id int auto_increment primary key comment 'begins with AUTO_INCREMENT=1000', n int)
+      comment = 'it''s AUTO_INCREMENT=1' auto_increment = 1000`)
+    for (let n = 0; n < 3; n++) {
+      const branch = await begin(one)
+      await branch.database.insertMany('counted', [{ n }])
+      await branch.commit()
+    }
+    expect(await rows('select id from counted')).toEqual([{ id: 1000 }, { id: 1001 }, { id: 1002 }])
+  })
+
+  it('a statement that fails since it was made for the table as it was is a conflict, and its repetition works', async () => {
+    const one = await open()
+    await admin.query("create table town (id varchar(9) primary key, w float) character set latin1; insert into town values ('Köln', 1)")
+    const find = async () => {
+      const branch = await begin(one)
+      return thenAbort(branch, branch.database.selectIn('town', 'id', ['Köln']))
+    }
+    await find()
+    for (const change of ['drop column w', 'convert to character set utf8mb4']) {
+      await admin.query(`alter table town ${change}`)
+      expect.soft(await codeOf(find()), change).toBe('sql-conflict')
+      expect(await find()).toEqual([{ id: 'Köln' }])
+    }
+    await admin.query('drop table town')
+    expect(await codeOf(find())).toBe('sql-failed')
+  })
+
+  describe.each(['addMany', 'updateMany'] as const)('%s with keys that the server must group, while it waits for a row', (verb) => {
+    /** Stops at `Zoë`, runs `meanwhile`, and goes on. */
+    const waiting = async (ids: string[], meanwhile: () => Promise<unknown>): Promise<number> => {
+      const one = await open()
+      const [holder, branch] = [await begin(one), await begin(one)]
+      await holder.database.selectIn('person', 'id', ['Zoë'])
+      const given = ids.map((id) => ({ id, n: 1 }))
+      const changing = thenAbort(branch, branch.database[verb]('person', 'id', given))
+      const isLocked = () => rows("select n from person where id = 'Bob' for update skip locked").then(({ length }) => length === 0)
+      await expect.poll(isLocked, { timeout: 15_000, interval: 10 }).toBe(true)
+      await thenAbort(holder, meanwhile())
+      return changing
+    }
+    const insert = (id: string) => () => admin.query(`insert into person values ('${id}', 0)`)
+
+    beforeAll(async () => {
+      const ids = ['Bob', 'Zoë', 'ann', ...Array.from({ length: 300 }, (_, index) => `k${index}`)]
+      await admin.query(`create table person (id varchar(9) collate utf8mb4_unicode_ci primary key, n int);
+        insert into person values ${ids.map((id) => `('${id}', 0)`).join()}; analyze table person`)
+      return () => admin.query('drop table person')
+    })
+
+    it('counts no row that came after it had passed the key', async () => {
+      expect.soft(await waiting(['Abe', 'Bob', 'Zoë'], insert('Abe'))).toBe(2)
+      expect(await codeOf(waiting(['Ada', 'ADA', 'Bob', 'Zoë'], insert('Ada')))).toBe('sql-conflict')
+    })
+
+    it('has locked in the order of the rows, not in that of the collation', async () => {
+      expect(await waiting(['Bob', 'Zoë', 'ann'], () => rows("select n from person where id = 'ann' for update nowait"))).toBe(3)
+    })
+  })
+
+  it('a FLOAT has all its digits in a statement of the app, also under a lock', async () => {
+    await admin.query(`create table reading (id int primary key, f float, cents float(10,2), note varchar(9));
+      insert into reading values (1, 16777215, 0.1, 'why?'), (2, 1234567.5, null, null), (3, 0.1, null, null), (4, null, null, null)`)
+    const branch = await begin(await open())
+    const { sql } = branch.database
+    const reads = async () => [
+      await sql`select f from reading order by id`,
+      await sql`select f as g, cents, note from reading where note = ${'why?'} for update`,
+      await sql`select f, note as f from reading where id = 1`,
+    ]
+    expect(await thenAbort(branch, reads())).toEqual([
+      [{ f: 16777215 }, { f: 1234567.5 }, { f: 0.1 }, { f: null }],
+      [{ g: 16777215, cents: 0.1, note: 'why?' }],
+      [{ f: 'why?' }],
+    ])
+  })
+
+  it('bytes may follow an introducer in a statement of the app', async () => {
+    const branch = await begin(await open())
+    const bytes = new Uint8Array(9).fill(65)
+    const read = branch.database.sql`select length(_binary ${bytes}) n, _utf8mb4${bytes} t`
+    expect(await thenAbort(branch, read)).toEqual([{ n: 9, t: 'AAAAAAAAA' }])
+  })
+
+  it('long bytes, texts and JSON are stored whole by every verb, in one row and among others', async () => {
+    await admin.query('create table document (id varchar(9) collate utf8mb4_unicode_ci primary key, b longblob, t longtext, j json)')
+    const branch = await begin(await open())
+    const { database } = branch
+    let length = 65_535
+    const rowOf = (id: string, size: number) => ({
+      id,
+      b: new Uint8Array(size).fill(255),
+      t: size % 2 === 0 ? 'ä'.repeat(size) : new Uint8Array(size).fill(65),
+      j: JSON.stringify('a'.repeat(size)),
+    })
+    for (const ids of [['a'], ['a', 'b'], ['ö', 'ü']]) {
+      for (const write of [
+        (given: Row[]) => database.insertMany('document', given),
+        (given: Row[]) => database.upsertMany('document', 'id', given),
+        (given: Row[]) => database.updateMany('document', 'id', given),
+        (given: Row[]) => database.updateMany('document', 'id', given.toReversed()),
+      ]) {
+        length += 1
+        await write(ids.map((id, place) => rowOf(id, place === 0 ? length : 1)))
+        expect
+          .soft(await database.sql`select length(b) b, char_length(t) t, char_length(j) - 2 j from document where id = ${ids[0] as string}`)
+          .toEqual([{ b: length, t: length, j: length }])
+      }
+      const { b } = rowOf('', length)
+      expect
+        .soft(
+          await database.updateMany(
+            'document',
+            'b',
+            [b, Uint8Array.of(7)].map((b) => ({ b, t: '' })),
+          ),
+        )
+        .toBe(1)
+      expect.soft(await database.sql`select max(length(b)) n from (select ${b} b union all select ${null}) given`).toEqual([{ n: length }])
+      expect(await database.deleteIn('document', 'b', [b, Uint8Array.of(255)])).toBe(ids.length)
+    }
+    await branch.abort()
+  })
+
+  it('a table that others changed after a savepoint was rolled back is looked at again', async () => {
+    const one = await open()
+    await admin.query('create table moved (id int primary key, code int)')
+    const branch = await begin(one)
+    await branch.savepoint()
+    await branch.database.selectIn('moved', 'id', [1])
+    await branch.rollbackToSavepoint()
+    await admin.query('alter table moved modify code varchar(20)')
+    expect(await codeOf(branch.database.insertMany('moved', [{ id: 1, code: '00123' }]))).toBe('sql-conflict')
+    await branch.abort()
+  })
+
+  it('a pool of the user gets a connection back that comes too late, and branches leave one to recovery', async () => {
+    const pool = mysql2.createPool({ uri: `mysql://root@127.0.0.1:${proxy.port}/test`, connectionLimit: 2 })
+    try {
+      const one = await open({ url: undefined, pool, connectTimeoutMs: 300 })
+      const refused = () => codeOf(begin(one, newGid(), { statementTimeoutMs: 300 }))
+      proxy.hold()
+      expect([await refused(), await refused()]).toEqual(['engine-timeout', 'engine-timeout'])
+      proxy.heal()
+      const branch = await insist(() => begin(one))
+      expect(await refused()).toBe('engine-timeout')
+      expect(await one.marker(branch.gid)).toBe(null)
+      await branch.abort()
+    } finally {
+      await pool.end()
+    }
+  })
+
+  it('a participant that closes gives a pool of the user all of its connections back', async () => {
+    const pool = mysql2.createPool({ uri: server.url, connectionLimit: 2 })
+    try {
+      for (const state of ['beginning', 'open', 'prepared']) {
+        const one = await open({ url: undefined, pool })
+        const beginning = begin(one)
+        const told = codeOf(beginning)
+        if (state !== 'beginning') await (await beginning).database.insertMany('item', [{ id: newId(), n: 1 }])
+        if (state === 'prepared') await (await beginning).prepare()
+        await one.close()
+        expect(await told).toBe(state === 'beginning' ? 'engine-unavailable' : 'nothing')
+        const next = await open({ url: undefined, pool })
+        const other = await begin(next)
+        expect(await next.marker(other.gid)).toBe(null)
+        await other.abort()
+      }
+    } finally {
+      await pool.end()
+    }
+  })
+
+  it('a statement that runs out of time is ended on the server, and no savepoint rescues its branch', async () => {
+    const one = await open({ poolMax: 1 })
+    const branch = await begin(one, newGid(), { statementTimeoutMs: 1_000 })
+    const session = await sessionOf(branch)
+    await branch.savepoint()
+    expect(await codeOf(branch.database.sql`select sleep(20)`)).toBe('engine-timeout')
+    expect(await sleeping(session)).toEqual([])
+    expect(await codeOf(branch.rollbackToSavepoint())).toBe('engine-timeout')
+    await branch.abort()
+    const next = await begin(one)
+    // A KILL that comes late would hit its next statement.
+    expect(await sessionOf(next)).not.toBe(session)
+    await next.abort()
+  })
+
+  it('a call under way ends at once when its participant is closed', async () => {
+    const one = await open()
+    const branch = await begin(one)
+    const session = await sessionOf(branch)
+    const asked = codeOf(branch.database.sql`select sleep(20)`)
+    await expect.poll(() => sleeping(session)).toHaveLength(1)
+    await one.close()
+    expect(await asked).toBe('engine-unavailable')
+  })
+
+  it('a row is waited for a second less than a statement, and not at all by whoever may wait for less than a second', async () => {
+    const one = await open({ poolMax: 1 })
+    for (const [given, seconds] of [
+      [{ statementTimeoutMs: 5_000 }, 4],
+      // MySQL waits a second at least.
+      [{ lockTimeoutMs: 50 }, mysqld() === null ? 0 : 1],
+      [{ statementTimeoutMs: 1_500 }, 1],
+    ] as const) {
+      const branch = await begin(one, newGid(), given)
+      expect(await branch.database.sql`select @@innodb_lock_wait_timeout as seconds`).toEqual([{ seconds }])
+      await branch.abort()
+    }
+  })
+
+  /** For sessions that begin during this test. */
+  const withDefaults = async (settings: Readonly<Record<string, string | number>>): Promise<void> => {
+    for (const [name, value] of Object.entries(settings)) {
+      onTestFinished(async () => void (await admin.query(`set global ${name} = default`)))
+      await admin.query(`set global ${name} = ?`, [value])
+    }
+  }
+  /** MariaDB has the old names of these settings. */
+  const transaction = mysqld() === null ? 'tx' : 'transaction'
+  const asked = (text: string): TemplateStringsArray => Object.assign([text], { raw: [text] })
+
+  it('the defaults of the server change nothing of how a branch works', async () => {
+    await admin.query("drop user if exists usual@'127.0.0.1'; create user usual@'127.0.0.1'; grant all on test.* to usual@'127.0.0.1'")
+    await withDefaults({
+      ...{ sql_mode: '', time_zone: '+05:00', [`${transaction}_isolation`]: 'SERIALIZABLE', autocommit: 0 },
+      ...{ completion_type: 'CHAIN', sql_select_limit: 1, init_connect: 'set names latin1' },
+    })
+    const one = await open({
+      url: `mysql://usual@127.0.0.1:${server.port}/test`,
+      schema: "insert into item values ('日本', 1)",
+    })
+    await one.migrate()
+    const branch = await begin(one)
+    const [found] = await branch.database.sql(
+      asked(`select @@sql_mode as mode, @@time_zone as zone, @@${transaction}_isolation as isolation,
+        @@autocommit as autocommit, @@wait_timeout as idle, @@lock_wait_timeout as tables`),
+    )
+    expect(found).toEqual({
+      mode: expect.stringContaining('STRICT_TRANS_TABLES'),
+      ...{ zone: '+00:00', isolation: 'READ-COMMITTED', autocommit: 1, idle: 300, tables: 10 },
+    })
+    const both = ['日本', '🦜'].map((id) => ({ id, n: 1 }))
+    await branch.database.insertMany('item', both.slice(1))
+    expect(await branch.database.selectIn('item', 'id', ['日本', '🦜'])).toEqual(both)
+    await branch.commit()
+    expect(await numberOf('🦜')).toBe(1)
+    // What follows a COMMIT on its connection commits by itself.
+    await one.raiseEpochs([{ deployment: 'defaults', partition: 0, epoch: 1 }])
+    const { gid } = await one.decideAbort(newGid(), ['wallet'])
+    expect(await rows(`select gid from headrace_decision where gid = '${gid}'`)).toHaveLength(1)
+  })
+
+  it('statements of the app mean what they mean in the SQL mode of the server, and values stay values', async () => {
+    await withDefaults({ sql_mode: 'ANSI,NO_BACKSLASH_ESCAPES' })
+    const one = await open()
+    await one.migrate()
+    const branch = await begin(one)
+    const { sql } = branch.database
+    const id = `${newId()}\\'"`
+    await branch.database.insertMany('item', [{ id, n: 1 }])
+    expect(await sql`select "id" || '!' as "a\\", 'C:\\new\\' as path from "item" where "id" = ${id}`).toEqual([
+      { 'a\\': `${id}!`, 'path': 'C:\\new\\' },
+    ])
+    expect(await codeOf(sql`select 1 as "a\\"; select 2 -- "`)).toBe('statement-refused')
+    expect(await codeOf(sql`delete from "scratch"`)).toBe('statement-refused')
+    await branch.abort()
+  })
+
+  it('a server that makes every transaction read-only is away, and its connection is not used again', async () => {
+    const one = await open({ poolMax: 1 })
+    await withDefaults({ [`${transaction}_read_only`]: 1 })
+    const refused = await begin(one)
+    expect(await refused.database.insertMany('item', [{ id: newId(), n: 1 }]).catch(readOnlyDatabase)).toBe('wallet')
+    await refused.abort()
+    await admin.query(`set global ${transaction}_read_only = 0`)
+    await add(one, newId())
+  })
+
+  it('a branch whose signal is given between its last call and its commit is not committed', async () => {
+    const one = await open()
+    const [id, given] = [newId(), new AbortController()]
+    const branch = await begin(one, newGid(), { signal: given.signal })
+    await branch.database.insertMany('item', [{ id, n: 1 }])
+    given.abort()
+    expect(await codeOf(branch.commit())).toBe('wait-aborted')
+    await branch.abort()
+    expect(await numberOf(id)).toBeUndefined()
+  })
+
+  it('the raw client and its statements run no more when the branch has ended, and their promises say so', async () => {
+    const one = await open()
+    const [id, late] = [newId(), newId()]
+    const branch = await begin(one, newGid())
+    const client = branch.client as mysql2.PoolConnection
+    const insert = await client.prepare('insert into item (id, n) values (?, 1)')
+    await insert.execute([id])
+    await branch.commit()
+    // In a timer, an error that is thrown would end the process.
+    const calls = [client.query('select 1'), insert.execute([late])]
+    expect(await Promise.all(calls.map(codeOf))).toEqual(['transaction-closed', 'transaction-closed'])
+    expect([await numberOf(id), await numberOf(late)]).toEqual([1, undefined])
+  })
+
+  it('what is sent through the raw client is part of the branch, also when nothing was sent before', async () => {
+    const one = await open()
+    const [gid, id] = [newGid(), newId()]
+    const branch = await begin(one, gid)
+    await (branch.client as { query(text: string, values: unknown[]): Promise<unknown> }).query('insert into item (id, n) values (?, 1)', [
+      id,
+    ])
+    await branch.abort()
+    expect(await numberOf(id)).toBeUndefined()
+  })
+
+  it('a branch that finds its gid taken lets go of everything at once, before anybody aborts it', async () => {
+    const [one, other] = [await open(), await open()]
+    for (const end of ['commit', 'prepare'] as const) {
+      const [gid, id] = [newGid(), newId()]
+      await add(one, id)
+      expect(await one.settle(gid)).toBe('aborted')
+      const late = await begin(one, gid)
+      await late.database.addMany('item', 'id', [{ id, n: 1 }])
+      expect(await codeOf(late[end]())).toBe('gid-taken')
+      await other.forget([gid])
+      const next = await begin(other)
+      await next.database.addMany('item', 'id', [{ id, n: 10 }])
+      await next.commit()
+      expect(await numberOf(id)).toBe(10)
+      await late.abort()
+    }
+  })
+
+  it('a missing row that is selected for update makes nobody wait who inserts beside it', async () => {
+    const one = await open()
+    const [a, b] = [newId(), newId()]
+    const [left, right] = [await begin(one), await begin(one)]
+    await left.database.selectIn('item', 'id', [a])
+    await right.database.selectIn('item', 'id', [b])
+    await left.database.insertMany('item', [{ id: a, n: 1 }])
+    await right.database.insertMany('item', [{ id: b, n: 1 }])
+    await left.commit()
+    await right.commit()
+  })
+
+  it('a table that no transaction can undo is refused before anything is written to it', async () => {
+    const one = await open()
+    const writes: ((branch: Branch) => Promise<unknown>)[] = [
+      ({ database }) => database.insertMany('scratch', [{ id: 'a', n: 1 }]),
+      ({ database }) => database.updateMany('scratch', 'id', [{ id: 'a', n: 1 }]),
+      ({ database }) => database.upsertMany('scratch', 'id', [{ id: 'a', n: 1 }]),
+      ({ database }) => database.deleteIn('scratch', 'id', ['a']),
+      ({ database }) => database.sql`insert into scratch (id) values ('a')`,
+      ({ database }) => database.sql`/* so */ insert ignore into \`scratch\` (id) values ('a')`,
+      ({ database }) => database.sql`update scratch set n = 1`,
+      ({ database }) => database.sql`delete from scratch`,
+      ({ database }) => database.sql`replace into scratch (id) values ('a')`,
+    ]
+    for (const write of writes) {
+      const branch = await begin(one)
+      expect(await codeOf(write(branch))).toBe('statement-refused')
+      expect(await codeOf(branch.commit())).toBe('statement-refused')
+      await branch.abort()
+    }
+    expect(await rows('select * from scratch')).toEqual([])
+    const found = (await one.check()).find(({ name }) => name === 'engines')
+    expect(found).toMatchObject({ level: 'error', message: expect.stringContaining('scratch (MyISAM)') })
+  })
+
+  it('a migration keeps its version and the rows of the schema when the server has autocommit off, also beside another one', async () => {
+    await admin.query('set global autocommit = 0; create database other')
+    try {
+      const schema = 'create table if not exists t (id int primary key); insert ignore into t values (1)'
+      const other = await open({ url: `mysql://root@127.0.0.1:${server.port}/other`, schema })
+      await Promise.all([other.migrate(), other.migrate()])
+      expect(await rows('select value, id from other.headrace_meta, other.t')).toEqual([{ value: 1, id: 1 }])
+    } finally {
+      await admin.query('set global autocommit = default; drop database other')
+    }
+  })
+
+  it('a migration needs no prepared statement', async () => {
+    await admin.query('set global max_prepared_stmt_count = 0; create database other')
+    try {
+      await (await open({ url: `mysql://root@127.0.0.1:${server.port}/other` })).migrate()
+      expect(await rows('select value from other.headrace_meta')).toEqual([{ value: 1 }])
+    } finally {
+      await admin.query('set global max_prepared_stmt_count = default; drop database other')
+    }
+  })
+
+  it('tables of Headrace are InnoDB whatever the default of the server, and a newer version of them is left alone', async () => {
+    await admin.query("set global default_storage_engine = 'MyISAM'; create database other")
+    try {
+      const other = await open({
+        url: `mysql://root@127.0.0.1:${server.port}/other`,
+        schema: 'create table if not exists t (id int primary key)',
+      })
+      await other.migrate()
+      const engines = await rows(
+        "select distinct engine as engine from information_schema.tables where table_schema = 'other' and table_name like 'headrace%'",
+      )
+      expect(engines).toEqual([{ engine: 'InnoDB' }])
+      await admin.query('alter table other.headrace_branch engine=MyISAM')
+      expect((await other.check())[0]).toMatchObject({ name: 'tables', message: expect.stringContaining('headrace_branch (MyISAM)') })
+      await admin.query('alter table other.headrace_branch engine=InnoDB')
+      await admin.query('update other.headrace_meta set value = 99')
+      expect(await codeOf(other.migrate())).toBe('tables-outdated')
+      expect(await rows('select value from other.headrace_meta')).toEqual([{ value: 99 }])
+      expect((await other.check())[0]).toMatchObject({ name: 'tables', level: 'error' })
+    } finally {
+      await admin.query("set global default_storage_engine = 'InnoDB'; drop database other")
+    }
+  })
+
+  it('check tells of branches that stay prepared, and of settings that lose commits', async () => {
+    const one = await open()
+    // Somebody else is trying the same.
+    const checking = await mysql2.createConnection(server.url)
+    await checking.query("xa start 'headrace_check','wallet'")
+    await admin.query(
+      "xa start 'someone','else'; insert into item values ('orphan', 1); xa end 'someone','else'; xa prepare 'someone','else'; set global innodb_flush_log_at_trx_commit = 2",
+    )
+    try {
+      const findings = await one.check()
+      expect(findings.find(({ name }) => name === 'prepared branches')).toMatchObject({
+        level: 'warning',
+        message: expect.stringContaining('someone (else)'),
+      })
+      expect(findings.find(({ name }) => name === 'durability')).toMatchObject({
+        level: 'warning',
+        message: expect.stringContaining('innodb_flush_log_at_trx_commit = 2'),
+      })
+      expect(findings.find(({ name }) => name === 'branches')).toMatchObject({ level: 'ok' })
+      // Branches of others are never touched.
+      expect(await one.prepared('')).toEqual([])
+    } finally {
+      checking.destroy()
+      await admin.query("set global innodb_flush_log_at_trx_commit = 1; xa rollback 'someone','else'")
+    }
+  })
+})

@@ -1,0 +1,176 @@
+/**
+ * The `sql` templates of an app on MySQL and MariaDB: which are allowed, which
+ * only read, and the text that goes to the server. Values are literals in it, and
+ * stand only where a literal may: inside quotes or a comment a value is refused,
+ * since it could close them.
+ */
+import type { SqlParameter } from '../../contract.ts'
+import { HeadraceError } from '../../../std/errors/errors.ts'
+import { callsOf, isPlainRead } from '../../../std/text/sql-text.ts'
+import { type Spreading, spreadLists } from '../../sql/list-parameters.ts'
+import { refuseOwnTables, statementRefused } from '../../sql/validation.ts'
+import { hexLiteral, literal, type Quote } from './values.ts'
+
+const refusedStatement =
+  /^(begin|start|commit|end|rollback|savepoint|release|xa|lock|unlock|set|use|prepare|execute|deallocate|create|alter|drop|truncate|rename|analyze|optimize|repair|check|flush|reset|purge|grant|revoke|kill|shutdown|install|uninstall|load|handler|change|stop|backup|delimiter)\b/i
+
+export interface Statement {
+  readonly text: string
+  /** With question marks for values: for messages. */
+  readonly shape: string
+  /** Nothing but a read: no locks for others to wait on, no function that might write. */
+  readonly plainRead: boolean
+  /** Whether it may be sent twice: a plain read, or one that locks what it reads. */
+  isRepeatable(): boolean
+  /** The tables that it changes, as far as its first words tell. */
+  readonly changes: string | null
+}
+
+const locking = /\b(?:for\s+(?:update|share)|lock\s+in\s+share\s+mode)(?:\s+nowait)?[\s;]*$/i
+/** Such as `_binary`: a literal takes only one. */
+const introducer = /\b_\w+\s*$/
+
+const columnIn = /(?:\b(?:where|on|and|or)\s|\()\s*[\w$.`]+\s+in\s*\(\s*$/i
+const endOfCondition = /^\s*\)\s*(?:$|[);]|(?:and|or|group|order|limit|for|lock|returning)\b)/i
+
+/** For a subquery MariaDB may read and lock every row. `id in (null) and (false)` reads none, but needs a place where AND may stand. */
+const lists: Spreading = {
+  empty: (before, after) =>
+    columnIn.test(before) && endOfCondition.test(after) ? 'null) and (false' : 'select null from dual where false',
+}
+
+/** The one statement of a tagged template, checked. It is meant in `sqlMode`, which the session had before it was pinned. */
+export function statementOf(
+  given: readonly string[],
+  parameters: readonly SqlParameter[],
+  database: string,
+  quote: Quote,
+  sqlMode: ReadonlySet<string>,
+): Statement {
+  const shape = given.join('?')
+  const { parts: between, values } = spreadLists({ parts: given, values: parameters }, lists)
+  const { words, parts } = scan(between, database, sqlMode)
+  const first = /^[\s;(]*([a-z]+)/i.exec(words)?.[1] ?? ''
+  if (refusedStatement.test(first)) throw statementRefused(first, database)
+  if (first === '') throw new HeadraceError('sql-failed', `The statement for '${database}' is empty.`)
+  refuseOwnTables(shape, database)
+  let text = parts[0] ?? ''
+  for (const [index, value] of values.entries()) {
+    const isIntroduced = value instanceof Uint8Array && introducer.test(parts[index] ?? '')
+    const written = isIntroduced ? hexLiteral(value) : literal(value, `parameter ${index + 1}`, quote)
+    // With spaces around, so that it grows together with nothing: not with a quote, and not with a minus into a comment.
+    text += ` ${written} ${parts[index + 1] ?? ''}`
+  }
+  return {
+    text,
+    shape,
+    plainRead: onlyReads(words),
+    isRepeatable: () => onlyReads(words.replace(locking, '')),
+    changes: changedTable(words),
+  }
+}
+
+/**
+ * `words`: the text without its comments and quoted texts, to be looked at. `parts`:
+ * the text for a session in which a backslash escapes. Throws when a value would
+ * stand in quotes or a comment, when there is a second statement, and on comments
+ * that the server runs.
+ */
+function scan(parts: readonly string[], database: string, sqlMode: ReadonlySet<string>): { words: string; parts: string[] } {
+  const nameQuotes = sqlMode.has('ANSI_QUOTES') ? '`"' : '`'
+  const escapes = !sqlMode.has('NO_BACKSLASH_ESCAPES')
+  const sent: string[] = []
+  let words = ''
+  let ended = false
+  for (const [index, part] of parts.entries()) {
+    let at = 0
+    let text = ''
+    while (at < part.length) {
+      const rest = part.slice(at)
+      const isName = nameQuotes.includes(rest[0] as string)
+      const skipped = quotedOrComment(rest, escapes && !isName)
+      if (skipped === null) {
+        const char = part[at] as string
+        if (ended && !/[\s;]/.test(char))
+          throw new HeadraceError('statement-refused', `Pass one statement at a time to sql on '${database}'.`)
+        if (char === ';') ended = words.trim() !== ''
+        words += char
+        text += char
+        at += 1
+        continue
+      }
+      if (/^\/\*M?!/.test(rest))
+        throw new HeadraceError('statement-refused', `A comment that the server runs (/*! … */) is not allowed on '${database}'.`)
+      const comment = /^(--|#|\/\*)/.test(rest)
+      if (ended && !comment) throw new HeadraceError('statement-refused', `Pass one statement at a time to sql on '${database}'.`)
+      const open = skipped.open && !(index === parts.length - 1 && /^(--|#)/.test(rest))
+      if (open)
+        throw new HeadraceError(
+          'statement-refused',
+          index < parts.length - 1
+            ? `A value is inside quotes or a comment in a statement for '${database}'. Leave the quotes out, because values do not need quotes.`
+            : `A quote or a comment is not closed in a statement for '${database}'.`,
+        )
+      const piece = rest.slice(0, skipped.length)
+      words += isName ? `\`${piece.slice(1, -1)}\`` : comment ? ' ' : "''"
+      text += escapes || isName || comment ? piece : piece.replaceAll('\\', '\\\\')
+      at += skipped.length
+    }
+    sent.push(text)
+    if (index < parts.length - 1) {
+      if (ended) throw new HeadraceError('statement-refused', `Pass one statement at a time to sql on '${database}'.`)
+      words += ' ? '
+    }
+  }
+  return { words, parts: sent }
+}
+
+/** What starts here and is no word: its length, and whether it is still open at the end. */
+function quotedOrComment(text: string, escapes: boolean): { readonly length: number; readonly open: boolean } | null {
+  const quote = text[0]
+  if (quote === "'" || quote === '"' || quote === '`') {
+    for (let at = 1; at < text.length; at++) {
+      if (text[at] === '\\' && escapes) at += 1
+      else if (text[at] === quote) {
+        if (text[at + 1] !== quote) return { length: at + 1, open: false }
+        at += 1
+      }
+    }
+    return { length: text.length, open: true }
+  }
+  if (text.startsWith('/*')) {
+    const end = text.indexOf('*/', 2)
+    return end < 0 ? { length: text.length, open: true } : { length: end + 2, open: false }
+  }
+  if (quote === '#' || /^--(\s|$)/.test(text)) {
+    const end = text.indexOf('\n')
+    return end < 0 ? { length: text.length, open: true } : { length: end + 1, open: false }
+  }
+  return null
+}
+
+/** Further words before a bracket that change nothing here; any other may be a function of the user's that writes. */
+const builtIns = callsOf(
+  `some case join limit offset except intersect partition like regexp between is interval if ifnull ceiling mod truncate sign sqrt power pow
+  concat_ws trim ltrim rtrim left right char_length substr replace lpad rpad instr locate reverse repeat hex unhex md5 sha1 sha2
+  convert binary char date time year month day hour minute second curdate current_timestamp utc_timestamp unix_timestamp from_unixtime
+  date_format date_add date_sub datediff timestampdiff json_extract json_value json_object json_array json_arrayagg json_objectagg
+  group_concat dense_rank lag lead bit_and bit_or bit_xor std variance stddev decimal signed unsigned double float int bigint varchar
+  version database schema connection_id`,
+)
+
+/** The rule of all engines, with what only these servers have. */
+function onlyReads(words: string): boolean {
+  if (/\block\s+in\b|:=/i.test(words)) return false
+  return isPlainRead([
+    words.replace(/^[\s(]*(show|explain|describe|desc)?\b/i, (_, word) => (word ? 'select' : '')).replace(builtIns, ',('),
+  ])
+}
+
+const changing =
+  /^[\s(;]*(?:(?:insert|replace)\s+(?:(?:low_priority|delayed|high_priority|ignore|into)\s+)*|update\s+(?:(?:low_priority|ignore)\s+)*|delete\s+(?:(?:low_priority|quick|ignore)\s+)*from\s+)(`[^`]+`|[\w$]+)(?:\s*\.\s*(`[^`]+`|[\w$]+))?/i
+
+function changedTable(words: string): string | null {
+  const [, first, second] = changing.exec(words) ?? []
+  return first === undefined ? null : (second === undefined ? first : `${first}.${second}`).replaceAll('`', '')
+}

@@ -1,0 +1,224 @@
+/** A branch that MariaDB says it has ended, while it keeps its rows and locks: made on a real server, again and again until it happens. */
+import mysql2 from 'mysql2/promise'
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Participant } from '../participant-contract.ts'
+import { onlyOn, type Server, serverMissing, startMariadb } from '../../dev-servers/test-support/servers.ts'
+import { mysql } from './database.ts'
+
+const missing = serverMissing('mariadb')
+const unknownXid = 1397
+/** One in three is forgotten. */
+const triesMax = 500
+
+describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === null ? '' : ` (${missing})`}`, () => {
+  let server: Server
+  let admin: mysql2.Connection
+  const watchers: mysql2.Connection[] = []
+  let isWatched = true
+  let tries = 0
+
+  const open = (): Promise<Participant> =>
+    mysql('wallet', {
+      url: server.url,
+      schema: 'create table if not exists item (id varchar(50) primary key)',
+      // Shorter than any wait for a lock.
+      statementTimeoutMs: 900,
+    }).connect()
+
+  /** Prepares branches, and ends each while its session goes away, until the server has said so of one and not done it. */
+  async function forgotten(verb: 'commit' | 'rollback'): Promise<string> {
+    while (tries++ < triesMax) {
+      const gid = `t_${tries}`
+      const one = await mysql2.createConnection(server.url)
+      one.on('error', () => undefined)
+      const xid = `'${gid}','wallet'`
+      for (const text of [
+        `xa start ${xid}`,
+        `insert into item values ('${gid}')`,
+        `insert into headrace_branch (gid, participant, committed, session) values (${xid}, true, connection_id())`,
+        `xa end ${xid}`,
+        `xa prepare ${xid}`,
+      ])
+        await one.query(text)
+      one.destroy()
+      while (!(await ends(`xa ${verb} ${xid}`)));
+      await admin.query('set session transaction isolation level read uncommitted')
+      const there = await isThere(gid)
+      await admin.query('set session transaction isolation level read committed')
+      if (there !== (await isThere(gid))) return gid
+    }
+    throw new Error(`The server forgot none of ${triesMax} branches.`)
+  }
+
+  async function ends(text: string): Promise<boolean> {
+    try {
+      await admin.query(text)
+      return true
+    } catch (error) {
+      if ((error as { errno?: number }).errno !== unknownXid) throw error
+      return false
+    }
+  }
+
+  async function isThere(id: string): Promise<boolean> {
+    const [rows] = await admin.query<mysql2.RowDataPacket[]>(`select id from item where id = '${id}'`)
+    return rows.length === 1
+  }
+
+  async function prepare(participant: Participant, gid: string): Promise<void> {
+    const branch = await participant.begin({ gid, statementTimeoutMs: 20_000 })
+    await branch.database.insertMany('item', [{ id: gid }])
+    await branch.prepare()
+  }
+
+  type Answer = (...said: unknown[]) => void
+  /** Puts something between a pool and the server when it sends XA COMMIT. */
+  function onCommits(pool: mysql2.Pool, between: (send: (answer: Answer) => void, answer: Answer) => void): void {
+    pool.on('connection', (connection) => {
+      const query = connection.query.bind(connection) as unknown as (options: { sql: string }, answer: Answer) => void
+      connection.query = ((options: { sql: string }, answer: Answer) => {
+        if (/^xa commit/.test(options.sql)) between((then) => query(options, then), answer)
+        else query(options, answer)
+      }) as never
+    })
+  }
+
+  /** Again while the error says that it is worth it, as recovery does. */
+  async function insist<T>(call: () => Promise<T>): Promise<T> {
+    for (;;) {
+      try {
+        return await call()
+      } catch (error) {
+        if (!HeadraceError.is(error) || !error.retryable) throw error
+        await new Promise((resolve) => setTimeout(resolve, 20))
+      }
+    }
+  }
+
+  beforeAll(async () => {
+    server = await startMariadb({ settings: { max_connections: 400, innodb_rollback_on_timeout: 1 } })
+    admin = await mysql2.createConnection({ uri: server.url, multipleStatements: true })
+    const one = await open()
+    await one.migrate()
+    await one.close()
+  })
+  afterAll(async () => {
+    isWatched = false
+    for (const connection of [admin, ...watchers]) connection?.destroy()
+    await server?.stop()
+  })
+
+  it('is not taken for one that others have committed, and whose marker they have dropped since', async () => {
+    const [one, pool] = [await open(), mysql2.createPool({ uri: server.url, connectionLimit: 4 })]
+    const gid = 'dropped_1'
+    await prepare(one, gid)
+    await one.close()
+    const third = await open()
+    // Between the server's answer and the next statement.
+    onCommits(pool, (send, answer) => send((...said) => void insist(() => third.forget([gid])).then(() => answer(...said))))
+    const other = await mysql('wallet', { pool }).connect()
+    await insist(() => other.commitPrepared(gid))
+    expect([await isThere(gid), await insist(() => third.marker(gid))]).toEqual([true, null])
+    await Promise.all([other.close(), third.close(), pool.end()])
+  })
+
+  it.skipIf(onlyOn('MariaDB'))(`is not taken for committed while another process has it back already${onlyOn('MariaDB')}`, async () => {
+    const [one, pool] = [await open(), mysql2.createPool({ uri: server.url, connectionLimit: 4 })]
+    const gid = 'recalled_1'
+    await prepare(one, gid)
+    await one.close()
+    let lies = 1
+    // The server says that it is done, the branch is there still, and so is its name.
+    onCommits(pool, (send, answer) => (lies-- > 0 ? answer(null, {}, undefined) : send(answer)))
+    const other = await mysql('wallet', { pool }).connect()
+    await insist(() => other.commitPrepared(gid))
+    expect([lies, await isThere(gid)]).toEqual([-1, true])
+    await Promise.all([other.close(), pool.end()])
+  })
+
+  it('is looked for, in vain, and nobody who has the connection next reads what is not committed', async () => {
+    const pool = mysql2.createPool({ uri: server.url.replace(/test$/, 'mysql'), connectionLimit: 4 })
+    const one = await mysql('wallet', { pool }).connect()
+    await expect(one.prepared('t_1')).rejects.toThrow('headrace_branch')
+    await admin.query("begin; insert into item values ('open_1')")
+    const all = await Promise.all(Array.from({ length: 4 }, () => pool.getConnection()))
+    for (const connection of all) {
+      const [rows] = await connection.query<mysql2.RowDataPacket[]>("select id from test.item where id = 'open_1'")
+      expect(rows).toEqual([])
+      connection.release()
+    }
+    await admin.query('rollback')
+    await Promise.all([one.close(), pool.end()])
+  })
+
+  it('ends without harm to a session that has the number of its own since the server was restarted', async () => {
+    const one = await open()
+    await prepare(one, 'restarted_1')
+    const [[last]] = await admin.query<mysql2.RowDataPacket[]>('select max(id) as id from information_schema.processlist')
+    await one.close()
+    admin.destroy()
+    await server.restart({ hard: true })
+    const innocents: mysql2.Connection[] = []
+    do innocents.push(await mysql2.createConnection(server.url))
+    while ((innocents.at(-1)?.threadId ?? 0) < Number(last?.['id']))
+    admin = innocents[0] as mysql2.Connection
+    const other = await open()
+    await insist(() => other.commitPrepared('restarted_1'))
+    expect(await isThere('restarted_1')).toBe(true)
+    await other.close()
+    for (const connection of innocents) await connection.query('select 1')
+    for (const connection of innocents.slice(1)) connection.destroy()
+  })
+
+  describe.skipIf(onlyOn('MariaDB'))(`on a server whose sessions are often listed${onlyOn('MariaDB')}`, () => {
+    beforeAll(async () => {
+      // A list of sessions that is long and often read keeps those that leave waiting.
+      for (let index = 0; index < 300; index++) watchers.push(await mysql2.createConnection(server.url))
+      for (const watcher of watchers.slice(0, 6))
+        void (async () => {
+          while (isWatched) await watcher.query('select count(*) from information_schema.processlist')
+        })().catch(() => undefined)
+    })
+
+    it('is committed all the same', async () => {
+      const one = await open()
+      const gid = await forgotten('commit')
+      const longer = `${gid}_1`
+      await prepare(one, longer)
+      expect((await insist(() => one.prepared(gid))).map((each) => each.gid).sort()).toEqual([gid, longer])
+      await insist(() => one.rollbackPrepared(longer))
+      await insist(() => one.commitPrepared(gid))
+      expect(await isThere(gid)).toBe(true)
+      expect(await insist(() => one.marker(gid))).toBe('committed')
+      expect(await insist(() => one.prepared('t_'))).toEqual([])
+      await one.close()
+    })
+
+    it('is undone all the same, and keeps no lock', async () => {
+      const one = await open()
+      const gid = await forgotten('rollback')
+      await insist(() => one.rollbackPrepared(gid))
+      expect(await insist(() => one.marker(gid))).toBe('aborted')
+      await admin.query(`insert into item values ('${gid}')`)
+      expect(await insist(() => one.prepared('t_'))).toEqual([])
+      await one.close()
+    })
+
+    it('is none of those that another process ends right after the one that prepared them has gone', async () => {
+      const other = await open()
+      await insist(() => other.forget(['headrace_known']))
+      const gids = Array.from({ length: 10 }, (_, index) => `left_${index}`)
+      for (const gid of gids) {
+        const one = await open()
+        await prepare(one, gid)
+        await one.close()
+        await insist(() => other.commitPrepared(gid))
+        expect(await isThere(gid), gid).toBe(true)
+      }
+      // None had to be recalled.
+      expect(await insist(() => other.marker('headrace_known'))).toBe(null)
+      await other.close()
+    })
+  })
+})

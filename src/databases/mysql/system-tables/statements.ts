@@ -1,0 +1,116 @@
+/** The statements on Headrace's own tables in MySQL and MariaDB (`tables.ts`). */
+import { checkWhole } from '../../../std/options/bounds.ts'
+import { HeadraceError } from '../../../std/errors/errors.ts'
+import type { BranchEnd, Decision, PartitionEpoch } from '../../participant-contract.ts'
+import type { Row } from '../../contract.ts'
+import { checkGid, decisionColumns, epochOutdated } from '../../sql/system-tables.ts'
+import type { Layout } from './layout.ts'
+import type { Quote } from '../methods/values.ts'
+
+/** Epochs that one statement takes. */
+const epochsMax = 10_000
+/** With the name of a handle, which has at most 32 letters, it fits in its column. */
+const deploymentLengthMax = 160
+
+/** The name of a branch on the server: its gid, and the participant, since two of them may be one server. */
+export const xidOf = (gid: string, participant: string): string => `'${gid}','${participant}'`
+
+export const markerInsert = (layout: Layout, gid: string, participant: string, end: BranchEnd): string =>
+  `insert into ${layout.branches} (gid, participant, ${layout.end}, session) values (${xidOf(gid, participant)}, ${layout.ends[end]}, connection_id())`
+
+/** Takes the marker as aborted unless there is one; waits for a branch that has written it and not ended. */
+export const markerSettle = (layout: Layout, gid: string, participant: string): string =>
+  `insert into ${layout.branches} (gid, participant, ${layout.end}, session) values (${xidOf(gid, participant)}, ${layout.ends.aborted}, 0) on duplicate key update gid = gid`
+
+export const markerRead = (layout: Layout, gid: string, participant: string): string =>
+  `select ${layout.end} = ${layout.ends.committed} as committed, session from ${layout.branches} where gid = '${gid}' and participant = '${participant}'`
+
+/** The gids of a list that the participant has committed. */
+export const markedRead = (layout: Layout, list: string, participant: string): string =>
+  `select gid from ${layout.branches} where participant = '${participant}' and ${layout.end} = ${layout.ends.committed} and gid in (${list})`
+
+/**
+ * Deletes the rows of these quoted gids, each by its key; the table is called `kept`. With `gid in (…)`
+ * the server would rather scan a small table, and wait for the marker of every prepared branch.
+ */
+export const deleteByGid = (table: string, gids: readonly string[]): string =>
+  `delete kept from (${gids.map((gid) => `select _ascii${gid} collate ascii_bin as gid`).join(' union all ')}) as asked
+    straight_join ${table} as kept force index (primary) on kept.gid = asked.gid`
+
+/** The marker, and whether the session that wrote it is there, for a look at what is not committed. */
+export const markerLook = (layout: Layout, gid: string, participant: string): string =>
+  `select session, (select count(*) from information_schema.processlist where id = session) as connected
+    from ${layout.branches} where gid = '${gid}' and participant = '${participant}'`
+
+export function decisionInsert(layout: Layout, { gid, verdict, participants, decidedAt }: Decision, quote: Quote): string {
+  checkGid(gid)
+  return `insert into ${layout.decisions} (${decisionColumns}) values ('${gid}', '${verdict === 'commit' ? 'commit' : 'abort'}', ${quote(JSON.stringify(participants))}, ${Math.trunc(decidedAt)})`
+}
+
+/**
+ * Raises the epochs and keeps their rows until the branch ends; then reads what
+ * they are.
+ *
+ * - Each handle has rows of its own: the branches that one transaction has in one
+ *   database must not wait for each other.
+ * - The rows are kept exclusively, since MariaDB gives shared locks back when a
+ *   branch is prepared.
+ * - The insert comes first: reading a row that is missing would lock the gap, and
+ *   two first writers would block each other.
+ * - In order of key, so that two branches do not wait for each other.
+ */
+export function epochStatements(
+  { epochs: table, part }: Layout,
+  epochs: readonly PartitionEpoch[],
+  name: string,
+  quote: Quote,
+): [raise: string, read: string] {
+  checkEpochNumbers(epochs)
+  const rows = epochs
+    .map(({ partition, epoch, ...asked }) => ({ deployment: storedDeployment(asked, name), partition, epoch }))
+    .sort((a, b) => (a.deployment === b.deployment ? a.partition - b.partition : a.deployment < b.deployment ? -1 : 1))
+  const keys = rows.map(({ deployment, partition }) => `${quote(deployment)}, ${partition}`)
+  return [
+    `insert into ${table} (deployment, ${part}, epoch) values ${rows
+      .map(({ epoch }, index) => `(${keys[index]}, ${epoch})`)
+      .join(', ')} on duplicate key update epoch = greatest(epoch, values(epoch))`,
+    `select cast(deployment as char) as deployment, ${part} as part, epoch from ${table} where (deployment, ${part}) in (${keys.map((key) => `(${key})`).join(', ')})`,
+  ]
+}
+
+/** After they were raised: throws 'epoch-outdated' when a higher epoch was seen than one of these. */
+export function checkEpochs(epochs: readonly PartitionEpoch[], rows: readonly Row[], name: string): void {
+  refuseWhere(epochs, rows, name, (highest, epoch) => highest !== epoch)
+}
+
+/** The same before they are raised. */
+export function refuseOutdated(epochs: readonly PartitionEpoch[], rows: readonly Row[], name: string): void {
+  refuseWhere(epochs, rows, name, (highest = 0, epoch) => highest > epoch)
+}
+
+function refuseWhere(
+  epochs: readonly PartitionEpoch[],
+  rows: readonly Row[],
+  name: string,
+  isOutdated: (highest: number | undefined, epoch: number) => boolean,
+): void {
+  const keyOf = (deployment: unknown, partition: unknown): string => `${String(partition)} ${String(deployment)}`
+  const seen = new Map(rows.map(({ deployment, part, epoch }) => [keyOf(deployment, part), Number(epoch)]))
+  for (const asked of epochs) {
+    const highest = seen.get(keyOf(storedDeployment(asked, name), asked.partition))
+    if (isOutdated(highest, asked.epoch)) throw epochOutdated(`MySQL '${name}'`, asked, highest)
+  }
+}
+
+const storedDeployment = ({ deployment }: Pick<PartitionEpoch, 'deployment'>, name: string): string => `${deployment}/${name}`
+
+function checkEpochNumbers(epochs: readonly PartitionEpoch[]): void {
+  if (epochs.length > epochsMax)
+    throw new HeadraceError('option-invalid', `A branch takes at most ${epochsMax} epochs, not ${epochs.length}.`)
+  for (const { deployment, partition, epoch } of epochs) {
+    checkWhole('partition', partition, 0, 2_147_483_647)
+    checkWhole('epoch', epoch, 0, Number.MAX_SAFE_INTEGER)
+    if (deployment.length > deploymentLengthMax)
+      throw new HeadraceError('option-invalid', `A deployment has at most ${deploymentLengthMax} letters, not ${deployment.length}.`)
+  }
+}

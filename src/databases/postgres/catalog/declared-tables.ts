@@ -1,0 +1,155 @@
+/** Describes the tables that an app declares with `table()`, from PostgreSQL's catalog. */
+import { versionCheck } from '../../../connections/postgres/errors.ts'
+import { ask, columnsOf } from '../../sql/table-schema.ts'
+import * as types from '../../sql/value-types.ts'
+import type { ForeignKey, TableCatalog, ValueType } from '../../table-contract.ts'
+import { literal } from '../methods/values.ts'
+
+/**
+ * Every change of a table's definition rewrites one of these catalog rows, and so changes its `xmin`. That includes
+ * the foreign keys of other tables, which put triggers on their parent.
+ */
+const versionOf = (oid: string): string => `concat_ws(' ', ${oid}::oid, (select xmin from pg_class where oid = ${oid}),
+  (select sum(xmin::text::bigint) from pg_attribute where attrelid = ${oid} and attnum > 0),
+  (select sum(xmin::text::bigint) from pg_index where indrelid = ${oid}),
+  (select sum(xmin::text::bigint) from pg_trigger where tgrelid = ${oid}))`
+
+const namesIn = (table: string, numbers: string): string =>
+  `array(select attname from unnest(${numbers}) with ordinality k (n, place) join pg_attribute on attrelid = ${table} and attnum = n order by place)`
+
+const oidOf = (name: string): string => `to_regclass(${literal(`"${name.replace('.', '"."')}"`)})`
+
+const describeQuery = (name: string): string => `select json_build_object(
+  'identity', t.oid, 'version', ${versionOf('t.oid')},
+  'columns', array(select json_build_object('name', attname, 'type', format_type(atttypid, atttypmod), 'isNotNull', attnotnull,
+      'defaultSql', case when attidentity <> '' then 'identity' else coalesce(pg_get_expr(adbin, adrelid), typdefault) end,
+      'isComputed', attgenerated <> '', 'labels', array(select enumlabel from pg_enum where enumtypid = atttypid),
+      'isExact', coalesce((select collisdeterministic from pg_collation where oid = attcollation), true),
+      'isIndexed', exists (select from pg_index where indrelid = attrelid and attnum = any(indkey::int2[])),
+      'sequence', coalesce(pg_get_serial_sequence(t.oid::regclass::text, attname), substring(pg_get_expr(adbin, adrelid) from '^nextval[(]''([^'']+)''::regclass[)]$')))
+    from pg_attribute join pg_type on pg_type.oid = atttypid left join pg_attrdef on adrelid = attrelid and adnum = attnum
+    where attrelid = t.oid and attnum > 0 and not attisdropped order by attnum),
+  'keys', array(select json_build_object('isPrimary', indisprimary, 'isImmediate', indimmediate, 'columns', ${namesIn('t.oid', '(indkey::int2[])[:indnkeyatts - 1]')})
+    from pg_index where indrelid = t.oid and indisunique and indisvalid and indpred is null and indexprs is null),
+  'checks', array(select pg_get_constraintdef(oid) from pg_constraint where conrelid = t.oid and contype = 'c'
+    union all select pg_get_expr(adbin, adrelid) from pg_attrdef join pg_attribute on attrelid = adrelid and attnum = adnum where adrelid = t.oid and attgenerated <> ''
+    union all select pg_get_indexdef(indexrelid) from pg_index where indrelid = t.oid and (indexprs is not null or indpred is not null)),
+  'indexes', array(select substring(pg_get_indexdef(indexrelid) from ' USING .*') from pg_index where indrelid = t.oid and (indisunique or indisexclusion)),
+  'foreignKeys', array(select json_build_object('parent', (select lower(relname) from pg_class where oid = confrelid),
+      'columns', ${namesIn('conrelid', 'conkey')}, 'parentColumns', ${namesIn('confrelid', 'confkey')})
+    from pg_constraint where conrelid = t.oid and contype = 'f'),
+  'cascades', exists (select from pg_constraint where confrelid = t.oid and (confdeltype not in ('a', 'r') or confupdtype not in ('a', 'r'))),
+  'sideEffects', case
+    when exists (select from pg_trigger where tgrelid = t.oid and not tgisinternal) then 'has triggers'
+    when relkind = 'p' or relhassubclass or relispartition then 'is partitioned or inherited'
+    when relkind <> 'r' or relhasrules then 'is a view, a foreign table or a table with rules'
+    when relrowsecurity then 'has row-level security'
+    when exists (select from pg_depend d join pg_proc p on d.refclassid = 'pg_proc'::regclass and p.oid = d.refobjid
+      where p.provolatile <> 'i' and not exists (select from pg_depend where classid = d.refclassid and objid = p.oid and deptype = 'e')
+        and (d.classid, d.objid) in (select tableoid, oid from pg_attrdef where adrelid = t.oid union all select tableoid, oid from pg_constraint where conrelid = t.oid))
+      then 'has a default or a check that calls a function of your own' end)::text as facts
+from pg_class t where t.oid = ${oidOf(name)}`
+
+interface Facts {
+  readonly identity: string
+  readonly version: string
+  readonly columns: readonly {
+    readonly name: string
+    readonly type: string
+    readonly isNotNull: boolean
+    readonly defaultSql: string | null
+    readonly isComputed: boolean
+    readonly labels: readonly string[]
+    readonly isExact: boolean
+    readonly isIndexed: boolean
+    readonly sequence: string | null
+  }[]
+  readonly keys: readonly { readonly isPrimary: boolean; readonly isImmediate: boolean; readonly columns: readonly string[] }[]
+  readonly checks: readonly string[]
+  readonly indexes: readonly string[]
+  readonly foreignKeys: readonly ForeignKey[]
+  readonly cascades: boolean
+  readonly sideEffects: string | null
+}
+
+export const tableCatalog: TableCatalog = {
+  async describe(database, name) {
+    const [row] = await ask(database, describeQuery(name))
+    if (row === undefined) return null
+    const { identity, version, columns, keys, checks, indexes, foreignKeys, cascades, sideEffects } = JSON.parse(
+      String(row['facts']),
+    ) as Facts
+    return {
+      name,
+      identity,
+      version,
+      columns: columnsOf(
+        columns.map((column) => ({ ...column, type: valueTypeOf(column) })),
+        checks,
+        [...indexes, ...foreignKeys.flatMap((key) => key.columns)],
+      ),
+      primaryKey: keys.find(({ isPrimary }) => isPrimary)?.columns ?? [],
+      uniqueKeys: keys.filter(({ isImmediate }) => isImmediate).map((key) => key.columns),
+      foreignKeys,
+      sideEffects,
+      cascades: cascades ? 'parent' : null,
+      sequences: new Map(columns.flatMap((column) => (column.sequence === null ? [] : [[column.name, column.sequence]]))),
+    }
+  },
+
+  // The statement may travel with COMMIT, so a difference must make it fail on the server.
+  verify(database, tables) {
+    const same = tables.map(({ name, identity, version }) => `${oidOf(name)} = ${identity}::oid and ${versionOf(identity)} = '${version}'`)
+    return ask(database, `${versionCheck} ${same.join(' and ')} then '1' else 'changed' end)::int`)
+  },
+
+  async nextIds(database, { sequences }, column, count) {
+    const sequence = sequences?.get(column) ?? null
+    const rows = await database.sql`select nextval(${sequence}::text::regclass) as id from generate_series(1, ${count}::int)`
+    return rows.map(({ id }) => BigInt(id as number))
+  },
+}
+
+/** An entry of a B-tree holds 2,704 bytes. Only the database can tell whether a longer value fits after compression. */
+const indexedLengthMax = 600
+const timestampMsMax = Date.UTC(10_000, 0, 1)
+
+/** Outside of printable ASCII, case depends on the locale. In Turkish, even the lower case of I does. */
+const foldCase = (stored: string): string | null => (/^[ -HJ-~]*$/.test(stored) ? stored.toLowerCase() : null)
+
+function valueTypeOf({ type, labels, isExact, isIndexed }: Facts['columns'][number]): ValueType {
+  if (labels.length > 0) return types.oneOf(labels)
+  const [first, second] = /\((.*)\)/.exec(type)?.[1]?.split(',').map(Number) ?? []
+  const lengthMax = isIndexed ? indexedLengthMax : 1_000_000
+  const fold = isExact ? undefined : (): null => null
+  switch (type.replace(/\([\d,]*\)/, '')) {
+    case 'smallint':
+      return types.signedInteger(16)
+    case 'integer':
+      return types.signedInteger(32)
+    case 'bigint':
+      return types.signedInteger(64)
+    case 'numeric':
+      return types.decimal(first, second)
+    case 'double precision':
+      return types.double
+    case 'boolean':
+      return types.boolean
+    case 'text':
+    case 'character varying':
+      return types.text(Math.min(first ?? lengthMax, lengthMax), fold)
+    case 'citext':
+      return types.text(lengthMax, fold ?? foldCase)
+    case 'uuid':
+      return types.uuid
+    case 'bytea':
+      return types.bytes(0, lengthMax)
+    case 'date':
+      return types.date
+    case 'timestamp with time zone':
+    case 'timestamp without time zone':
+      return types.timestamp(first ?? 6, timestampMsMax)
+    default:
+      return types.opaque
+  }
+}

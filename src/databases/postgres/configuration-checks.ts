@@ -1,0 +1,93 @@
+/** What would go wrong later with a PostgreSQL database, said now. */
+import type { Finding } from '../participant-contract.ts'
+import type { PostgresConnection } from '../../connections/postgres/connection.ts'
+import { checkTables } from './system-tables/checks.ts'
+import type { OwnSchema } from './system-tables/schema.ts'
+
+/** The oldest server that the statements here are written for. */
+const versionMin = 120_000
+/** Fewer prepared transactions than this run full with a few nodes. */
+const preparedFew = 16
+/** A prepared transaction that is older than this, in minutes, is one that nobody ends. */
+const orphanMinutes = 5
+
+const settingsQuery = `select current_setting('server_version') as version, current_setting('server_version_num')::int as version_num,
+  current_setting('max_prepared_transactions')::int as prepared_max, pg_is_in_recovery() as standby,
+  current_setting('default_transaction_read_only') = 'on' as read_only, current_setting('fsync') = 'off' as no_fsync,
+  current_database() as database, current_user as account`
+
+export const checkOrphans = `select count(*)::int as number, min(gid) as gid, min(owner) as owner from pg_prepared_xacts
+where database = current_database() and prepared < now() - make_interval(mins => $1::int)`
+
+/** A column that other programs fill with local time. `reset_val`: the zone that the session had before Headrace set it. */
+const localTimeQuery = `select zone.reset_val as zone, a.attrelid::regclass || '.' || a.attname as name
+from pg_settings zone, pg_attribute a join pg_class c on c.oid = a.attrelid
+where zone.name = 'TimeZone' and zone.reset_val !~* '^(Etc/)?(UTC|UCT|GMT|Universal|Zulu|Greenwich)[+-]?0?$'
+  and a.atttypid = 'timestamp'::regtype and c.relkind in ('r', 'p') and pg_table_is_visible(c.oid) limit 1`
+
+export async function checkPostgres(
+  name: string,
+  connection: PostgresConnection,
+  own: OwnSchema,
+  deadlineMs: number,
+  asHome: boolean,
+): Promise<Finding[]> {
+  const findings: Finding[] = []
+  const say = (finding: string, level: Finding['level'], message: string, remedy?: string): void => {
+    findings.push({ name: finding, level, message: `PostgreSQL '${name}' ${message}`, ...(remedy === undefined ? {} : { remedy }) })
+  }
+  const query = async (text: string, values: readonly unknown[] = []) =>
+    (await connection.query(text, values, 'call', deadlineMs)).rows as Record<string, string | number | boolean | null>[]
+
+  const [server] = await query(settingsQuery)
+  const { version, version_num, prepared_max, standby, read_only, no_fsync, database, account } = server ?? {}
+  if (Number(version_num) < versionMin) say('version', 'error', `has version ${version}.`, 'Use PostgreSQL 12 or newer.')
+  else say('version', 'ok', `responds: version ${version}, database ${database}, user ${account}.`)
+
+  if (standby === true || read_only === true)
+    say('writable', 'error', standby === true ? 'is a standby and accepts no writes.' : 'is read-only.', 'Use the url of the primary.')
+
+  // What is alone prepares nothing.
+  if (!asHome && prepared_max === 0)
+    say(
+      'prepare',
+      'error',
+      'has max_prepared_transactions = 0, so it cannot take part in a transaction with other databases.',
+      'Set max_prepared_transactions to 64, and restart PostgreSQL.',
+    )
+  else if (!asHome && Number(prepared_max) < preparedFew)
+    say(
+      'prepare',
+      'warning',
+      `holds at most ${prepared_max} prepared transactions.`,
+      'Set max_prepared_transactions to 64, and restart PostgreSQL.',
+    )
+  else if (!asHome) say('prepare', 'ok', `holds up to ${prepared_max} prepared transactions.`)
+
+  if (connection.greeting.pooled)
+    say('pooler', 'ok', 'is behind a pooler: Headrace leaves nothing in its sessions, and each statement is parsed when it is sent.')
+
+  if (no_fsync === true) say('durability', 'warning', 'has fsync = off: a power cut loses or damages data.', 'Set fsync = on.')
+
+  const [local] = await query(localTimeQuery)
+  if (local !== undefined)
+    say(
+      'time zone',
+      'warning',
+      `is in the time zone ${local['zone']}, and has timestamp columns without a zone, such as ${local['name']}. Headrace reads and writes them as UTC, while now() in other programs writes local time.`,
+      `Make the columns timestamptz, or let all programs work in UTC: ALTER DATABASE "${database}" SET timezone = 'UTC'.`,
+    )
+
+  await checkTables({ own, connection, query, say, account: String(account) }, asHome)
+
+  const [orphans] = await query(checkOrphans, [orphanMinutes])
+  if (Number(orphans?.['number'] ?? 0) > 0)
+    say(
+      'orphans',
+      'warning',
+      `has ${orphans?.['number']} prepared transactions older than ${orphanMinutes} minutes, such as '${orphans?.['gid']}' of ${orphans?.['owner']}: they hold locks, and keep VACUUM from cleaning up.`,
+      'Headrace resolves its own prepared transactions (see headrace tx ls). For the others, run select * from pg_prepared_xacts, then COMMIT PREPARED or ROLLBACK PREPARED.',
+    )
+  const order = { error: 0, warning: 1, ok: 2 }
+  return findings.sort((a, b) => order[a.level] - order[b.level])
+}

@@ -1,0 +1,108 @@
+/**
+ * Values on their way to PostgreSQL and back, in its text format, as
+ * `databases/postgres/session-settings.ts` makes it.
+ *
+ * Integers beyond 2^53 come as bigint, bytes as Uint8Array, points in time as
+ * Date (`timestamp` without a zone is read as UTC, as it is written). Numbers of
+ * any precision (numeric), dates without a time, JSON and all else come as the
+ * text that PostgreSQL prints: nothing is lost on the way.
+ */
+import type { SqlValue } from '../../contract.ts'
+import { isDate } from '../../../std/date.ts'
+import { unfitValue } from '../../../connections/constraint-violation.ts'
+import { valueRefused } from '../../sql/validation.ts'
+import { isStorable } from '../../../std/text/storable-text.ts'
+
+const oid = { bool: 16, bytea: 17, int8: 20, int2: 21, int4: 23, oid: 26, float4: 700, float8: 701, timestamp: 1114, timestamptz: 1184 }
+
+const text = (value: string): string => value
+const parsers: Readonly<Record<number, (value: string) => SqlValue>> = {
+  [oid.bool]: (value) => value === 't',
+  [oid.bytea]: bytes,
+  [oid.int2]: Number,
+  [oid.int4]: Number,
+  [oid.oid]: Number,
+  [oid.int8]: whole,
+  [oid.float4]: Number,
+  [oid.float8]: Number,
+  [oid.timestamp]: (value) => time(`${value}Z`, value),
+  [oid.timestamptz]: (value) => time(value, value),
+}
+
+/** For the `types` of a query: independent of what the app has set for its own queries. */
+export const columnTypes = { getTypeParser: (type: number) => parsers[type] ?? text } as never
+
+function whole(value: string): number | bigint {
+  const number = Number(value)
+  return Number.isSafeInteger(number) ? number : BigInt(value)
+}
+
+function bytes(value: string): Uint8Array {
+  return Uint8Array.from(Buffer.from(value.slice(2), 'hex'))
+}
+
+/** `2026-01-31 12:00:00.123456+00` is ISO 8601 but for the blank and the short zone. Before Christ and infinity stay text. */
+function time(value: string, raw: string): SqlValue {
+  const date = new Date(value.replace(' ', 'T').replace(/([+-]\d\d)$/, '$1:00'))
+  return Number.isNaN(date.getTime()) ? raw : date
+}
+
+/** A value as the client takes it. What it would bind as something else is refused. */
+export function bound(value: SqlValue | undefined, column: string): string | Buffer | null {
+  if (value instanceof Uint8Array) return Buffer.from(value.buffer, value.byteOffset, value.byteLength)
+  return asText(value, column)
+}
+
+/** A value in PostgreSQL's text format. */
+export function asText(value: SqlValue | undefined, column: string): string | null {
+  switch (typeof value) {
+    case 'string':
+      if (!isStorable(value))
+        throw unfitValue(`The string for '${column}' has a zero character or half a surrogate pair, which PostgreSQL cannot store.`)
+      return value
+    case 'number':
+      if (Number.isNaN(value)) throw valueRefused(value, column)
+      return String(value)
+    case 'bigint':
+    case 'boolean':
+      return String(value)
+    default:
+      if (value === null) return null
+      if (isDate(value) && !Number.isNaN(value.getTime())) return momentText(value)
+      if (value instanceof Uint8Array) return `\\x${Buffer.from(value.buffer, value.byteOffset, value.byteLength).toString('hex')}`
+      throw valueRefused(value, column)
+  }
+}
+
+// biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for.
+const control = /[\x00-\x1f]/
+const special = /["\\]/g
+
+/** A text in double quotes. JSON quotes in the same way, but for control characters, and in one native call. */
+const quoted = (value: string): string => (control.test(value) ? `"${value.replace(special, '\\$&')}"` : JSON.stringify(value))
+
+/** Values as one array in PostgreSQL's own notation. https://www.postgresql.org/docs/current/arrays.html#ARRAYS-IO */
+export function arrayOf(values: Iterable<SqlValue | undefined>, column: string): string {
+  let list = ''
+  for (const value of values) {
+    const as = asText(value, column)
+    const item = as === null ? 'NULL' : typeof value === 'number' || typeof value === 'bigint' ? as : quoted(as)
+    list += list === '' ? item : `,${item}`
+  }
+  return `{${list}}`
+}
+
+const plainLiteral = /^[A-Za-z0-9_.:/@ -]*$/
+
+/** A text inside a statement that takes no parameters. Without a backslash, which means what `standard_conforming_strings` says. */
+export function literal(value: string): string {
+  return plainLiteral.test(value) ? `'${value}'` : `convert_from(decode('${Buffer.from(value, 'utf8').toString('hex')}', 'hex'), 'UTF8')`
+}
+
+/** PostgreSQL knows no sign before a year, and no year 0. */
+function momentText(date: Date): string {
+  const [year, text] = [date.getUTCFullYear(), date.toISOString()]
+  if (year >= 1 && year <= 9_999) return text
+  const rest = text.slice(text.indexOf('-', 1))
+  return year > 0 ? `${year}${rest}` : `${String(1 - year).padStart(4, '0')}${rest} BC`
+}

@@ -1,0 +1,145 @@
+/** The findings about Headrace's own tables in PostgreSQL: where they are, their version, and who may use them. */
+import type { PostgresConnection } from '../../../connections/postgres/connection.ts'
+import { strangers } from '../../../connections/postgres/move-tables.ts'
+import { defaultSchema, inSchema, rowSecurityWords, type Where } from '../../../connections/postgres/schema.ts'
+import { versionRefusal } from '../../../connections/migration-steps.ts'
+import type { Finding } from '../../participant-contract.ts'
+import { tableRights } from '../../sql/system-tables.ts'
+import { firstHomeTableRights, homeTableRights } from './home-tables.ts'
+import { missingWords, type OwnSchema, usageProblem } from './schema.ts'
+import { allRights, homeStepsProblem, homeStepsRemedy, ownTablesFor } from './tables.ts'
+import { upgradeProblem, upgradeRemedy } from './upgrade.ts'
+
+export interface Checking {
+  readonly own: OwnSchema
+  readonly connection: PostgresConnection
+  readonly account: string
+  query(text: string, values?: readonly unknown[]): Promise<Record<string, string | number | boolean | null>[]>
+  say(finding: string, level: Finding['level'], message: string, remedy?: string): void
+}
+
+/** By the catalog: a name with a schema needs the right to use that. */
+const rightsQuery = `select wanted.name, format('%I.%I', $3::text, wanted.name) as shown, c.oid is not null as present,
+  coalesce(has_table_privilege(c.oid, wanted.rights), true) as allowed, has_schema_privilege($3::text, 'create') as may_create
+from unnest($1::text[], $2::text[]) with ordinality as wanted (name, rights, place)
+left join pg_class c on c.relname = wanted.name and c.relnamespace = (select oid from pg_namespace where nspname = $3::text) order by place`
+
+/** A row when home lacks a step. */
+const stepsQuery = `select pg_has_role(relowner, 'usage') and has_schema_privilege(relnamespace, 'create') as may_take from pg_class c
+where relname = 'headrace_home' and relnamespace = (select oid from pg_namespace where nspname = $1::text)
+  and not exists (select from pg_attribute where attrelid = c.oid and attname = 'positions')`
+
+/** Reading counts, too: home has the secret of its nodes. Default privileges reach the tables that an upgrade adds. */
+const exposureQuery = `select ${defaultSchema} as apart, quote_ident($2::text) as schema,
+  string_agg(distinct who.name, ', ') as strangers, string_agg(distinct format('%I.%I', n.nspname, c.relname), ', ') as tables
+from (select 'public' as name, 0::oid as id union all select rolname::text, oid from pg_roles where rolname in ${strangers}) as who,
+  pg_class c join pg_namespace n on n.oid = c.relnamespace
+where n.nspname = $2::text and c.relname = any($1::text[]) and has_schema_privilege(who.name, n.oid, 'usage')
+  and (has_table_privilege(who.name, c.oid, 'select, insert, update, delete, truncate') or ($3::boolean and exists (
+    select from pg_default_acl, aclexplode(defaclacl)
+    where defaclrole = c.relowner and defaclobjtype = 'r' and defaclnamespace in (0, n.oid) and grantee = who.id)))`
+
+export async function checkTables(checking: Checking, asHome: boolean): Promise<void> {
+  const { own, connection, query, say, account } = checking
+  const where = await own.where(connection)
+  const { schema } = where
+  if (!where.isMade) {
+    const { problem, remedy } = missingWords(where)
+    return say('tables', 'error', problem, remedy)
+  }
+  const { usage, hidden, isFirstLayout } = await own.access(connection, schema)
+  if (usage !== null) say('rights', 'error', usageProblem(schema), usage)
+  if (hidden !== null) {
+    const { problem, remedy } = rowSecurityWords(hidden)
+    say('row security', 'error', problem, remedy)
+  }
+  await checkExposure(checking, where)
+  if (!where.byPath.includes(schema)) for (const other of where.byPath) await checkLeftBehind(checking, schema, other)
+
+  const [steps] = asHome && !isFirstLayout ? await query(stepsQuery, [schema]) : []
+  if (steps?.['may_take'] === false) return say('tables', 'error', homeStepsProblem, homeStepsRemedy)
+  if (steps !== undefined)
+    say('upgrade', 'ok', 'has the tables of an earlier Headrace. They are upgraded at the next start, or by headrace migrate.')
+
+  const { headrace_epoch: headrace_partition, ...others } = tableRights
+  const ofHome = steps === undefined ? homeTableRights : firstHomeTableRights
+  const rightsOf = isFirstLayout ? { ...others, headrace_partition } : { ...tableRights, ...(asHome ? ofHome : {}) }
+  const wanted = Object.entries(rightsOf).flatMap(([table, rights]) => rights.map((right) => [table, right] as const))
+  const rows = await query(rightsQuery, [wanted.map(([table]) => table), wanted.map(([, right]) => right), schema])
+  if (isFirstLayout && rows[0]?.['may_create'] !== true) return say('tables', 'error', upgradeProblem, upgradeRemedy)
+  if (isFirstLayout)
+    say('upgrade', 'ok', 'has the tables of an earlier Headrace. They are upgraded when they are used, or by headrace migrate.')
+  const namesOf = (flag: string): string[] => [...new Set(rows.flatMap((row) => (row[flag] === false ? [String(row['name'])] : [])))]
+  const missing = namesOf('present')
+  if (missing.length > 0)
+    return say('tables', 'error', `lacks ${missing.join(', ')}.`, 'Run headrace migrate with an account that may create tables.')
+  const closed = namesOf('allowed')
+  if (closed.length > 0) {
+    const refused = wanted.flatMap(([, right], place) =>
+      rows[place]?.['allowed'] === false ? [[String(rows[place]['shown']), right] as const] : [],
+    )
+    say('rights', 'error', `does not grant its user all required privileges on ${closed.join(', ')}.`, grantsOf(refused, account))
+  }
+  if (usage !== null || hidden !== null || closed.includes('headrace_meta')) return
+  const [meta] = await query(
+    `select max(value) filter (where name = 'tables') as tables, max(value) filter (where name = 'home') as home from ${inSchema(schema, 'headrace_meta')}`,
+  )
+  const [found = 0, newer = 0] = [meta?.['tables'], meta?.['home']].map((value) => Number(value ?? 0))
+  const refusal = versionRefusal(ownTablesFor(found), 'this database', found)
+  if (refusal !== null) say('tables', 'error', `cannot be used as it is. ${refusal.message}`)
+  else if (closed.length === 0)
+    say('tables', 'ok', `has Headrace's tables, version ${Math.max(found, newer)}, in the schema ${schema}, and its user may use them.`)
+}
+
+/** An account with another search path has not seen the home in `other`, and has made a new one. */
+async function checkLeftBehind({ own, query, say }: Checking, schema: string, other: string): Promise<void> {
+  if (own.app === undefined) return
+  const [home] = await query(
+    `select 1 from (${rightsQuery}) as found where present and allowed and has_schema_privilege($3::text, 'usage')`,
+    [['headrace_home'], ['select'], other],
+  )
+  if (home !== undefined && (await query(`select 1 from ${inSchema(other, 'headrace_home')} where app = $1`, [own.app])).length > 0)
+    say(
+      'tables',
+      'error',
+      `has the tables of this app in ${other}, and a second set in ${schema}, which headraceSchema specifies. The second set has no record of the app's earlier work.`,
+      `Leave the option out. Or drop the tables that you do not need, and run headrace migrate --schema ${schema} with the search path of the app.`,
+    )
+}
+
+async function checkExposure({ own, query, say }: Checking, { schema, base, byPath }: Where): Promise<void> {
+  const isShared = schema === base || schema === 'public'
+  const [row = {}] = await query(exposureQuery, [Object.keys(allRights), schema, !isShared])
+  if (isShared && own.named === undefined && schema !== row['apart'])
+    say(
+      'schema',
+      'warning',
+      `has Headrace's tables in the schema ${schema}, where a migration tool may mistake them for its own tables and drop them.`,
+      `Stop the nodes and run headrace migrate --schema ${row['apart']} with an account that may create schemas. To leave them there, set headraceSchema: '${schema}'.`,
+    )
+  if (byPath.length > 1 && byPath.includes(schema))
+    say(
+      'schema',
+      'warning',
+      `has Headrace's tables in ${byPath.join(' and ')}. An older Headrace may be using tables outside ${schema}.`,
+      `Stop the older Headrace, and run headrace migrate --schema ${schema}.`,
+    )
+  if (typeof row['strangers'] !== 'string') return
+  const who = row['strangers'].replace('public', 'PUBLIC')
+  say(
+    'strangers',
+    'warning',
+    `lets ${who} read or write Headrace's tables, by grants or default privileges.`,
+    `Grant the app's account its own privileges, and run: REVOKE ALL ON ${isShared ? row['tables'] : `SCHEMA ${row['schema']}`} FROM ${isShared || who.includes('PUBLIC') ? who : `${who}, PUBLIC`};`,
+  )
+}
+
+/** One statement for all tables that lack the same rights. */
+function grantsOf(refused: readonly (readonly [table: string, right: string])[], account: string): string {
+  const tables = new Map<string, string[]>()
+  for (const table of new Set(refused.map(([name]) => name))) {
+    const rights = refused.flatMap(([name, right]) => (name === table ? [right.toUpperCase()] : [])).join(', ')
+    tables.set(rights, [...(tables.get(rights) ?? []), table])
+  }
+  return [...tables].map(([rights, names]) => `GRANT ${rights} ON ${names.join(', ')} TO "${account}";`).join(' ')
+}

@@ -1,0 +1,121 @@
+/** The statements of a branch on Headrace's own tables in PostgreSQL (`tables.ts`). */
+import { decisionColumns, type Exchange } from '../../sql/system-tables.ts'
+import type { Decision, PartitionEpoch } from '../../participant-contract.ts'
+import { lockOf, lockValues } from '../epoch-locks.ts'
+import type { Part } from '../../../connections/postgres/pipeline.ts'
+import { arrayOf, literal } from '../methods/values.ts'
+
+/** A statement without values, whose text comes again. */
+export const plain = (text: string): Part => ({ text, values: [], keep: true, rows: false })
+/** A statement whose text has values in it. */
+export const once = (text: string): Part => ({ text, values: [], keep: false, rows: false })
+
+/** Lets the end of this transaction wait for the disk. Each one asks: a reload of the server's settings changes open sessions, too. */
+export const durably: Part = {
+  text: "select set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)",
+  values: [],
+  keep: true,
+  rows: true,
+}
+
+/** The name of a branch among all prepared transactions of the cluster: databases of one cluster share a gid, but not a name. */
+export const preparedName = (gid: string, participant: string): string => `${gid}.${participant}`
+
+export const markerPart = (gid: string, participant: string): Part => ({
+  text: 'insert into headrace.headrace_branch (gid, participant, committed) values ($1, $2, true)',
+  values: [gid, participant],
+  keep: true,
+  rows: false,
+})
+
+export const decisionPart = ({ gid, verdict, participants, decidedAt }: Decision): Part => ({
+  text: `insert into headrace.headrace_decision (${decisionColumns}) values ($1, $2, $3, $4)`,
+  values: [gid, verdict, JSON.stringify(participants), String(Math.trunc(decidedAt))],
+  keep: true,
+  rows: false,
+})
+
+/** Refuses a branch for good, unless it has its marker; answers with the marker that holds. */
+export function refuseBranch(gid: string, participant: string): string {
+  return `insert into headrace.headrace_branch (gid, participant, committed) values ('${gid}', ${literal(participant)}, false) on conflict (gid, participant) do nothing; ${selectMarker(gid, participant)}`
+}
+
+export function selectMarker(gid: string, participant: string): string {
+  return `select committed from headrace.headrace_branch where gid = '${gid}' and participant = ${literal(participant)}`
+}
+
+/** Those of the gids $1 that the participant $2 has committed. */
+export const selectMarked = 'select gid from headrace.headrace_branch where gid = any($1::text[]) and participant = $2 and committed'
+
+/** One statement, since a pooler may send the next to another server. */
+export const exchangePart = ({ needs, adds, drops }: Exchange, participant: string): Part => ({
+  text: `with found as (select cardinality($1::text[]) = count(*) as whole from (
+  select gid from headrace.headrace_branch where gid = any($1::text[]) and participant = $2 and committed
+  union select gid from headrace.headrace_decision where gid = any($1::text[])) as each),
+added as (insert into headrace.headrace_decision (${decisionColumns})
+  select $4::text, $5::text, $6::text, $7::bigint from found where whole and $4::text is not null on conflict (gid) do nothing),
+decisions as (delete from headrace.headrace_decision where gid = any($3::text[]) and (select whole from found)),
+markers as (delete from headrace.headrace_branch where gid = any($3::text[]) and participant = $2 and (select whole from found))
+select whole from found`,
+  values: [
+    arrayOf([...new Set(needs)], 'gid'),
+    participant,
+    arrayOf(drops, 'gid'),
+    ...(adds === null ? [null, null, null, null] : decisionPart(adds).values),
+  ],
+  keep: false,
+  rows: true,
+})
+
+/** Inserts a decision unless there is one; answers with the one that holds. */
+export function decideFirst({ gid, verdict, participants, decidedAt }: Decision): string {
+  return `insert into headrace.headrace_decision (${decisionColumns}) values ('${gid}', '${verdict}', ${literal(JSON.stringify(participants))}, ${Math.trunc(decidedAt)}) on conflict (gid) do nothing; select ${decisionColumns} from headrace.headrace_decision where gid = '${gid}'`
+}
+
+/**
+ * Keeps the epochs of partitions until the branch ends, and tells them. Shared,
+ * so that several branches of one owner go side by side; whoever raises an epoch
+ * waits for them, or finds them by the lock of their owner, and ends them.
+ */
+export function heldEpochs(epochs: readonly PartitionEpoch[]): Part[] {
+  return [...new Set(epochs.map(({ deployment }) => deployment))].map((deployment) => {
+    const owned = epochs.filter((each) => each.deployment === deployment)
+    return {
+      text: `select deployment, part, epoch from headrace.headrace_epoch
+where deployment = $1 and part = any($2::bigint[]) and (select pg_advisory_xact_lock_shared($3::int, $4::int)) is not null
+order by part for share`,
+      values: [
+        deployment,
+        `{${owned.map(({ partition }) => Math.trunc(partition)).join(',')}}`,
+        ...lockValues(lockOf(deployment), Math.max(...owned.map(({ epoch }) => epoch))),
+      ],
+      keep: true,
+      rows: true,
+    }
+  })
+}
+
+/** Makes and raises epochs. Changes as many rows as there are epochs, or none when one of them is too low: that is told at once, whoever holds them. */
+export const raisedEpochs = (epochs: readonly PartitionEpoch[]): Part => ({
+  text: `insert into headrace.headrace_epoch as seen (deployment, part, epoch)
+with asked as (select * from unnest($1::text[], $2::bigint[], $3::bigint[]) as each (deployment, part, epoch))
+select deployment, part, epoch from asked
+where not exists (select from headrace.headrace_epoch as known join asked using (deployment, part) where known.epoch > asked.epoch) order by 1, 2
+on conflict (deployment, part) do update set epoch = excluded.epoch where seen.epoch <= excluded.epoch`,
+  values: [
+    arrayOf(
+      epochs.map(({ deployment }) => deployment),
+      'deployment',
+    ),
+    arrayOf(
+      epochs.map(({ partition }) => partition),
+      'part',
+    ),
+    arrayOf(
+      epochs.map(({ epoch }) => epoch),
+      'epoch',
+    ),
+  ],
+  keep: true,
+  rows: false,
+})

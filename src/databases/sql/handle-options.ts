@@ -1,0 +1,29 @@
+/** What the handles `sqlite(name, …)`, `postgres(name, …)` and `mysql(name, …)` check alike. */
+import { checkNames } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+
+/** It is part of names on the servers, and short enough for their columns. */
+const namePattern = /^[a-z][a-z0-9_-]{0,31}$/
+
+interface HandleOptions {
+  readonly schema?: string | readonly string[] | undefined
+}
+
+/** `engine`: as messages call it; `steps`: the schema may be a list. Throws 'option-invalid' and 'option-unknown'. */
+export function checkHandle(engine: string, name: string, options: HandleOptions, known: readonly string[], steps = false): void {
+  if (typeof name !== 'string' || !namePattern.test(name))
+    throw new HeadraceError(
+      'option-invalid',
+      `The database name ${JSON.stringify(name)} is not valid: use 1 to 32 lower-case letters, digits, dashes or underscores.`,
+    )
+  if (typeof options !== 'object' || options === null)
+    throw new HeadraceError('option-invalid', `The options of ${engine} '${name}' must be an object.`)
+  checkNames(`${engine} '${name}'`, options, known)
+  const { schema } = options
+  const texts: readonly unknown[] = steps && Array.isArray(schema) ? schema : [schema]
+  if (schema !== undefined && !texts.every((text) => typeof text === 'string' && text.trim() !== ''))
+    throw new HeadraceError(
+      'option-invalid',
+      `The option 'schema' of ${engine} '${name}' must be a string${steps ? ', or a list of strings' : ''}.`,
+    )
+}

@@ -1,0 +1,125 @@
+/**
+ * What an app may name and send, on every SQL engine. Names are identifiers,
+ * never input of a user: they are quoted, and refused when they are not plain.
+ */
+import type { Row, UpsertOptions } from '../contract.ts'
+import { isDate } from '../../std/date.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+
+/** In what engines differ. */
+export interface NameRules {
+  readonly quote: '"' | '`'
+  readonly lengthMax: number
+  /** False: `billing.invoice` is the name of one table, so that it can stand in for that of a server. Default: true. */
+  readonly hasSchemas?: boolean
+}
+
+const plainName = /^[A-Za-z_][A-Za-z0-9_$]*$/
+
+/** Quotes the names that an app gives for one database. Throws 'sql-failed' and 'statement-refused'. */
+export class Names {
+  readonly #database: string
+  readonly #rules: NameRules
+
+  constructor(database: string, rules: NameRules) {
+    this.#database = database
+    this.#rules = rules
+  }
+
+  column(name: string): string {
+    return this.#quoted('column', name)
+  }
+
+  columns(names: readonly string[]): string {
+    return names.map((name) => this.column(name)).join(', ')
+  }
+
+  table(name: string): string {
+    const [schema, table] = schemaAndTable(name)
+    refuseOwnTables(table, this.#database)
+    if (schema === null) return this.#quoted('table', name)
+    const { quote, hasSchemas = true } = this.#rules
+    const quoted = `${this.#quoted('schema', schema)}.${this.#quoted('table', table)}`
+    return hasSchemas ? quoted : `${quote}${name}${quote}`
+  }
+
+  #quoted(what: string, name: string): string {
+    const { quote, lengthMax } = this.#rules
+    if (plainName.test(name) && name.length <= lengthMax) return `${quote}${name}${quote}`
+    throw new HeadraceError(
+      'sql-failed',
+      `${JSON.stringify(name)} is not a plain ${what} name on '${this.#database}': use up to ${lengthMax} letters, digits and underscores.`,
+    )
+  }
+}
+
+export function schemaAndTable(name: string): [schema: string | null, table: string] {
+  const dot = name.indexOf('.')
+  return dot < 0 ? [null, name] : [name.slice(0, dot), name.slice(dot + 1)]
+}
+
+/** Throws 'statement-refused' when a text names a table of Headrace. */
+export function refuseOwnTables(text: string, database: string): void {
+  if (/headrace_/i.test(text)) throw new HeadraceError('statement-refused', `The tables headrace_… of '${database}' belong to Headrace.`)
+}
+
+/** For a statement that begins or ends a transaction, or changes the schema. */
+export function statementRefused(word: string, database: string): HeadraceError {
+  return new HeadraceError(
+    'statement-refused',
+    `${word.toUpperCase()} is not allowed inside a command or a query of '${database}'. Headrace begins and ends the transaction, and headrace migrate changes the schema.`,
+  )
+}
+
+/** The columns of rows, which must all have the same. */
+export function columnsOf(rows: readonly Row[], table: string, database: string): string[] {
+  const columns = Object.keys(rows[0] ?? {})
+  if (columns.length === 0) throw new HeadraceError('sql-failed', `A row for '${table}' on '${database}' has no columns.`)
+  for (const row of rows) {
+    if (Object.keys(row).length !== columns.length || !columns.every((column) => Object.hasOwn(row, column)))
+      throw new HeadraceError('sql-failed', `The rows given for '${table}' on '${database}' do not all have the same columns.`)
+  }
+  return columns
+}
+
+/** The columns beside the key, which must be among them. */
+export function columnsBeside(key: readonly string[], columns: readonly string[], database: string): string[] {
+  if (key.length === 0) throw new HeadraceError('sql-failed', `No key column is specified for the rows on '${database}'.`)
+  const missing = key.find((column) => !columns.includes(column))
+  if (missing !== undefined) throw new HeadraceError('sql-failed', `A row has no value for its key column '${missing}' on '${database}'.`)
+  return columns.filter((column) => !key.includes(column))
+}
+
+/** The columns that an upsert changes in a row that exists. `others`: the given ones beside its `key`. */
+export function changedColumns(
+  key: readonly string[],
+  others: readonly string[],
+  { add, insertOnly }: UpsertOptions,
+  isPrimary: (column: string) => boolean,
+): string[] {
+  for (const column of insertOnly ?? []) {
+    // A name with a typing error would let the column that was meant be overwritten.
+    if (!others.includes(column) && !key.includes(column))
+      throw new HeadraceError(
+        'sql-failed',
+        `insertOnly names '${column}', which the rows do not have. Their columns are ${[...key, ...others].join(', ')}.`,
+      )
+    if (add?.includes(column))
+      throw new HeadraceError('sql-failed', `Both add and insertOnly name '${column}': remove it from one of them.`)
+  }
+  return others.filter((column) => add?.includes(column) || !(insertOnly?.includes(column) || isPrimary(column)))
+}
+
+/** For a value that no database can keep: undefined, NaN, a list … `where` is a column or a parameter. */
+export function valueRefused(value: unknown, where: string): HeadraceError {
+  const [what, remedy] =
+    value === undefined || typeof value === 'number'
+      ? [String(value), 'use null for no value']
+      : isDate(value)
+        ? ['an invalid date', 'use null for no value']
+        : [
+            Array.isArray(value) ? 'a list' : `of type ${typeof value}`,
+            'use a string, a number, a bigint, true, false, null, bytes or a date',
+          ]
+  return new HeadraceError('sql-failed', `The value for '${where}' is ${what}: ${remedy}.`)
+}

@@ -1,0 +1,149 @@
+/** Describes the tables that an app declares with `table()`. SQLite reports checks and collations only in the text of CREATE TABLE. */
+import { isDate } from '../../../std/date.ts'
+import type { ReadDatabase, Row } from '../../contract.ts'
+import { ask, columnsOf, idsAfter, tableChanged } from '../../sql/table-schema.ts'
+import * as types from '../../sql/value-types.ts'
+import type { TableCatalog, ValueType } from '../../table-contract.ts'
+
+export const tableCatalog: TableCatalog = {
+  async describe(database, name) {
+    const [version, columns, objects, indexes, parents, cascading] = await Promise.all([
+      versionOf(database),
+      database.sql`select * from pragma_table_xinfo(${name}) where hidden <> 1`,
+      database.sql`select type, sql from sqlite_master where tbl_name = ${name} collate nocase and sql is not null`,
+      database.sql`select list.partial, json_group_array(json_array(part.name, lower(part.coll))) as parts
+        from pragma_index_list(${name}) list, pragma_index_xinfo(list.name) part where list."unique" and part.key group by list.name`,
+      database.sql`select lower("table") as parent, json_group_array("from") as own, json_group_array("to") as theirs
+        from pragma_foreign_key_list(${name}) group by id`,
+      database.sql`select 1 from sqlite_master, pragma_foreign_key_list(sqlite_master.name) link
+        where type = 'table' and link."table" = ${name} collate nocase
+          and (on_delete not in ('NO ACTION', 'RESTRICT') or on_update not in ('NO ACTION', 'RESTRICT'))`,
+    ])
+    if (columns.length === 0) return null
+    const sqlOf = (type: string): string[] => objects.filter((each) => each['type'] === type).map(({ sql }) => String(sql))
+    const [create = ''] = sqlOf('table')
+    const definitions = definitionsIn(create)
+    const collations = new Map(columns.map((column, place) => [column['name'], collationIn(definitions[place]?.outer ?? '')]))
+    const primary = columns.filter(({ pk }) => pk !== 0).sort((a, b) => Number(a['pk']) - Number(b['pk']))
+    const primaryKey = primary.map((column) => String(column['name']))
+    const isRowid = primary.length === 1 && /^integer$/i.test(String(primary[0]?.['type']))
+    const unique = indexes.map(({ partial, parts }) => ({ partial, parts: listIn<[string | null, string]>(parts) }))
+    // An index in another collation finds other rows than a comparison with the column does.
+    const keys = unique.filter(
+      ({ partial, parts }) => !partial && parts.every(([column, collation]) => collations.get(column) === collation),
+    )
+    const foreignKeys = parents.map(({ parent, own, theirs }) => ({
+      parent: String(parent),
+      columns: listIn<string>(own),
+      parentColumns: listIn(theirs).includes(null) ? null : listIn<string>(theirs),
+    }))
+    const indexBodies = (sql: string): string => sql.slice(sql.indexOf('('))
+    const facts = columns.map((column) => {
+      const isCounter = isRowid && column['pk'] !== 0
+      return {
+        name: String(column['name']),
+        type: valueTypeOf(String(column['type']), collations.get(column['name'])),
+        isNotNull: column['notnull'] === 1 || column['pk'] !== 0,
+        defaultSql: isCounter ? 'rowid' : (column['dflt_value'] as string | null),
+        isComputed: column['hidden'] !== 0,
+      }
+    })
+    const checks = [
+      ...definitions.flatMap(({ whole }) => /\b(?:check|as)\s*\(.*/is.exec(whole) ?? []),
+      ...sqlOf('index')
+        .map(indexBodies)
+        .filter((body) => /\(.*\(|\bwhere\b/is.test(body)),
+    ]
+    const relations = [
+      ...primaryKey,
+      ...unique.flatMap(({ parts }) => parts.map(([column]) => column ?? '')),
+      ...sqlOf('index')
+        .filter((sql) => /^create\s+unique/i.test(sql))
+        .map(indexBodies),
+      ...foreignKeys.flatMap((key) => key.columns),
+    ]
+    return {
+      name,
+      identity: name.toLowerCase(),
+      version,
+      columns: columnsOf(facts, checks, relations),
+      primaryKey,
+      uniqueKeys: [...(isRowid ? [primaryKey] : []), ...keys.map(({ parts }) => parts.map(([column]) => String(column)))],
+      foreignKeys,
+      sideEffects: sideEffectsOf(objects, create, definitions),
+      cascades: cascading.length > 0 ? 'parent' : null,
+      sequences: null,
+    }
+  },
+
+  async verify(database, tables) {
+    const now = await versionOf(database)
+    const changed = tables.find(({ version }) => version !== now)
+    if (changed !== undefined) throw tableChanged(changed.name)
+  },
+
+  async nextIds(database, { name }, column, count, above) {
+    const [[highest], counters] = await Promise.all([
+      ask(database, `select max("${column}") as id from "${name}"`),
+      database.sql`select 1 from sqlite_master where name = 'sqlite_sequence'`,
+    ])
+    // AUTOINCREMENT promises not to reuse the id of a deleted row.
+    const [used] = counters.length === 0 ? [] : await database.sql`select seq from sqlite_sequence where name = ${name} collate nocase`
+    return idsAfter([above, highest?.['id'], used?.['seq']], count)
+  },
+}
+
+const versionOf = async (database: ReadDatabase): Promise<string> =>
+  String((await database.sql`select schema_version from pragma_schema_version`)[0]?.['schema_version'])
+
+const listIn = <T>(json: unknown): T[] => JSON.parse(String(json)) as T[]
+
+function sideEffectsOf(objects: readonly Row[], create: string, definitions: readonly Definition[]): string | null {
+  if (objects.some(({ type }) => type === 'trigger')) return 'has triggers'
+  if (!/^create\s+table/i.test(create)) return 'is a view or a virtual table'
+  return definitions.some(({ outer }) => /\bon\s+conflict\b/i.test(outer)) ? 'has an ON CONFLICT clause' : null
+}
+
+/** A column or a constraint of CREATE TABLE, without comments. `outer` also lacks string literals and all that is in brackets. */
+interface Definition {
+  whole: string
+  outer: string
+}
+
+function definitionsIn(create: string): Definition[] {
+  const definitions: Definition[] = []
+  let depth = 0
+  for (const [token] of create.matchAll(/'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|\/\*.*?\*\/|\w+|./gs)) {
+    if (token === ')' && --depth === 0) break
+    const last = definitions.at(-1)
+    if ((token === '(' && depth++ === 0) || (token === ',' && depth === 1)) definitions.push({ whole: '', outer: '' })
+    else if (last !== undefined) {
+      const text = /^(--|\/\*)/.test(token) ? ' ' : token
+      last.whole += text
+      // A collation's name may be in any kind of quotes.
+      if (depth === 1) last.outer += token.startsWith("'") && !/collate\s*$/i.test(last.outer) ? ' ' : text
+    }
+  }
+  return definitions
+}
+
+const collationIn = (definition: string): string => /.*\bcollate\b\W*(\w+)/is.exec(definition)?.[1]?.toLowerCase() ?? 'binary'
+
+const lengthMax = 1_000_000
+const folds = new Map<unknown, (stored: string) => string>([
+  ['binary', (stored) => stored],
+  ['nocase', (stored) => stored.replace(/[A-Z]/g, (letter) => letter.toLowerCase())],
+])
+
+/** https://www.sqlite.org/datatype3.html#determination_of_column_affinity */
+function valueTypeOf(type: string, collation: string | undefined): ValueType {
+  const sent = (stored: ValueType): ValueType =>
+    types.converting(stored, (value) => (isDate(value) ? value.toISOString() : types.booleanAsNumber(value)))
+  if (/int/i.test(type)) return sent(types.signedInteger(64))
+  if (/char|clob|text/i.test(type)) return sent(types.text(lengthMax, folds.get(collation) ?? (() => null)))
+  if (/blob|^$|^any$/i.test(type)) return types.bytes(1, lengthMax)
+  if (/real|floa|doub/i.test(type)) return types.double
+  const whole = sent(types.signedInteger(64))
+  // SQLite stores a decimal with a fraction as a double, so each addition rounds.
+  return /dec|num|money/i.test(type) ? { store: whole.store, fold: whole.fold } : whole
+}

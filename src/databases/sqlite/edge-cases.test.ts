@@ -1,0 +1,578 @@
+/** What SQLite does that would surprise a coordinator, each as a promise of the participant. */
+import { chmodSync, copyFileSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { openToWrite } from '../../connections/sqlite/file.ts'
+import { captureWarnings } from '../../../test/support/warnings.ts'
+import { within } from '../../std/async/timeout.ts'
+import { deferred } from '../../std/async/deferred.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Database } from '../contract.ts'
+import type { Branch, BranchStart, Participant } from '../participant-contract.ts'
+import { sqlite } from './database.ts'
+import { sqliteTransactions } from './transactions.ts'
+import { openSqliteHome } from '../../home/sqlite/start.ts'
+
+const schema = `
+  create table if not exists item (id text primary key not null, n integer not null);
+  create table if not exists free (n integer);
+  create table if not exists child (id text primary key not null, parent text references item (id) deferrable initially deferred);`
+
+let folder: string
+const opened: Participant[] = []
+const others: DatabaseSyncInstance[] = []
+beforeEach(() => {
+  folder = mkdtempSync(join(tmpdir(), 'headrace-traps-'))
+})
+afterEach(async () => {
+  await Promise.all(opened.splice(0).map((participant) => participant.close()))
+  for (const other of others.splice(0)) other.close()
+  rmSync(folder, { recursive: true, force: true })
+})
+
+let names = 0
+const newGid = (): string => `trap_${names++}`
+const path = (): string => join(folder, 'shop.sqlite')
+
+async function open(name = 'shop', options: { readonly file?: string; readonly schema?: string } = {}): Promise<Participant> {
+  const participant = await sqlite(name, { file: path(), schema, ...options }).connect()
+  opened.push(participant)
+  return participant
+}
+
+/** Another program on the file. */
+function other(file = path()): DatabaseSyncInstance {
+  const database = openToWrite(file)
+  others.push(database)
+  return database
+}
+
+const begin = (participant: Participant, given: Partial<BranchStart> = {}): Promise<Branch> =>
+  participant.begin({ gid: newGid(), statementTimeoutMs: 20_000, ...given })
+
+async function refusal(running: Promise<unknown>): Promise<HeadraceError> {
+  try {
+    await running
+  } catch (error) {
+    if (HeadraceError.is(error)) return error
+    throw error
+  }
+  throw new Error('It was not refused.')
+}
+const codeOf = async (running: Promise<unknown>): Promise<string> => (await refusal(running)).code
+const ids = async (participant: Participant): Promise<unknown[]> =>
+  (await participant.reader.sql`select id from item order by id`).map(({ id }) => id)
+const add = (branch: Branch, id: string, n = 1): Promise<number> => branch.database.insertMany('item', [{ id, n }])
+
+describe('a SQLite file of a coordinator keeps what it says it keeps', () => {
+  it('commits with a log and an fsync each, whatever the file was set to before', async () => {
+    const before = other()
+    before.exec('pragma journal_mode = delete; create table old (n integer primary key)')
+    before.close()
+    others.pop()
+    const one = await open()
+    const branch = await begin(one)
+    const client = branch.client as DatabaseSyncInstance
+    expect(client.prepare('pragma journal_mode').get()).toEqual({ journal_mode: 'wal' })
+    // 2 is FULL: with NORMAL a power cut takes acknowledged commits.
+    expect(client.prepare('pragma synchronous').get()).toEqual({ synchronous: 2 })
+    expect(client.prepare('pragma foreign_keys').get()).toEqual({ foreign_keys: 1 })
+    await branch.abort()
+  })
+
+  it('brings a log that was left behind into the file, on disk, before anything in it is answered', async () => {
+    const first = await open()
+    const branch = await begin(first)
+    await add(branch, 'a')
+    await branch.commit()
+    // Another program keeps the log from going away with its last user.
+    const keeper = other()
+    keeper.prepare('select 1 from item').get()
+    await first.close()
+    await open()
+    // The file without its log.
+    copyFileSync(path(), join(folder, 'alone.sqlite'))
+    expect(other(join(folder, 'alone.sqlite')).prepare('select id from item').all()).toEqual([{ id: 'a' }])
+  })
+
+  it('takes a deferred constraint that fails in the commit as a refusal, not as a riddle', async () => {
+    const one = await open()
+    const branch = await begin(one)
+    await branch.database.insertMany('child', [{ id: 'c', parent: 'nobody' }])
+    expect(await codeOf(branch.commit())).toBe('sql-failed')
+    expect(await one.marker(branch.gid)).toBe(null)
+    expect(await one.reader.sql`select * from child`).toEqual([])
+    const next = await begin(one)
+    await add(next, 'a')
+    await next.commit()
+    expect(await ids(one)).toEqual(['a'])
+  })
+
+  it('runs nothing outside of the transaction when SQLite has undone it whole', async () => {
+    const one = await open('shop', {
+      schema: `${schema}; create trigger if not exists guard before insert on item when new.n < 0 begin select raise(rollback, 'no'); end;`,
+    })
+    for (const undo of ['insert or rollback', 'a trigger'] as const) {
+      const branch = await begin(one)
+      await add(branch, 'kept?')
+      await branch.savepoint()
+      const failing =
+        undo === 'a trigger' ? add(branch, 'x', -1) : branch.database.sql`insert or rollback into item (id, n) values ('kept?', 2)`
+      expect(await codeOf(failing), undo).toBe('sql-failed')
+      // The savepoint is gone with the transaction: this would be true at once, and alone.
+      expect((await refusal(branch.rollbackToSavepoint())).message, undo).toContain('can only be rolled back')
+      expect(await codeOf(add(branch, 'alone')), undo).toBe('sql-failed')
+      expect(await codeOf(branch.commit()), undo).toBe('sql-failed')
+      await branch.abort()
+      expect(await ids(one), undo).toEqual([])
+    }
+  })
+
+  it('commits nothing under a marker when the transaction was ended through the raw client', async () => {
+    const one = await open()
+    const branch = await begin(one)
+    ;(branch.client as DatabaseSyncInstance).exec('rollback')
+    expect(await codeOf(add(branch, 'alone'))).toBe('transaction-closed')
+    expect(await codeOf(branch.commit())).toBe('transaction-closed')
+    expect(await one.marker(branch.gid)).toBe(null)
+    expect(await ids(one)).toEqual([])
+  })
+
+  it('runs a statement that the app keeps in the transaction that is open, and in none when none is', async () => {
+    const one = await open()
+    let insert: ReturnType<DatabaseSyncInstance['prepare']> | undefined
+    const ends = ['commit', 'abort', 'commit'] as const
+    for (const [n, end] of ends.entries()) {
+      const branch = await begin(one)
+      insert ??= (branch.client as DatabaseSyncInstance).prepare('insert into item (id, n) values (?, 1)')
+      insert.run(`${end} ${n}`)
+      expect(branch.wrote).toBe(true)
+      await branch[end]()
+      expect(() => insert?.run('alone')).toThrow(expect.objectContaining({ code: 'transaction-closed' }))
+    }
+    expect(await ids(one)).toEqual(['commit 0', 'commit 2'])
+  })
+
+  it('answers a statement that the app keeps for reads, whether a transaction is open or not', async () => {
+    const one = await open()
+    const branch = await begin(one)
+    const client = branch.client as DatabaseSyncInstance
+    const reads = [
+      client.prepare('select count(*) as n from item'),
+      client.prepare('with all_of as (select * from item) select count(*) as n from all_of'),
+    ]
+    await add(branch, 'a')
+    for (const read of reads) expect(read.get()).toEqual({ n: 1 })
+    await branch.commit()
+    for (const read of reads) expect(read.get()).toEqual({ n: 1 })
+  })
+
+  it('runs nothing through a store of statements that was made in a transaction, once that has ended', async () => {
+    const one = await open()
+    const branch = await begin(one)
+    const statements = (branch.client as DatabaseSyncInstance).createTagStore()
+    statements.run`insert into item (id, n) values (${'a'}, 1)`
+    await branch.commit()
+    expect(() => statements.run`insert into item (id, n) values (${'late'}, 1)`).toThrow(
+      expect.objectContaining({ code: 'transaction-closed' }),
+    )
+    expect(await ids(one)).toEqual(['a'])
+  })
+
+  it('lets its client write nothing alone once SQLite has undone the transaction for it', async () => {
+    const one = await open()
+    const branch = await begin(one)
+    const client = branch.client as DatabaseSyncInstance
+    client.exec("insert into item (id, n) values ('a', 1)")
+    expect(() => client.exec("insert or rollback into item (id, n) values ('a', 1)")).toThrow('UNIQUE')
+    expect(() => client.exec("insert into item (id, n) values ('alone', 1)")).toThrow(
+      expect.objectContaining({ code: 'transaction-closed' }),
+    )
+    expect(await codeOf(branch.commit())).toBe('transaction-closed')
+    expect(await ids(one)).toEqual([])
+  })
+
+  it('leaves nothing of a transaction for which the disk is full, and goes on when there is room', async () => {
+    const one = await open()
+    const branch = await begin(one)
+    const client = branch.client as DatabaseSyncInstance
+    const { page_count: pages } = client.prepare('pragma page_count').get() as { page_count: number }
+    client.exec(`pragma max_page_count = ${pages + 2}`)
+    await add(branch, 'small')
+    expect(await codeOf(branch.database.sql`insert into item (id, n) values (${'x'.repeat(100_000)}, 1)`)).toBe('disk-full')
+    expect(await codeOf(branch.commit())).toBe('disk-full')
+    await branch.abort()
+    expect(await ids(one)).toEqual([])
+    const next = await begin(one)
+    ;(next.client as DatabaseSyncInstance).exec('pragma max_page_count = 1000000')
+    await add(next, 'a')
+    await next.commit()
+    expect(await ids(one)).toEqual(['a'])
+  })
+
+  it('takes tables without a primary key: it commits in the file itself and redoes nothing', async () => {
+    const one = await open()
+    const branch = await begin(one)
+    await branch.database.insertMany('free', [{ n: 1 }, { n: 1 }])
+    await branch.commit()
+    expect(await one.reader.sql`select n from free`).toHaveLength(2)
+  })
+
+  it('cannot prepare, says so, and can only be undone then', async () => {
+    const one = await open()
+    expect(one.canPrepare).toBe(false)
+    expect(one.canDecide).toBe(true)
+    const branch = await begin(one)
+    await add(branch, 'a')
+    expect(await codeOf(branch.prepare())).toBe('prepare-unavailable')
+    expect(await codeOf(branch.commit())).toBe('prepare-unavailable')
+    await branch.abort()
+    expect(await ids(one)).toEqual([])
+    expect(await one.prepared('')).toEqual([])
+    expect(await codeOf(one.commitPrepared(branch.gid))).toBe('transaction-heuristic')
+    await one.rollbackPrepared(branch.gid)
+    expect(await one.marker(branch.gid)).toBe('aborted')
+  })
+})
+
+describe('a SQLite file of a coordinator has one writer at a time', () => {
+  it('gives writers of this process their turn in the order in which they came', async () => {
+    const [one, two] = [await open(), await open('again')]
+    const order: string[] = []
+    const first = await begin(one)
+    const waiting = ['a', 'b', 'c', 'd'].map(async (id, index) => {
+      const branch = await begin(index % 2 === 0 ? one : two)
+      order.push(id)
+      await add(branch, id)
+      await branch.commit()
+    })
+    await first.abort()
+    await Promise.all(waiting)
+    expect(order).toEqual(['a', 'b', 'c', 'd'])
+  })
+
+  it('refuses a writer that has waited too long, or is given up, and gives the turn to the next', async () => {
+    const one = await open()
+    const holder = await begin(one)
+    const late = codeOf(begin(one, { statementTimeoutMs: 30 }))
+    const given = new AbortController()
+    const leaving = codeOf(begin(one, { signal: given.signal }))
+    const patient = begin(one)
+    // All of them stand in line by then.
+    await new Promise(setImmediate)
+    given.abort()
+    expect(await leaving).toBe('wait-aborted')
+    expect(await late).toBe('sql-busy')
+    await holder.abort()
+    const branch = await patient
+    await add(branch, 'a')
+    await branch.commit()
+    expect(await ids(one)).toEqual(['a'])
+  })
+
+  it('waits for another process without holding up this one, and not for ever', async () => {
+    const one = await open()
+    const stranger = other()
+    stranger.exec('begin immediate')
+    expect(await codeOf(begin(one, { statementTimeoutMs: 100 }))).toBe('sql-busy')
+    const waiting = begin(one)
+    // Held up by a busy_timeout, this process would not come to end the other's transaction.
+    for (let turn = 0; turn < 20; turn++) await new Promise((resolve) => setTimeout(resolve, 1))
+    stranger.exec('commit')
+    await (await waiting).abort()
+  })
+
+  it('tells whoever asks after a branch that is still open to come again, and then how it ended', async () => {
+    const [one, two] = [await open(), await open()]
+    const branch = await begin(one)
+    await add(branch, 'a')
+    const asked = await refusal(two.settle(branch.gid))
+    expect([asked.code, asked.retryable]).toEqual(['sql-busy', true])
+    await branch.abort()
+    expect(await two.settle(branch.gid)).toBe('aborted')
+    const again = await begin(one, { gid: branch.gid })
+    await add(again, 'a')
+    expect(await codeOf(again.commit())).toBe('gid-taken')
+    expect(await ids(one)).toEqual([])
+  })
+
+  it('refuses a transaction that uses it under two names at once, instead of waiting for itself', async () => {
+    const [one, two] = [await open(), await open('again')]
+    const branch = await begin(one)
+    const began = performance.now()
+    expect(await codeOf(begin(two, { gid: branch.gid, statementTimeoutMs: 60_000 }))).toBe('protocol-unavailable')
+    expect(performance.now() - began).toBeLessThan(30_000)
+    await branch.abort()
+  })
+
+  it('undoes what is open when it is closed, and lets others write', async () => {
+    const [one, two] = [await open(), await open('again')]
+    const branch = await begin(one)
+    await add(branch, 'a')
+    await one.close()
+    expect(await codeOf(branch.commit())).toBe('transaction-closed')
+    const next = await begin(two)
+    await next.commit()
+    expect(await ids(two)).toEqual([])
+  })
+
+  it('lets the event loop turn while many transactions follow each other', async () => {
+    const one = await open()
+    let turned = 0
+    const turn = (): void => {
+      turned += 1
+      immediate = setImmediate(turn)
+    }
+    let immediate = setImmediate(turn)
+    for (let n = 0; n < 200; n++) {
+      const branch = await begin(one)
+      await add(branch, `i${n}`)
+      await branch.commit()
+    }
+    clearImmediate(immediate)
+    expect(turned).toBeGreaterThan(3)
+  })
+})
+
+describe('a SQLite file is of an app or of a coordinator', () => {
+  const app = (file: string): Promise<{ close(): Promise<void> }> =>
+    openSqliteHome({
+      home: { name: 'shop', path: file, schema: null },
+      others: [],
+      servers: [],
+      outcomeRetentionMs: 60_000,
+      queue: null,
+    })
+
+  it('refuses a file that belongs to an app', async () => {
+    const home = await app(path())
+    expect(await codeOf(sqlite('shop', { file: path() }).connect())).toBe('database-claimed')
+    await home.close()
+    const why = await refusal(sqlite('shop', { file: path() }).connect())
+    expect(why.code).toBe('database-claimed')
+    expect(why.message).toContain(path())
+    expect(other().prepare("select name from sqlite_master where name = 'headrace_branch'").all()).toEqual([])
+  })
+
+  it('refuses a file that belongs to an app with a journal', async () => {
+    other().exec('create table headrace_partition (partition integer); insert into headrace_partition values (0)')
+    expect(await codeOf(sqlite('shop', { file: path() }).connect())).toBe('database-claimed')
+  })
+
+  it('refuses an app the file in which a coordinator decides', async () => {
+    const one = await open()
+    const branch = await begin(one)
+    await add(branch, 'a')
+    await branch.commit()
+    const why = await refusal(app(path()))
+    expect(why.code).toBe('database-claimed')
+    expect(why.message).toContain(path())
+    expect(other().prepare("select name from sqlite_master where name = 'headrace_home'").all()).toEqual([])
+    expect(await ids(one)).toEqual(['a'])
+  })
+
+  it('gives the file to a coordinator when the app has let it go', async () => {
+    await (await app(path())).close()
+    other().exec('drop table headrace_home')
+    const one = await open()
+    expect((await one.check()).filter(({ level }) => level === 'error')).toEqual([])
+  })
+})
+
+describe('a SQLite file that cannot be used is refused in plain words', () => {
+  it('needs a path', async () => {
+    expect(await codeOf(sqlite('shop').connect())).toBe('option-invalid')
+    for (const file of [':memory:', 'file:shop?mode=memory', 'a\0b'])
+      expect(await codeOf(sqlite('shop', { file }).connect()), file).toBe('option-invalid')
+  })
+
+  it('makes the folder, and says which folder it cannot make', async () => {
+    await open('shop', { file: join(folder, 'a', 'b', 'shop.sqlite') })
+    expect(existsSync(join(folder, 'a', 'b', 'shop.sqlite'))).toBe(true)
+    writeFileSync(join(folder, 'plain'), '')
+    const why = await refusal(sqlite('shop', { file: join(folder, 'plain', 'shop.sqlite') }).connect())
+    expect(why.code).toBe('data-unreadable')
+    expect(why.message).toContain('plain')
+  })
+
+  it('is none of SQLite, or a folder', async () => {
+    writeFileSync(path(), 'a text that is longer than the header of a database would be. '.repeat(20), { mode: 0o600 })
+    expect(await codeOf(sqlite('shop', { file: path() }).connect())).toBe('data-corrupt')
+    mkdirSync(join(folder, 'folder.sqlite'), { mode: 0o700 })
+    expect(await codeOf(sqlite('shop', { file: join(folder, 'folder.sqlite') }).connect())).toBe('data-unreadable')
+  })
+
+  it('may not be written', async () => {
+    await (await open()).close()
+    const warnings = captureWarnings(/HEADRACE_OPEN_FILES/)
+    chmodSync(path(), 0o444)
+    chmodSync(folder, 0o777)
+    // Nothing is forbidden to root.
+    const isRoot = process.getuid?.() === 0
+    if (isRoot) process.seteuid?.(65_534)
+    try {
+      expect(await codeOf(sqlite('shop', { file: path() }).connect())).toBe('data-unreadable')
+      expect(warnings).toEqual([expect.stringContaining(path())])
+    } finally {
+      if (isRoot) process.seteuid?.(0)
+    }
+  })
+
+  it('has tables of a newer Headrace', async () => {
+    await (await open()).close()
+    other().exec("update headrace_meta set value = 99 where name = 'tables'")
+    const why = await refusal(sqlite('shop', { file: path() }).connect())
+    expect(why.code).toBe('tables-outdated')
+    expect(why.message).toContain('99')
+  })
+
+  it('has a schema that is wrong, or leaves a transaction open', async () => {
+    expect(await codeOf(sqlite('shop', { file: path(), schema: 'create tabel x' }).connect())).toBe('sql-failed')
+    expect(await codeOf(sqlite('shop', { file: path(), schema: 'begin; create table x (n integer primary key)' }).connect())).toBe(
+      'sql-failed',
+    )
+    const one = await open()
+    expect(await one.reader.sql`select name from sqlite_master where name = 'x'`).toEqual([])
+  })
+
+  it('is set up once by many that come at the same time', async () => {
+    const many = await Promise.all(Array.from({ length: 8 }, (_, n) => open(`n${n}`)))
+    for (const [n, participant] of many.entries()) {
+      const branch = await begin(participant)
+      await add(branch, `i${n}`)
+      await branch.commit()
+    }
+    expect(await ids(many[0] as Participant)).toHaveLength(8)
+  })
+
+  it('comes up later when somebody else holds it at the start', async () => {
+    const stranger = other()
+    stranger.exec('pragma journal_mode = wal; create table theirs (n integer primary key); begin immediate')
+    const participant = await open()
+    expect((await refusal(participant.raiseEpochs([{ deployment: 'd', partition: 0, epoch: 1 }]))).retryable).toBe(true)
+    stranger.exec('commit')
+    await participant.raiseEpochs([{ deployment: 'd', partition: 0, epoch: 1 }])
+    expect((await participant.check()).filter(({ level }) => level === 'error')).toEqual([])
+  })
+})
+
+describe('transactions on a file of the user', () => {
+  it('leave nothing when SQLite undoes one by itself: a full disk, a conflict clause, a trigger', async () => {
+    const store = sqliteTransactions({
+      file: path(),
+      // Past its last page, SQLite says that the disk is full.
+      schema: `${schema}; create table if not exists big (text text); pragma max_page_count = 60;
+        create trigger if not exists guard before insert on item when new.n < 0 begin select raise(rollback, 'no'); end;`,
+    })
+    const undo: ((database: Database) => Promise<unknown>)[] = [
+      (database) => database.sql`insert or rollback into item (id, n) values ('first', 2)`,
+      (database) => database.insertMany('item', [{ id: 'second', n: -1 }]),
+      (database) => database.insertMany('big', [{ text: 'x'.repeat(1024 ** 2) }]),
+    ]
+    try {
+      await store.transact((database) => database.insertMany('item', [{ id: 'first', n: 1 }]))
+      for (const [place, fail] of undo.entries()) {
+        const told = refusal(
+          store.transact(async (database) => {
+            await database.insertMany('free', [{ n: 1 }])
+            await fail(database).catch(() => undefined)
+            await database.insertMany('free', [{ n: 2 }]).catch(() => undefined)
+          }),
+        )
+        expect((await told).code).toBe(place === 2 ? 'disk-full' : 'sql-failed')
+        expect(await store.transact((database) => database.sql`select n from free`), String(fail)).toEqual([])
+      }
+    } finally {
+      store.close()
+    }
+  })
+
+  it('refuse a statement by a code of Headrace when they are closed under it', async () => {
+    const store = sqliteTransactions({ file: path(), schema })
+    const told = store.transact(async (database) => {
+      store.close()
+      await database.insertMany('free', [{ n: 1 }])
+    })
+    expect(await codeOf(told)).toBe('sql-failed')
+  })
+
+  it('refuse one that is awaited inside another, and go on', async () => {
+    const store = sqliteTransactions({ file: path(), schema, timeoutMs: 20 })
+    onTestFinished(() => store.close())
+    const outer = store.transact(async (database) => {
+      await database.insertMany('free', [{ n: 1 }])
+      await store.transact((inner) => inner.insertMany('free', [{ n: 2 }]))
+    })
+    const later = store.transact((database) => database.sql`select n from free`)
+    expect(await within(codeOf(outer), 10_000)).toBe('transaction-nested')
+    expect(await later).toEqual([])
+    expect(await store.transact((database) => database.sql`select n from free`)).toEqual([])
+  })
+
+  it('refuse one that is not awaited inside another, if the outer one outlasts timeoutMs', async () => {
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+    onTestFinished(() => void vi.useRealTimers())
+    const store = sqliteTransactions({ file: path(), schema })
+    onTestFinished(() => store.close())
+    const { nested } = await store.transact(async () => {
+      const nested = codeOf(store.transact(async () => {}))
+      await vi.advanceTimersByTimeAsync(6_000)
+      return { nested }
+    })
+    expect(await nested).toBe('transaction-nested')
+  })
+
+  it('wait longer than timeoutMs behind a slow one, even if another one started them without waiting', async () => {
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+    onTestFinished(() => void vi.useRealTimers())
+    const store = sqliteTransactions({ file: path(), schema })
+    onTestFinished(() => store.close())
+    const slow = deferred<void>()
+    const first = store.transact(async () => ({ started: store.transact(async () => 'started') }))
+    const others = [store.transact(() => slow.promise), store.transact(async () => 'last')]
+    const { started } = await first
+    await vi.advanceTimersByTimeAsync(60_000)
+    slow.resolve()
+    expect(await Promise.all([...others, started])).toEqual([undefined, 'last', 'started'])
+  })
+
+  it('refuse one that has waited for ten minutes behind one that hangs', async () => {
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+    onTestFinished(() => void vi.useRealTimers())
+    const store = sqliteTransactions({ file: path(), schema })
+    onTestFinished(() => store.close())
+    const hanging = deferred<void>()
+    const first = store.transact(() => hanging.promise)
+    const waiting = codeOf(store.transact(async () => {}))
+    await vi.advanceTimersByTimeAsync(601_000)
+    hanging.resolve()
+    await first
+    expect(await waiting).toBe('sql-busy')
+    expect(await store.transact(async () => 'next')).toBe('next')
+  })
+
+  it('refuse those that wait behind one that hangs when they are closed, also twice', async () => {
+    const store = sqliteTransactions({ file: path(), schema })
+    const hanging = deferred<void>()
+    const told = [store.transact(() => hanging.promise), store.transact(async () => {})].map(codeOf)
+    store.close()
+    store.close()
+    expect(await told[1]).toBe('sql-failed')
+    hanging.resolve()
+    expect(await told[0]).toBe('sql-failed')
+  })
+})
+
+it('a file that is up to date is opened and read from inside a transaction on it', async () => {
+  const file = join(folder, 'inside.sqlite')
+  await (await sqlite('shop', { file, schema }).connect()).close()
+  const transactions = sqliteTransactions({ file })
+  const read = transactions.transact(async () => {
+    const participant = await sqlite('shop', { file, schema }).connect()
+    opened.push(participant)
+    return participant.reader.sql`select count(*) as n from item`
+  })
+  expect(await read.finally(() => transactions.close())).toEqual([{ n: 0 }])
+})

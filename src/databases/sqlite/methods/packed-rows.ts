@@ -1,0 +1,33 @@
+/** Rows as statements bind them: the names of the columns once, then the values row by row in one flat list. */
+import type { Row, SqlValue } from '../../contract.ts'
+
+export interface RowSet {
+  readonly columns: readonly string[]
+  /** `columns.length` values per row; `undefined` where a row lacks a column. */
+  readonly values: readonly (SqlValue | undefined)[]
+  /** False when a row has other columns than the first one. */
+  readonly even: boolean
+}
+
+export function rowSetOf(rows: readonly Row[]): RowSet {
+  const columns = Object.keys(rows[0] ?? {})
+  const width = columns.length
+  const values: (SqlValue | undefined)[] = []
+  let even = true
+  for (const row of rows) {
+    if (even && Object.keys(row).length !== width) even = false
+    for (const column of columns) values.push(row[column])
+  }
+  return { columns, values, even }
+}
+
+export function rowsIn({ columns, values }: RowSet): Row[] {
+  const width = columns.length
+  const rows: Row[] = []
+  for (let start = 0; start < values.length; start += width) {
+    const row: Record<string, SqlValue> = {}
+    for (let index = 0; index < width; index++) row[columns[index] as string] = values[start + index] as SqlValue
+    rows.push(row)
+  }
+  return rows
+}

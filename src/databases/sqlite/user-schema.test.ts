@@ -1,0 +1,109 @@
+/** Steps of a schema: each is applied once, whole, and nobody can change one behind the back of a file that has it. */
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe, expect, test } from 'vitest'
+import { commitOf } from '../../home/test-support/harness.ts'
+import { bytesIn, killed, newFolder, openOn, put, rowsIn, tamper } from '../../home/sqlite/test-support/homes.ts'
+import type { Home } from '../../home/contract.ts'
+import { sqlite } from './database.ts'
+
+const first = `create table item (id text primary key not null, n bigint not null, note text);
+  create table part (id text primary key not null, item text not null references item (id) on delete cascade)`
+const second = 'alter table item add column price integer not null default 7'
+/** Builds a table anew, as SQLite's documents advise for what `alter table` cannot do. */
+const third = `create table item_new (id text primary key not null, n integer not null, note text, price integer not null);
+  insert into item_new select * from item; drop table item; alter table item_new rename to item`
+
+const open = (dataDir: string, steps: readonly string[], names: readonly string[] = ['left', 'right']): Promise<Home> =>
+  openOn(dataDir, names, { databases: names.map((name) => sqlite(name, { schema: steps })) })
+
+const stepsIn = (dataDir: string, name: string): unknown[] => rowsIn(dataDir, name, 'select step from headrace_schema order by step')
+
+describe('the steps of a schema', () => {
+  test('are applied once each, in home and in the other files, and keep what refers to a table that is built anew', async () => {
+    const dataDir = newFolder()
+    const home = await open(dataDir, [first])
+    await put(home, ['left', 'right'], 1)
+    const batch = await home.begin(['left', 'right'], [])
+    for (const name of ['left', 'right']) await batch.database(name).insertMany('part', [{ id: 'p', item: 'id-1' }])
+    await batch.commit({ position: 1, outcomes: [], done: [], parked: [], blocked: [], dead: [], events: [], stale: [] })
+    await home.close()
+    for (const steps of [
+      [first, second],
+      [first, second, third],
+      [first, second, third],
+    ])
+      await (await open(dataDir, steps)).close()
+    for (const name of ['left', 'right']) {
+      expect(stepsIn(dataDir, name)).toEqual([1, 2, 3])
+      expect(rowsIn(dataDir, name, 'select price from item')).toEqual([7])
+      expect(rowsIn(dataDir, name, 'select id from part')).toEqual(['p'])
+    }
+  })
+
+  test('come after the batches that a file lacks since a crash: these were written to the tables before', async () => {
+    const dataDir = newFolder()
+    const home = await open(dataDir, [first, second])
+    await put(home, ['left', 'right'], 1)
+    const log = readFileSync(join(dataDir, 'right.sqlite-wal'))
+    await put(home, ['left', 'right'], 2)
+    const crashed = killed(dataDir)
+    writeFileSync(join(crashed, 'right.sqlite-wal'), log)
+    expect((await open(crashed, [first, second, 'alter table item drop column note'])).redone).toBe(1)
+    expect(rowsIn(crashed, 'right')).toEqual(['id-1', 'id-2'])
+  })
+
+  test.for([
+    ['that fails', 'insert into item (id, n) values (1, 1); select missing', /no such column/],
+    ['that commits in its middle', 'create table more (id text primary key); commit; begin', /leave BEGIN and COMMIT out/],
+    ['that leaves rows which refer to nothing', "insert into part values ('x', 'nowhere')", /Step 2 .*'part'/],
+  ] as const)('leave nothing of a step %s, and go on there when it is corrected', async ([, bad, says]) => {
+    const dataDir = newFolder()
+    await expect(open(dataDir, [first, bad], ['left'])).rejects.toMatchObject({
+      code: 'sql-failed',
+      message: expect.stringMatching(says),
+    })
+    expect(stepsIn(dataDir, 'left')).toEqual([1])
+    expect(rowsIn(dataDir, 'left', "select name from sqlite_master where name = 'more'")).toEqual([])
+    expect(rowsIn(dataDir, 'left', 'select id from item union select id from part')).toEqual([])
+    await open(dataDir, [first, second], ['left'])
+    expect(stepsIn(dataDir, 'left')).toEqual([1, 2])
+  })
+
+  test('are undone when their number cannot be written: one that is killed there is applied whole by the next start', async () => {
+    const dataDir = newFolder()
+    await (await open(dataDir, [first], ['left'])).close()
+    tamper(dataDir, 'left', "create trigger ends before insert on headrace_schema begin select raise(abort, 'the process ends'); end")
+    await expect(open(dataDir, [first, second], ['left'])).rejects.toMatchObject({ message: expect.stringContaining('the process ends') })
+    tamper(dataDir, 'left', 'drop trigger ends')
+    await open(dataDir, [first, second], ['left'])
+    expect(stepsIn(dataDir, 'left')).toEqual([1, 2])
+  })
+
+  test.for([
+    ['one was changed after it was applied', [first, `${second} check (price > 0)`], /Step 2 .* was changed/],
+    ['the file has more: a newer version of the app has used it', [first], /2 migration steps .* defines 1/],
+  ] as const)('are refused when %s, and no file is changed', async ([, steps, says]) => {
+    const dataDir = newFolder()
+    const home = await open(dataDir, [first, second])
+    await commitOf(home, { position: 1 })
+    await home.close()
+    const before = bytesIn(dataDir)
+    await expect(open(dataDir, steps)).rejects.toMatchObject({ code: 'schema-differs', message: expect.stringMatching(says) })
+    expect(bytesIn(dataDir)).toEqual(before)
+    // A formatter may have been at work.
+    await open(dataDir, [first.replaceAll(/\s+/g, '\n  '), second])
+  })
+
+  test('are applied once when several users of a file begin together', async () => {
+    const dataDir = newFolder()
+    const handle = sqlite('shared', { file: join(dataDir, 'shared.sqlite'), schema: [first, second] })
+    const opened = await Promise.all([handle.connect(), handle.connect(), handle.connect()])
+    expect(stepsIn(dataDir, 'shared')).toEqual([1, 2])
+    for (const participant of opened) await participant.close()
+  })
+
+  test('are texts', () => {
+    for (const schema of [[''], [1], 7]) expect(() => sqlite('x', { schema } as never)).toThrow(/must be a string, or a list of strings/)
+  })
+})

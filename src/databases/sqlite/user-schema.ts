@@ -1,0 +1,113 @@
+/**
+ * The tables of the user in a SQLite file: one text that runs at every start, or
+ * a list of steps, each of which runs once, in one transaction with its number.
+ */
+import { constants, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { type SetUp, setUpFile } from '../../connections/sqlite/file.ts'
+import { sqliteError } from '../../connections/sqlite/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { digestOf } from '../../std/hash.ts'
+import { upgradeScriptedTables } from './system-tables/user-created-tables.ts'
+
+export type Schema = string | readonly string[]
+
+const stepTable = 'create table if not exists headrace_schema (step integer primary key, digest text not null)'
+
+/** Leaves no transaction open, whatever happens. Throws 'sql-busy' while others write, 'sql-failed', 'schema-differs', 'tables-outdated'. */
+export function makeTables(name: string, database: DatabaseSyncInstance, schema: Schema | null): void {
+  let text: string | undefined
+  try {
+    if (typeof schema === 'string') {
+      text = schema
+      database.exec(schema)
+      if (database.isTransaction)
+        throw new HeadraceError('sql-failed', `The schema of SQLite '${name}' leaves a transaction open: end it with commit.`)
+    } else if (schema !== null) applySteps(name, database, schema, (step) => (text = step))
+    text = undefined
+    upgradeScriptedTables(name, database)
+  } catch (error) {
+    throw sqliteError(name, error, text)
+  } finally {
+    if (database.isTransaction) database.exec('rollback')
+  }
+}
+
+function applySteps(name: string, database: DatabaseSyncInstance, steps: readonly string[], begins: (step: string) => void): void {
+  const nextStep: SetUp = {
+    isDue: () => checkSteps(name, database, steps) <= steps.length,
+    run() {
+      const number = checkSteps(name, database, steps)
+      const step = steps[number - 1] as string
+      begins(step)
+      runAlone(name, database, step)
+      refuseBroken(name, database, number)
+      database.exec(stepTable)
+      database.prepare('insert into headrace_schema values (?, ?)').run(number, digestOfStep(step))
+    },
+  }
+  while (nextStep.isDue(database)) {
+    // A step may build a table anew: to drop the old one would delete what refers to it.
+    database.exec('pragma foreign_keys = off')
+    try {
+      setUpFile(database, nextStep)
+    } finally {
+      database.exec('pragma foreign_keys = on')
+    }
+  }
+}
+
+function refuseBroken(name: string, database: DatabaseSyncInstance, number: number): void {
+  const broken = database.prepare('pragma foreign_key_check').get() as { readonly table: string } | undefined
+  if (broken === undefined) return
+  throw new HeadraceError(
+    'sql-failed',
+    `Step ${number} of the schema of SQLite '${name}' leaves rows in '${broken.table}' that refer to missing rows. The step was rolled back.`,
+    { details: { database: name, step: number } },
+  )
+}
+
+/** Returns the number of the first step that the file lacks, and changes nothing. Throws 'schema-differs' when it has others than these. */
+export function checkSteps(name: string, database: DatabaseSyncInstance, steps: readonly string[]): number {
+  const known = database.prepare("select 1 from sqlite_master where name = 'headrace_schema'").get() !== undefined
+  const applied = known ? (database.prepare('select step, digest from headrace_schema order by step').all() as AppliedStep[]) : []
+  if (applied.length > steps.length)
+    throw new HeadraceError(
+      'schema-differs',
+      `SQLite '${name}' has ${applied.length} migration steps applied, but this app defines ${steps.length}. A newer version of the app has used the database. Start that version, or a later one; nothing was changed.`,
+      { details: { database: name } },
+    )
+  const changed = applied.find(({ step, digest }) => digestOfStep(steps[step - 1] as string) !== digest)
+  if (changed === undefined) return applied.length + 1
+  throw new HeadraceError(
+    'schema-differs',
+    `Step ${changed.step} of the schema of SQLite '${name}' was changed after it was applied. Put it back as it was, and write the change as a new step at the end; nothing was changed.`,
+    { details: { database: name, step: changed.step } },
+  )
+}
+
+interface AppliedStep {
+  readonly step: number
+  readonly digest: string
+}
+
+/** A commit inside of a step would make a part of it true alone. */
+function runAlone(name: string, database: DatabaseSyncInstance, step: string): void {
+  let refused = false
+  database.setAuthorizer((action) => {
+    refused ||= action === constants.SQLITE_TRANSACTION
+    return refused ? constants.SQLITE_DENY : constants.SQLITE_OK
+  })
+  try {
+    database.exec(step)
+  } catch (error) {
+    if (!refused) throw error
+    throw new HeadraceError('sql-failed', `A step of the schema of SQLite '${name}' is one transaction: leave BEGIN and COMMIT out of it.`)
+  } finally {
+    database.setAuthorizer(null)
+  }
+}
+
+/** Not of how it is laid out: a formatter may have been at work. */
+function digestOfStep(step: string): string {
+  return digestOf(step.trim().replace(/\s+/g, ' '))
+}

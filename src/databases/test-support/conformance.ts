@@ -1,0 +1,202 @@
+/** What the verbs of a database mean on every engine (databases/contract.ts), as tests. */
+import assert from 'node:assert/strict'
+import type { Database, ReadDatabase } from '../contract.ts'
+import { codeOf } from '../../testing/assertions.ts'
+import type { TestRunner } from '../../testing/lock-conformance.ts'
+
+/** A database with the tables `item` and `pair` (home/test-support/harness.ts), both empty. */
+export interface VerbsUnderTest {
+  /** Begins a transaction. */
+  begin(): Promise<{ readonly database: Database; commit(): Promise<unknown>; abort(): Promise<void> }>
+  /** Reads what is committed. */
+  readonly reader: ReadDatabase
+}
+
+/** Runs a case on a database of its own. */
+export type OnDatabase = (name: string, run: (verbs: VerbsUnderTest) => Promise<void>) => void
+
+const item = (id: string, n: number | bigint, note: string | null = null) => ({ id, n, note })
+
+export function databaseConformance({ describe }: Pick<TestRunner, 'describe'>, engine: string, onDatabase: OnDatabase): void {
+  /** Runs the case in a transaction, commits it, and then reads. */
+  const inTransaction = (
+    name: string,
+    write: (left: Database) => Promise<void>,
+    read: (reader: ReadDatabase) => Promise<void> = async () => undefined,
+  ): void =>
+    onDatabase(name, async ({ begin, reader }) => {
+      const transaction = await begin()
+      await write(transaction.database)
+      await transaction.commit()
+      await read(reader)
+    })
+  const rows = async (reader: ReadDatabase): Promise<unknown[][]> =>
+    (await reader.sql`select id, n, note from item order by id`).map(({ id, n, note }) => [id, n, note])
+
+  describe(`the verbs of a database (${engine})`, () => {
+    inTransaction(
+      'insert, update, add, upsert and delete sets of rows, and count them',
+      async (left) => {
+        assert.equal(await left.insertMany('item', [item('a', 1), item('b', 2, 'two'), item('c', 3)]), 3)
+        assert.equal(await left.insertMany('item', [item('a', 9), item('d', 4)], { onConflict: 'ignore' }), 1)
+        assert.equal(
+          await left.updateMany('item', 'id', [
+            { id: 'a', note: 'first' },
+            { id: 'a', note: 'one' },
+            { note: null, id: 'b' },
+            { id: 'none', note: 'x' },
+          ]),
+          3,
+        )
+        assert.equal(
+          await left.addMany('item', 'id', [
+            { id: 'a', n: 10 },
+            { id: 'a', n: -3 },
+            { id: 'none', n: 1 },
+          ]),
+          2,
+        )
+        assert.equal(await left.upsertMany('item', 'id', [item('c', 30, 'thirty'), item('e', 5)]), 2)
+        assert.equal(await left.upsertMany('item', 'id', [item('e', 7, 'added')], { add: ['n'] }), 1)
+        assert.equal(await left.deleteIn('item', 'id', ['b', 'none', 'b']), 1)
+      },
+      async (reader) =>
+        assert.deepEqual(await rows(reader), [
+          ['a', 8, 'one'],
+          ['c', 30, 'thirty'],
+          ['d', 4, null],
+          ['e', 12, 'added'],
+        ]),
+    )
+
+    inTransaction('find rows by sets of values, each value once', async (left) => {
+      await left.insertMany('item', [item('a', 1), item('b', 2), item('c', 1)])
+      assert.deepEqual((await left.selectIn('item', 'n', [1, 1, 7], { columns: ['id'] })).map(({ id }) => id).sort(), ['a', 'c'])
+      assert.deepEqual(
+        (await left.selectIn('item', 'id', ['b'])).map((row) => ({ ...row })),
+        [item('b', 2)],
+      )
+      assert.deepEqual(await left.selectIn('item', 'note', [null]), [])
+    })
+
+    inTransaction('take keys of several columns', async (left) => {
+      await left.upsertMany(
+        'pair',
+        ['a', 'b'],
+        [
+          { a: 'x', b: 1, n: 1 },
+          { a: 'x', b: 2, n: 2 },
+        ],
+      )
+      await left.upsertMany('pair', ['a', 'b'], [{ a: 'x', b: 2, n: 5 }], { add: ['n'] })
+      assert.equal(await left.updateMany('pair', ['a', 'b'], [{ b: 1, a: 'x', n: 9 }]), 1)
+      const found = async (...keys: [string, number][]): Promise<unknown[]> =>
+        (
+          await left.selectIn(
+            'pair',
+            ['b', 'a'],
+            keys.map(([a, b]) => [b, a]),
+            { columns: ['n'] },
+          )
+        )
+          .map(({ n }) => n)
+          .sort()
+      assert.deepEqual([await found(['x', 2]), await found(['x', 1], ['y', 2], ['x', 1], ['x', 2])], [[7], [7, 9]])
+      assert.deepEqual(
+        (await left.sql`select a, b, n from pair order by b`).map(({ a, b, n }) => [a, b, n]),
+        [
+          ['x', 1, 9],
+          ['x', 2, 7],
+        ],
+      )
+    })
+
+    inTransaction('do nothing for no rows', async (left) => {
+      assert.deepEqual(
+        await Promise.all([
+          left.insertMany('item', []),
+          left.updateMany('item', 'id', []),
+          left.addMany('item', 'id', []),
+          left.upsertMany('item', 'id', []),
+          left.deleteIn('item', 'id', []),
+          left.selectIn('item', 'id', []),
+        ]),
+        [0, 0, 0, 0, 0, []],
+      )
+    })
+
+    inTransaction('keep integers beyond 2^53 to the last unit', async (left) => {
+      const big = 2n ** 60n + 1n
+      await left.sql`insert into item (id, n) values ('a', ${big})`
+      assert.deepEqual(
+        (await left.sql`select n from item`).map(({ n }) => n),
+        [big],
+      )
+      await left.addMany('item', 'id', [{ id: 'a', n: 2 }])
+      assert.deepEqual(
+        (await left.selectIn('item', 'id', ['a'], { columns: ['n'] })).map(({ n }) => n),
+        [big + 2n],
+      )
+      assert.deepEqual(
+        (await left.sql`select n from item where n = ${big + 2n}`).map(({ n }) => n),
+        [big + 2n],
+      )
+    })
+
+    inTransaction('run what a query builder has made, with its values in their places', async (left) => {
+      await left.insertMany('item', [item('a', 1, '$1 ?'), item('b', 2), item('c', 3)])
+      const ids = async (query: Parameters<Database['run']>[0]): Promise<unknown[]> => (await left.run(query)).map(({ id }) => id)
+      assert.deepEqual(await ids({ sql: `select id from item where note = '$1 ?' and n < $2 and n >= $1`, parameters: [1, 2] }), ['a'])
+      assert.deepEqual(await ids({ sql: 'select id from item where n > ? /* ? */ and n < ?', params: [1, 3] }), ['b'])
+      assert.deepEqual(await ids({ sql: 'select id from item where n = 3', params: [] }), ['c'])
+      assert.equal(await codeOf(left.run({ sql: 'select id from item where n = ?', params: [1, 2] })), 'statement-refused')
+    })
+
+    inTransaction('bind values and never paste them', async (left) => {
+      const hostile = "'); drop table item; -- 日本 🦜"
+      await left.insertMany('item', [item('a', 1, hostile)])
+      assert.deepEqual(
+        (await left.sql`select note from item where note = ${hostile}`).map(({ note }) => note),
+        [hostile],
+      )
+    })
+
+    onDatabase('refuse what they cannot do as it is asked, and nothing of it happens', async ({ begin, reader }) => {
+      const cases: ((left: Database) => Promise<unknown>)[] = [
+        (left) => left.insertMany('item', [item('a', 1), { id: 'b', n: 1 }]),
+        (left) => left.insertMany('item', [{ id: 'a', n: undefined as never, note: null }]),
+        (left) => left.updateMany('item', 'id', [{ n: 1 }]),
+        (left) => left.insertMany('item; drop table item', [item('a', 1)]),
+        (left) => left.insertMany('item', [{ 'id" ': 'a' }]),
+        (left) => left.selectIn('item', 'id; --', ['a']),
+        (left) => left.selectIn('item', 'nosuch', ['nosuch']),
+        (left) => left.deleteIn('item', 'nosuch', ['nosuch']),
+        (left) => left.insertMany('headrace_fence', [{ scope: 'x' }]),
+        (left) => left.sql`delete from headrace_fence`,
+        (left) => left.sql`commit`,
+        (left) => left.sql`/* harmless */ rollback`,
+        (left) => left.sql`drop table item`,
+        (left) => left.sql`selec 1`,
+      ]
+      for (const [index, run] of cases.entries()) {
+        const transaction = await begin()
+        const code = await codeOf(run(transaction.database))
+        await transaction.abort()
+        assert.ok(code === 'sql-failed' || code === 'statement-refused', `case ${index + 1}: ${code}`)
+      }
+      assert.deepEqual(await rows(reader), [])
+    })
+
+    onDatabase('of a reader only read, and see only what is committed', async ({ begin, reader }) => {
+      assert.equal(await codeOf(reader.sql`insert into item (id, n) values ('a', 1)`), 'statement-refused')
+      const transaction = await begin()
+      await transaction.database.insertMany('item', [item('a', 1)])
+      assert.deepEqual(await reader.selectIn('item', 'id', ['a']), [])
+      await transaction.commit()
+      assert.deepEqual(
+        (await reader.selectIn('item', 'id', ['a'])).map((row) => ({ ...row })),
+        [item('a', 1)],
+      )
+    })
+  })
+}

@@ -1,0 +1,1142 @@
+/**
+ * What every participant of a global transaction promises
+ * (databases/participant-contract.ts), as tests on a real server. A driver's test gives
+ * the ways to open the participant, to break what lies between, and to do by
+ * hand what a person might do:
+ *
+ *   participantConformance({ describe, it }, 'postgres', harness)
+ *
+ * Every case works under gids and ids of its own, so cases may share a server.
+ * What an engine cannot do is left out of its harness, and shows as skipped.
+ */
+import assert from 'node:assert/strict'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Branch, BranchEnd, BranchStart, Decision, PartitionEpoch, Participant } from '../participant-contract.ts'
+import { databaseConformance } from './conformance.ts'
+import { codeOf } from '../../testing/assertions.ts'
+import type { TcpProxy } from '../../testing/tcp-proxy.ts'
+
+export interface OpenParticipantOptions {
+  /** Its connections go through `proxy()`. Default: false. */
+  readonly proxied?: boolean
+  /** 'missing': on a database that has none of Headrace's tables. Default: 'migrated'. */
+  readonly tables?: 'migrated' | 'missing'
+  /** The name of the participant. Default: 'left'. All names mean the same database. */
+  readonly name?: string
+}
+
+export interface ParticipantHarness {
+  /**
+   * Opens one more participant, as another process would, on one database that
+   * has Headrace's tables and `item (id text primary key not null, n bigint not
+   * null, note text)` and `pair (a text, b bigint, n bigint not null, primary
+   * key (a, b))`. The suite closes it.
+   */
+  open(options?: OpenParticipantOptions): Promise<Participant>
+  /** Removes the rows of `item` and `pair`. */
+  empty(): Promise<void>
+  /** Changes a table beside all participants, as a migration of the app does. Left out: there is no SQL. */
+  alter?(sql: string): Promise<void>
+  /** Adds a row to `item` through the client of a branch. */
+  insertRaw(client: unknown, id: string, n: number): Promise<void>
+  /** Gives the client of a branch back, or closes it, as one does with a client of one's own. Left out: there is no way to. */
+  giveBack?(client: unknown): void
+  /** Ends a prepared branch as a person would, at the prompt of the engine. Left out: the engine cannot prepare. */
+  byHand?(end: BranchEnd, gid: string, participant: string): Promise<void>
+  /** Ends the server and starts it again on the same data. Left out: there is no server. */
+  restart?(how: 'gently' | 'kill -9'): Promise<void>
+  /** What lies between a proxied participant and the server. Left out: there is no network. */
+  proxy?(): TcpProxy
+  /** Whether several branches write side by side. Default: true. */
+  readonly concurrent?: boolean
+  /** Whether it makes Headrace's tables by itself, so that they are never missing. Default: false. */
+  readonly setsItselfUp?: boolean
+}
+
+export interface ParticipantRunner {
+  describe(name: string, define: () => void): void
+  readonly it: ((name: string, run: () => Promise<void>) => void) & { readonly skip?: (name: string, run: () => Promise<void>) => void }
+}
+
+/** For what must not run out, however long the machine stands still. */
+const statementTimeoutMs = 20_000
+/** How long a call that asks for another call is repeated, in milliseconds. */
+const patienceMs = 30_000
+
+let names = 0
+const run = `${process.pid.toString(36)}${Date.now().toString(36)}`
+const newGid = (): string => `t_${run}_${names++}`
+const newId = (): string => `i-${run}-${names++}`
+
+export function participantConformance(runner: ParticipantRunner, engine: string, harness: ParticipantHarness): void {
+  const { describe } = runner
+  const { concurrent = true, setsItselfUp = false } = harness
+
+  type Open = (options?: OpenParticipantOptions) => Promise<Participant>
+  /** A case with participants of its own, closed afterwards; skipped where the harness lacks what it needs. */
+  const promise = (
+    name: string,
+    needs: readonly (keyof ParticipantHarness | 'concurrency' | 'missing tables')[],
+    test: (open: Open) => Promise<void>,
+  ): void => {
+    const lacking = needs.filter((need) =>
+      need === 'concurrency' ? !concurrent : need === 'missing tables' ? setsItselfUp : harness[need] === undefined,
+    )
+    const body = async (): Promise<void> => {
+      const opened: Participant[] = []
+      try {
+        await test(async (options) => {
+          const participant = await harness.open(options)
+          opened.push(participant)
+          return participant
+        })
+      } finally {
+        harness.proxy?.().heal()
+        await Promise.all(opened.map((participant) => participant.close()))
+      }
+    }
+    if (lacking.length === 0) runner.it(name, body)
+    else runner.it.skip?.(`${name} (not applicable: ${engine} has no ${lacking.join(', ')})`, body)
+  }
+
+  describe(`the participant ${engine}: a branch`, () => {
+    promise('is true at once and with its marker when it commits', [], async (open) => {
+      const [one, other] = [await open(), await open()]
+      const [gid, id] = [newGid(), newId()]
+      const branch = await begin(one, gid)
+      assert.equal(branch.participant, one.name)
+      assert.equal(branch.gid, gid)
+      assert.equal(await branch.database.insertMany('item', [item(id, 1)]), 1)
+      assert.equal(await amountOf(other, id), null, 'seen before the commit')
+      await branch.commit()
+      assert.equal(await amountOf(other, id), 1)
+      assert.equal(await other.marker(gid), 'committed')
+      const refused = newGid()
+      await other.settle(refused)
+      if (other.marked !== undefined) assert.deepEqual(await other.marked([newGid(), refused, gid]), [gid])
+      if (other.exchange === undefined) return
+      const adds = { gid: newGid(), verdict: 'abort', participants: ['a'], decidedAt: 7 } as const
+      const state = async (): Promise<unknown[]> => [await one.marker(gid), await one.decision(adds.gid)]
+      for (const lacking of [refused, newGid()]) assert.equal(await other.exchange({ needs: [gid, lacking], adds, drops: [gid] }), false)
+      assert.deepEqual(await state(), ['committed', null])
+      for (const need of [gid, adds.gid]) assert.equal(await other.exchange({ needs: [need], adds, drops: [gid] }), true)
+      assert.deepEqual(await state(), [null, adds])
+      assert.equal(await other.exchange({ needs: [], adds: null, drops: [adds.gid] }), true)
+      assert.deepEqual(await state(), [null, null])
+    })
+
+    promise('is forgotten beside a branch that another has prepared', ['concurrency'], async (open) => {
+      const [one, other] = [await open(), await open()]
+      const gids = Array.from({ length: 24 }, () => newGid())
+      for (const gid of gids) await one.settle(gid)
+      const foreign = await begin(other, newGid())
+      await foreign.database.insertMany('item', [item(newId(), 1)])
+      await foreign.prepare()
+      try {
+        await one.forget(gids)
+      } finally {
+        await other.rollbackPrepared(foreign.gid)
+      }
+      for (const gid of gids) assert.equal(await one.marker(gid), null)
+    })
+
+    promise('leaves nothing when it is aborted, and refuses calls afterwards', [], async (open) => {
+      const one = await open()
+      const [gid, id] = [newGid(), newId()]
+      const branch = await begin(one, gid)
+      await branch.database.insertMany('item', [item(id, 1)])
+      await branch.abort()
+      await branch.abort()
+      assert.equal(await amountOf(one, id), null)
+      assert.equal(await one.marker(gid), null)
+      assert.equal(await codeOf(branch.database.selectIn('item', 'id', [id])), 'transaction-closed')
+      assert.equal(await codeOf(branch.commit()), 'transaction-closed')
+      assert.equal(await codeOf(branch.savepoint()), 'transaction-closed')
+      assert.throws(() => branch.client, { code: 'transaction-closed' })
+    })
+
+    promise('leaves nothing when it is given up while a call is on its way, whatever the call', [], async (open) => {
+      const one = await open()
+      const [kept, added] = [newId(), newId()]
+      await commitOne(one, newGid(), kept)
+      const calls: ((branch: Branch) => Promise<unknown>)[] = [
+        ({ database }) => database.insertMany('item', [item(added, 1)]),
+        ({ database }) => database.upsertMany('item', 'id', [item(added, 1), item(kept, 9)]),
+        ({ database }) => database.addMany('item', 'id', [{ id: kept, n: 1 }]),
+        ({ database }) => database.updateMany('item', 'id', [{ id: kept, n: 9 }]),
+        ({ database }) => database.deleteIn('item', 'id', [kept]),
+        ({ database }) => database.sql`update item set n = 9 where id = ${kept}`,
+        (branch) => Promise.all([branch.savepoint(), branch.database.insertMany('item', [item(added, 1)])]),
+      ]
+      for (const call of calls) {
+        // It knows no table yet, so the call has the longest way.
+        const other = await open()
+        const branch = await begin(other, newGid())
+        await branch.savepoint()
+        const called = codeOf(call(branch))
+        await turns(1)
+        await branch.abort()
+        await called
+        assert.equal(await codeOf(call(branch)), 'transaction-closed')
+        await other.close()
+        assert.deepEqual([await amountOf(one, kept), await amountOf(one, added)], [1, null], String(call))
+      }
+    })
+
+    promise('lends its client for as long as it is open', [], async (open) => {
+      const one = await open()
+      for (const end of ['abort', 'commit'] as const) {
+        const [first, late] = [newId(), newId()]
+        const branch = await begin(one, newGid())
+        const { client } = branch
+        await harness.insertRaw(client, first, 1)
+        await branch[end]()
+        // As a handler does that goes on after its time limit.
+        await harness.insertRaw(client, late, 1).catch(() => undefined)
+        // Code that goes on may await the first of several calls: what is refused must not end the process, and is told once.
+        const told: unknown[] = []
+        const hear = (error: unknown): unknown => told.push(HeadraceError.is(error) ? error.code : error)
+        const { emitWarning } = process
+        process.emitWarning = hear
+        process.on('unhandledRejection', hear)
+        const sent = [sendUnheard(client), sendUnheard(client)].filter(Boolean)
+        await turns(3)
+        process.off('unhandledRejection', hear)
+        process.emitWarning = emitWarning
+        assert.deepEqual(told, sent.length > 0 ? ['transaction-closed'] : [])
+        assert.deepEqual([await amountOf(one, first), await amountOf(one, late)], [end === 'commit' ? 1 : null, null])
+      }
+    })
+
+    promise('keeps its client when the app gives it back, and shares it with nobody', ['giveBack'], async (open) => {
+      const one = await open()
+      for (const end of ['abort', 'commit'] as const) {
+        const [first, second, other] = [newId(), newId(), newId()]
+        const branch = await begin(one, newGid())
+        const { client } = branch
+        await harness.insertRaw(client, first, 1)
+        harness.giveBack?.(client)
+        if (concurrent) await commitOne(one, newGid(), other)
+        await harness.insertRaw(client, second, 1)
+        await branch[end]()
+        harness.giveBack?.(client)
+        const kept = end === 'commit' ? 1 : null
+        assert.deepEqual([await amountOf(one, first), await amountOf(one, second)], [kept, kept])
+        if (concurrent) assert.equal(await amountOf(one, other), 1)
+      }
+    })
+
+    promise('takes nothing through its client once its commit is on its way', ['proxy'], async (open) => {
+      const [one, other] = [await open({ proxied: true }), await open()]
+      const [first, late] = [newId(), newId()]
+      const branch = await begin(one, newGid())
+      const { client } = branch
+      await harness.insertRaw(client, first, 1)
+      harness.proxy?.().hold('up')
+      const committing = branch.commit()
+      await turns(5)
+      // As a handler does that left a call unawaited.
+      const told = codeOf(harness.insertRaw(client, late, 1))
+      harness.proxy?.().heal()
+      await committing
+      assert.equal(await told, 'transaction-closed')
+      assert.deepEqual([await amountOf(other, first), await amountOf(other, late)], [1, null])
+    })
+
+    promise('is rescued by no savepoint from after a failure', [], async (open) => {
+      const one = await open()
+      const [id, next] = [newId(), newId()]
+      const branch = await begin(one, newGid())
+      await branch.database.insertMany('item', [item(id, 1)])
+      assert.equal(await codeOf(branch.database.insertMany('item', [item(id, 2)])), 'sql-failed')
+      await branch.savepoint().catch(() => undefined)
+      await branch.database.insertMany('item', [item(next, 1)]).catch(() => undefined)
+      await branch.rollbackToSavepoint().catch(() => undefined)
+      assert.notEqual(await codeOf(branch.commit()), 'nothing')
+      await branch.abort()
+      assert.deepEqual([await amountOf(one, id), await amountOf(one, next)], [null, null])
+    })
+
+    promise('undoes what came after its savepoint, and only that', [], async (open) => {
+      const one = await open()
+      const [a, b, c] = [newId(), newId(), newId()]
+      const branch = await begin(one, newGid())
+      await branch.database.insertMany('item', [item(a, 1)])
+      await branch.savepoint()
+      await branch.database.insertMany('item', [item(b, 1)])
+      await branch.rollbackToSavepoint()
+      await branch.savepoint()
+      await branch.database.insertMany('item', [item(c, 1)])
+      await branch.releaseSavepoint()
+      await branch.commit()
+      assert.deepEqual([await amountOf(one, a), await amountOf(one, b), await amountOf(one, c)], [1, null, 1])
+    })
+
+    promise('goes back to its savepoint more than once', [], async (open) => {
+      const one = await open()
+      const [a, b, c] = [newId(), newId(), newId()]
+      const branch = await begin(one, newGid())
+      await branch.savepoint()
+      for (const id of [a, b]) {
+        await branch.database.insertMany('item', [item(id, 1)])
+        await branch.rollbackToSavepoint()
+      }
+      await branch.database.insertMany('item', [item(c, 1)])
+      await branch.releaseSavepoint()
+      await branch.commit()
+      assert.deepEqual([await amountOf(one, a), await amountOf(one, b), await amountOf(one, c)], [null, null, 1])
+    })
+
+    promise('does not go back to a savepoint that was rolled back and released', [], async (open) => {
+      const branch = await begin(await open(), newGid())
+      await branch.savepoint()
+      await branch.rollbackToSavepoint()
+      await branch.releaseSavepoint()
+      const code = await codeOf(branch.rollbackToSavepoint())
+      await branch.abort()
+      assert.notEqual(code, 'nothing')
+    })
+
+    promise('takes the error of a statement as a vote to abort', [], async (open) => {
+      for (const end of ['commit', 'prepare'] as const) {
+        const one = await open()
+        if (end === 'prepare' && !one.canPrepare) continue
+        const [gid, id] = [newGid(), newId()]
+        const branch = await begin(one, gid)
+        await branch.database.insertMany('item', [item(id, 1)])
+        assert.equal(await codeOf(branch.database.insertMany('item', [item(id, 2)])), 'sql-failed')
+        assert.notEqual(await codeOf(branch[end]()), 'nothing')
+        await branch.abort()
+        assert.equal(await amountOf(one, id), null)
+        assert.equal(await one.marker(gid), null)
+        if (one.canPrepare) assert.deepEqual(await one.prepared(gid), [])
+      }
+    })
+
+    promise('is held to the failure of a call that nobody awaited', [], async (open) => {
+      const one = await open()
+      const [gid, id] = [newGid(), newId()]
+      const branch = await begin(one, gid)
+      await branch.database.insertMany('item', [item(id, 1)])
+      void branch.database.insertMany('item', [item(id, 2)])
+      assert.notEqual(await codeOf(branch.commit()), 'nothing')
+      await branch.abort()
+      assert.equal(await amountOf(one, id), null)
+    })
+
+    promise('goes on after the error of a statement when the savepoint before it is rolled back', [], async (open) => {
+      const one = await open()
+      const [id, next] = [newId(), newId()]
+      const branch = await begin(one, newGid())
+      await branch.database.insertMany('item', [item(id, 1)])
+      await branch.savepoint()
+      assert.equal(await codeOf(branch.database.insertMany('item', [item(id, 2)])), 'sql-failed')
+      await branch.rollbackToSavepoint()
+      await branch.database.insertMany('item', [item(next, 3)])
+      await branch.commit()
+      assert.deepEqual([await amountOf(one, id), await amountOf(one, next)], [1, 3])
+    })
+
+    promise('writes rows back as they were read, also with a column that was added meanwhile', ['alter'], async (open) => {
+      const one = await open()
+      const [id, added] = [newId(), `added_${names++}`]
+      const write = (run: (branch: Branch) => Promise<unknown>): Promise<void> => insistOn(one, run)
+      const save = () =>
+        write(async ({ database }) => {
+          const rows = await database.selectIn('item', 'id', [id])
+          await database.updateMany(
+            'item',
+            'id',
+            rows.map((row) => ({ ...row, n: Number(row['n']) + 1 })),
+          )
+        })
+      await write(({ database }) => database.insertMany('item', [item(id, 1)]))
+      await save()
+      await harness.alter?.(`alter table item add column ${added} int`)
+      try {
+        await save()
+        assert.equal(await amountOf(one, id), 3)
+      } finally {
+        await harness.alter?.(`alter table item drop column ${added}`)
+      }
+    })
+
+    promise('takes columns as they are now, whatever type they had before', ['alter'], async (open) => {
+      const one = await open()
+      const table = `moved_${names++}`
+      const codes = async (): Promise<unknown[]> =>
+        (await one.reader.sql([`select code from ${table} order by id`] as never)).map(({ code }) => code)
+      const write = (run: (branch: Branch) => Promise<unknown>): Promise<void> => insistOn(one, run)
+      const uses: [use: () => Promise<unknown>, left: unknown[]][] = [
+        [() => write(({ database }) => database.insertMany(table, [{ id: 3, code: '00123' }])), ['123', '123 b', '00123']],
+        [() => write(({ database }) => database.updateMany(table, 'id', [{ id: 1, code: '007' }])), ['007', '123 b']],
+        [() => write(({ database }) => database.deleteIn(table, 'code', ['123'])), ['123 b']],
+        [async () => assert.equal((await one.reader.selectIn(table, 'code', ['123'])).length, 1), ['123', '123 b']],
+      ]
+      for (const [use, left] of uses) {
+        await harness.alter?.(`create table ${table} (id int not null primary key, code int)`)
+        try {
+          await write(({ database }) => database.insertMany(table, [{ id: 1, code: 5 }]))
+          // A migration of the app, beside a node that goes on.
+          await harness.alter?.(
+            `alter table ${table} drop column code; alter table ${table} add column code varchar(20);
+             update ${table} set code = '123'; insert into ${table} (id, code) values (2, '123 b')`,
+          )
+          await use()
+          assert.deepEqual(await codes(), left)
+        } finally {
+          await harness.alter?.(`drop table ${table}`)
+        }
+      }
+    })
+
+    promise('knows whether it wrote', [], async (open) => {
+      const one = await open()
+      const reading = await begin(one, newGid())
+      assert.equal(reading.wrote, false)
+      await reading.database.selectIn('item', 'id', [newId()], { lock: false })
+      assert.equal(reading.wrote, false)
+      await reading.database.deleteIn('item', 'id', [newId()])
+      assert.equal(reading.wrote, true)
+      await reading.abort()
+
+      const raw = await begin(one, newGid())
+      const id = newId()
+      await harness.insertRaw(raw.client, id, 5)
+      assert.equal(raw.wrote, true)
+      await raw.commit()
+      assert.equal(await amountOf(one, id), 5)
+    })
+
+    promise('cannot take a gid that is taken, and changes nothing then', [], async (open) => {
+      const one = await open()
+      const [gid, id] = [newGid(), newId()]
+      await commitOne(one, gid, newId())
+      for (const end of ['commit', 'prepare'] as const) {
+        if (end === 'prepare' && !one.canPrepare) continue
+        const branch = await begin(one, gid)
+        await branch.database.insertMany('item', [item(id, 1)])
+        assert.equal(await codeOf(branch[end]()), 'gid-taken')
+        await branch.abort()
+        assert.equal(await amountOf(one, id), null)
+      }
+    })
+
+    promise('refuses a gid that is not of the alphabet', [], async (open) => {
+      const one = await open()
+      for (const gid of ['', 'A', "a'; drop table item; --", 'é', 'a'.repeat(61)]) {
+        const code = await codeOf(begin(one, gid).then((branch) => branch.abort()))
+        assert.equal(code, 'option-invalid', gid)
+      }
+    })
+
+    promise('ends a statement that takes too long, and takes that as a vote to abort', ['concurrency'], async (open) => {
+      const one = await open()
+      const id = newId()
+      await commitOne(one, newGid(), id)
+      const holder = await begin(one, newGid())
+      await holder.database.addMany('item', 'id', [{ id, n: 1 }])
+      const waiter = await insist(() => begin(one, newGid(), { statementTimeoutMs: 200 }))
+      assert.equal(await codeOf(waiter.database.addMany('item', 'id', [{ id, n: 1 }])), 'engine-timeout')
+      assert.notEqual(await codeOf(waiter.commit()), 'nothing')
+      await waiter.abort()
+      await holder.commit()
+      assert.equal(await amountOf(one, id), 2)
+    })
+
+    promise('waits for a row that another transaction holds no longer than it is told to', ['concurrency'], async (open) => {
+      const one = await open()
+      const id = newId()
+      await commitOne(one, newGid(), id)
+      const holder = await begin(one, newGid())
+      await holder.database.addMany('item', 'id', [{ id, n: 1 }])
+      const waiter = await begin(one, newGid(), { lockTimeoutMs: 50 })
+      assert.equal(await codeOf(waiter.database.addMany('item', 'id', [{ id, n: 1 }])), 'row-locked')
+      assert.notEqual(await codeOf(waiter.commit()), 'nothing')
+      await waiter.abort()
+      await holder.commit()
+      assert.equal(await amountOf(one, id), 2)
+    })
+
+    promise('ends the statement under way when its signal says so', ['concurrency'], async (open) => {
+      const one = await open()
+      const id = newId()
+      await commitOne(one, newGid(), id)
+      const holder = await begin(one, newGid())
+      await holder.database.addMany('item', 'id', [{ id, n: 1 }])
+      const given = new AbortController()
+      const waiter = await begin(one, newGid(), { signal: given.signal })
+      const waiting = codeOf(waiter.database.addMany('item', 'id', [{ id, n: 1 }]))
+      const started = performance.now()
+      given.abort()
+      assert.equal(await waiting, 'wait-aborted')
+      assert.ok(performance.now() - started < statementTimeoutMs / 2, 'the signal did not end the statement')
+      assert.notEqual(await codeOf(waiter.commit()), 'nothing')
+      await waiter.abort()
+      await holder.commit()
+      assert.equal(await amountOf(one, id), 2)
+    })
+
+    promise('can be given up while its commit waits for a call that nobody awaited', ['concurrency'], async (open) => {
+      const one = await open()
+      const id = newId()
+      await commitOne(one, newGid(), id)
+      const holder = await begin(one, newGid())
+      await holder.database.addMany('item', 'id', [{ id, n: 1 }])
+      for (const by of ['signal', 'abort'] as const) {
+        const given = new AbortController()
+        const waiter = await begin(one, newGid(), { signal: given.signal })
+        void waiter.database.addMany('item', 'id', [{ id, n: 1 }])
+        const committing = codeOf(waiter.commit())
+        await turns(2)
+        const started = performance.now()
+        if (by === 'signal') given.abort()
+        else await waiter.abort()
+        assert.notEqual(await committing, 'nothing')
+        assert.ok(performance.now() - started < statementTimeoutMs / 2, `the commit did not hear of it (${by})`)
+        await waiter.abort()
+      }
+      await holder.commit()
+      assert.equal(await amountOf(one, id), 2)
+    })
+
+    promise('begins no more when its signal has been given', [], async (open) => {
+      const one = await open()
+      assert.equal(await codeOf(begin(one, newGid(), { signal: AbortSignal.abort() })), 'wait-aborted')
+    })
+
+    promise('is refused by a participant that is closed', [], async (open) => {
+      const one = await open()
+      await one.close()
+      await one.close()
+      assert.equal(await codeOf(begin(one, newGid())), 'engine-unavailable')
+      assert.equal(await codeOf(one.marker(newGid())), 'engine-unavailable')
+      assert.equal(await codeOf(one.reader.selectIn('item', 'id', ['x'])), 'engine-unavailable')
+    })
+
+    promise('ends with its participant, also when that is closed while it begins', [], async (open) => {
+      const other = await open()
+      const id = newId()
+      for (let passed = 0; passed < 5; passed++) {
+        const one = await open()
+        await (await begin(one, newGid())).commit()
+        const beginning = begin(one, newGid(), { epochs: [{ deployment: newGid(), partition: 0, epoch: 1 }] })
+        const told = codeOf(beginning)
+        await turns(passed)
+        const closed = performance.now()
+        await one.close()
+        const code = await told
+        assert.ok(performance.now() - closed < statementTimeoutMs / 2, 'it was not told that its participant is closed')
+        if (code !== 'nothing') continue
+        const branch = await beginning
+        assert.notEqual(await codeOf(branch.database.insertMany('item', [item(id, 1)])), 'nothing')
+        assert.notEqual(await codeOf(branch.commit()), 'nothing')
+        await branch.abort()
+      }
+      assert.equal(await amountOf(other, id), null)
+    })
+
+    promise('says which tables are missing, and how to make them', ['missing tables'], async (open) => {
+      const bare = await open({ tables: 'missing' })
+      const code = await codeOf(
+        (async () => {
+          const branch = await begin(bare, newGid())
+          try {
+            await branch.commit()
+          } finally {
+            await branch.abort()
+          }
+        })(),
+      )
+      assert.equal(code, 'tables-missing')
+      assert.equal(await codeOf(bare.marker(newGid())), 'tables-missing')
+      const findings = await bare.check()
+      assert.ok(
+        findings.some(({ level, message }) => level === 'error' && /headrace_/.test(message)),
+        JSON.stringify(findings),
+      )
+    })
+
+    promise('finds nothing wrong with a database that is set up, and can be set up twice', [], async (open) => {
+      const one = await open()
+      await one.migrate()
+      const findings = await one.check()
+      assert.ok(findings.length > 0)
+      assert.deepEqual(
+        findings.filter(({ level }) => level === 'error'),
+        [],
+      )
+      assert.match(one.migration(), /headrace_branch/)
+    })
+  })
+
+  describe(`the participant ${engine}: prepare`, () => {
+    promise('changes nothing that others see, until anybody commits it', ['byHand'], async (open) => {
+      const [one, other] = [await open(), await open()]
+      const [gid, id] = [newGid(), newId()]
+      await prepareOne(one, gid, id)
+      assert.equal(await amountOf(other, id), null)
+      assert.deepEqual(
+        (await other.prepared(gid)).map((branch) => branch.gid),
+        [gid],
+      )
+      await insist(() => other.commitPrepared(gid))
+      assert.equal(await amountOf(one, id), 1)
+      assert.equal(await one.marker(gid), 'committed')
+      assert.deepEqual(await other.prepared(gid), [])
+      await insist(() => other.commitPrepared(gid))
+      await insist(() => one.commitPrepared(gid))
+      assert.equal(await amountOf(one, id), 1)
+    })
+
+    promise('is undone by anybody, again and again', ['byHand'], async (open) => {
+      const [one, other] = [await open(), await open()]
+      const [gid, id] = [newGid(), newId()]
+      await prepareOne(one, gid, id)
+      await insist(() => other.rollbackPrepared(gid))
+      await insist(() => one.rollbackPrepared(gid))
+      assert.equal(await amountOf(one, id), null)
+      assert.equal(await one.marker(gid), 'aborted')
+      assert.deepEqual(await one.prepared(gid), [])
+      await commitOne(one, newGid(), id)
+    })
+
+    promise('refuses calls on the branch afterwards', ['byHand'], async (open) => {
+      const one = await open()
+      const gid = newGid()
+      const branch = await prepareOne(one, gid, newId())
+      assert.equal(await codeOf(branch.database.deleteIn('item', 'id', ['x'])), 'transaction-closed')
+      assert.equal(await codeOf(branch.commit()), 'transaction-closed')
+      await branch.abort()
+      assert.equal((await one.prepared(gid)).length, 1, 'abort undid a prepared branch')
+      await insist(() => one.rollbackPrepared(gid))
+    })
+
+    for (const how of ['gently', 'kill -9'] as const) {
+      promise(`survives a restart of the server (${how}) between prepare and commit`, ['byHand', 'restart'], async (open) => {
+        const one = await open()
+        const [kept, undone] = [newGid(), newGid()]
+        const [keptId, undoneId] = [newId(), newId()]
+        await prepareOne(one, kept, keptId)
+        await prepareOne(one, undone, undoneId)
+        await harness.restart?.(how)
+        const other = await open()
+        assert.deepEqual((await insist(() => other.prepared('t_'))).map(({ gid }) => gid).sort(), [kept, undone].sort())
+        await insist(() => one.commitPrepared(kept))
+        await insist(() => other.rollbackPrepared(undone))
+        assert.deepEqual([await amountOf(other, keptId), await amountOf(other, undoneId)], [1, null])
+        assert.deepEqual(await other.prepared('t_'), [])
+      })
+    }
+
+    promise('keeps a commit over kill -9 of the server', ['restart'], async (open) => {
+      const one = await open()
+      const [gid, id] = [newGid(), newId()]
+      await commitOne(one, gid, id)
+      await harness.restart?.('kill -9')
+      assert.equal(await insist(() => amountOf(one, id)), 1)
+      assert.equal(await one.marker(gid), 'committed')
+    })
+
+    promise('finds its marker taken when it comes after the rollback', ['byHand', 'concurrency'], async (open) => {
+      const [one, other] = [await open(), await open()]
+      const [gid, id] = [newGid(), newId()]
+      const late = await begin(one, gid)
+      await late.database.insertMany('item', [item(id, 1)])
+      await insist(() => other.rollbackPrepared(gid))
+      assert.equal(await codeOf(late.prepare()), 'gid-taken')
+      await late.abort()
+      assert.deepEqual(await one.prepared(gid), [])
+      assert.equal(await amountOf(one, id), null)
+      assert.equal(await other.marker(gid), 'aborted')
+    })
+
+    promise('is ended one way, however many end it at once', ['byHand'], async (open) => {
+      const participants = [await open(), await open(), await open()]
+      const [first] = participants as [Participant]
+      for (const end of ['commitPrepared', 'rollbackPrepared'] as const) {
+        const [gid, id] = [newGid(), newId()]
+        await prepareOne(first, gid, id)
+        await Promise.all(participants.flatMap((one) => [insist(() => one[end](gid)), insist(() => one[end](gid))]))
+        assert.equal(await amountOf(first, id), end === 'commitPrepared' ? 1 : null)
+        assert.equal(await first.marker(gid), end === 'commitPrepared' ? 'committed' : 'aborted')
+      }
+    })
+
+    promise('is listed under its prefix, and not under that of another', ['byHand'], async (open) => {
+      const one = await open()
+      const [mine, others] = [newGid(), `other_${newGid()}`]
+      await prepareOne(one, mine, newId())
+      await prepareOne(one, others, newId())
+      assert.deepEqual(
+        (await one.prepared('t_')).map(({ gid }) => gid),
+        [mine],
+      )
+      assert.deepEqual(
+        (await one.prepared('other_t_')).map(({ gid }) => gid),
+        [others],
+      )
+      assert.deepEqual(await one.prepared('none_'), [])
+      const [listed] = await one.prepared(mine)
+      if (listed?.preparedAt !== null && listed?.preparedAt !== undefined)
+        assert.ok(Math.abs(listed.preparedAt - Date.now()) < 600_000, String(listed.preparedAt))
+      for (const gid of [mine, others]) await insist(() => one.rollbackPrepared(gid))
+    })
+
+    promise('keeps the branches of two participants of one database apart', ['byHand', 'concurrency'], async (open) => {
+      const [left, right] = [await open({ name: 'left' }), await open({ name: 'right' })]
+      const [gid, leftId, rightId] = [newGid(), newId(), newId()]
+      await prepareOne(left, gid, leftId)
+      await prepareOne(right, gid, rightId)
+      assert.equal((await left.prepared(gid)).length, 1)
+      assert.equal((await right.prepared(gid)).length, 1)
+      await insist(() => left.commitPrepared(gid))
+      assert.equal(await right.marker(gid), null)
+      await insist(() => right.commitPrepared(gid))
+      assert.deepEqual([await amountOf(left, leftId), await amountOf(left, rightId)], [1, 1])
+      await left.forget([gid])
+      assert.deepEqual([await left.marker(gid), await right.marker(gid)], [null, 'committed'])
+      // One has prepared, and the other has not come so far.
+      const half = newGid()
+      await prepareOne(right, half, newId())
+      assert.equal(await codeOf(left.rollbackPrepared(half)), 'nothing')
+      assert.equal((await right.prepared(half)).length, 1)
+      await insist(() => right.rollbackPrepared(half))
+    })
+
+    promise('reports a branch that a person undid although it was to be committed', ['byHand'], async (open) => {
+      const one = await open()
+      const [gid, id] = [newGid(), newId()]
+      await prepareOne(one, gid, id)
+      await harness.byHand?.('aborted', gid, one.name)
+      assert.equal(await codeOf(insist(() => one.commitPrepared(gid))), 'transaction-heuristic')
+      assert.equal(await amountOf(one, id), null)
+    })
+
+    promise('reports a branch that a person committed although it was to be undone', ['byHand'], async (open) => {
+      const one = await open()
+      const [gid, id] = [newGid(), newId()]
+      await prepareOne(one, gid, id)
+      await harness.byHand?.('committed', gid, one.name)
+      assert.equal(await codeOf(insist(() => one.rollbackPrepared(gid))), 'transaction-heuristic')
+      assert.equal(await amountOf(one, id), 1)
+      assert.equal(await one.marker(gid), 'committed')
+    })
+
+    promise('is at ease with a person who ended it as decided', ['byHand'], async (open) => {
+      const one = await open()
+      for (const end of ['committed', 'aborted'] as const) {
+        const gid = newGid()
+        await prepareOne(one, gid, newId())
+        await harness.byHand?.(end, gid, one.name)
+        await insist(() => (end === 'committed' ? one.commitPrepared(gid) : one.rollbackPrepared(gid)))
+        assert.equal(await one.marker(gid), end)
+      }
+    })
+
+    promise('says in good time that the server is away, and ends the branch when it is back', ['byHand', 'proxy'], async (open) => {
+      const one = await open({ proxied: true })
+      const [gid, id] = [newGid(), newId()]
+      await prepareOne(one, gid, id)
+      harness.proxy?.().cut()
+      const error = await errorOf(one.commitPrepared(gid))
+      assert.equal(error.retryable, true, error.message)
+      harness.proxy?.().heal()
+      await insist(() => one.commitPrepared(gid))
+      assert.equal(await amountOf(one, id), 1)
+    })
+  })
+
+  describe(`the participant ${engine}: a commit that is lost`, () => {
+    promise('is found committed when only its answer was lost', ['proxy'], async (open) => {
+      const [one, other] = [await open({ proxied: true }), await open()]
+      const [gid, id] = [newGid(), newId()]
+      const branch = await begin(one, gid)
+      await branch.database.insertMany('item', [item(id, 1)])
+      harness.proxy?.().hold('down')
+      const lost = codeOf(branch.commit())
+      await eventually(async () => (await other.marker(gid)) === 'committed')
+      harness.proxy?.().drop()
+      assert.equal(await lost, 'transaction-unknown')
+      harness.proxy?.().heal()
+      assert.equal(await insist(() => one.settle(gid)), 'committed')
+      assert.equal(await amountOf(other, id), 1)
+    })
+
+    promise('is found aborted when it never arrived, and stays so', ['proxy'], async (open) => {
+      const [one, other] = [await open({ proxied: true }), await open()]
+      const [gid, id] = [newGid(), newId()]
+      const branch = await begin(one, gid)
+      await branch.database.insertMany('item', [item(id, 1)])
+      harness.proxy?.().hold('up')
+      const lost = codeOf(branch.commit())
+      await turns(5)
+      harness.proxy?.().drop()
+      assert.equal(await lost, 'transaction-unknown')
+      harness.proxy?.().heal()
+      assert.equal(await insist(() => one.settle(gid)), 'aborted')
+      assert.equal(await insist(() => other.settle(gid)), 'aborted')
+      assert.equal(await amountOf(other, id), null)
+      assert.equal(await other.marker(gid), 'aborted')
+    })
+
+    promise('ends in a bounded time when the network swallows it', ['proxy'], async (open) => {
+      const one = await open({ proxied: true })
+      const branch = await hasty(one, ({ database }) => database.insertMany('item', [item(newId(), 1)]))
+      harness.proxy?.().hold()
+      assert.equal(await codeOf(branch.commit()), 'transaction-unknown')
+      harness.proxy?.().heal()
+    })
+
+    promise('is settled by whoever asks first: a late commit is refused', ['concurrency'], async (open) => {
+      const [one, other] = [await open(), await open()]
+      const [gid, id] = [newGid(), newId()]
+      const late = await begin(one, gid)
+      await late.database.insertMany('item', [item(id, 1)])
+      assert.equal(await insist(() => other.settle(gid)), 'aborted')
+      assert.equal(await codeOf(late.commit()), 'gid-taken')
+      await late.abort()
+      assert.equal(await amountOf(one, id), null)
+      assert.equal(await other.marker(gid), 'aborted')
+    })
+
+    promise('is told committed, again and again, once it is', [], async (open) => {
+      const one = await open()
+      const gid = newGid()
+      await commitOne(one, gid, newId())
+      assert.equal(await one.settle(gid), 'committed')
+      assert.equal(await one.settle(gid), 'committed')
+      assert.equal(await one.marker(newGid()), null)
+    })
+
+    promise('of a branch whose connection broke before is no riddle: nothing of it is true', ['proxy'], async (open) => {
+      const one = await open({ proxied: true })
+      const [gid, id] = [newGid(), newId()]
+      const branch = await begin(one, gid)
+      await branch.database.insertMany('item', [item(id, 1)])
+      harness.proxy?.().drop()
+      assert.equal(await codeOf(branch.database.selectIn('item', 'id', [id])), 'engine-unavailable')
+      assert.notEqual(await codeOf(branch.commit()), 'nothing')
+      await branch.abort()
+      assert.equal(await insist(() => one.settle(gid)), 'aborted')
+    })
+
+    promise('comes through a black hole in a statement in bounded time', ['proxy'], async (open) => {
+      const one = await open({ proxied: true })
+      const branch = await hasty(one, ({ database }) => database.selectIn('item', 'id', ['x']))
+      harness.proxy?.().hold()
+      assert.equal(await codeOf(branch.database.selectIn('item', 'id', ['x'])), 'engine-timeout')
+      await branch.abort()
+      harness.proxy?.().heal()
+    })
+  })
+
+  describe(`the participant ${engine}: decisions`, () => {
+    const decided = (gid: string, given: Partial<Decision> = {}): Decision => ({
+      gid,
+      verdict: 'commit',
+      participants: ['left', 'right'],
+      decidedAt: 1_700_000_000_000,
+      ...given,
+    })
+
+    promise('are made in the commit of home, and not without it', [], async (open) => {
+      const one = await open()
+      if (!one.canDecide) return
+      const [gid, id, none] = [newGid(), newId(), newGid()]
+      assert.equal(await one.decision(gid), null)
+      const branch = await begin(one, gid)
+      await branch.database.insertMany('item', [item(id, 1)])
+      await branch.commit(decided(gid))
+      assert.deepEqual({ ...(await one.decision(gid)) }, decided(gid))
+      const dropped = await begin(one, none)
+      await dropped.abort()
+      assert.equal(await one.decision(none), null)
+      await one.forget([gid])
+    })
+
+    promise('are made once: whoever comes later follows', [], async (open) => {
+      const [one, other] = [await open(), await open()]
+      if (!one.canDecide) return
+      const [gid, id] = [newGid(), newId()]
+      const aborted = await one.decideAbort(gid, ['right'])
+      assert.equal(aborted.verdict, 'abort')
+      assert.deepEqual(aborted.participants, ['right'])
+      const late = await begin(other, gid)
+      await late.database.insertMany('item', [item(id, 1)])
+      assert.equal(await codeOf(late.commit(decided(gid))), 'gid-taken')
+      await late.abort()
+      assert.equal(await amountOf(one, id), null)
+      assert.equal((await one.decision(gid))?.verdict, 'abort')
+
+      const second = newGid()
+      const branch = await begin(one, second)
+      await branch.commit(decided(second))
+      assert.deepEqual({ ...(await other.decideAbort(second, [])) }, decided(second))
+      await one.forget([gid, second])
+    })
+
+    promise('have one winner when commit and abort race', [], async (open) => {
+      const [one, other] = [await open(), await open()]
+      if (!one.canDecide) return
+      for (let round = 0; round < 20; round++) {
+        const [gid, id] = [newGid(), newId()]
+        const branch = await begin(one, gid)
+        await branch.database.insertMany('item', [item(id, 1)])
+        const [commit, abort, again] = await Promise.all([
+          codeOf(branch.commit(decided(gid))),
+          insist(() => other.decideAbort(gid, ['left'])),
+          insist(() => one.decideAbort(gid, ['left'])),
+        ])
+        await branch.abort()
+        const { verdict } = (await one.decision(gid)) ?? { verdict: null }
+        assert.equal(abort.verdict, verdict)
+        assert.equal(again.verdict, verdict)
+        assert.equal(commit, verdict === 'commit' ? 'nothing' : 'gid-taken')
+        assert.equal(await amountOf(one, id), verdict === 'commit' ? 1 : null)
+        await one.forget([gid])
+      }
+    })
+
+    promise('are listed by prefix, the oldest first, up to a number, and forgotten with their markers', [], async (open) => {
+      const one = await open()
+      if (!one.canDecide) return
+      const prefix = `${newGid()}_`
+      const gids = ['c', 'a', 'b'].map((name) => prefix + name)
+      for (const [at, gid] of gids.entries()) {
+        const branch = await begin(one, gid)
+        await branch.commit(decided(gid, { decidedAt: 1_700_000_000_000 + at }))
+      }
+      const listed = async (limit: number): Promise<string[]> => (await one.decisions(prefix, limit)).map(({ gid }) => gid)
+      assert.deepEqual(await listed(10), gids)
+      assert.deepEqual(await listed(2), gids.slice(0, 2))
+      assert.deepEqual(await one.decisions(`${prefix}x`, 10), [])
+      assert.deepEqual(
+        (await one.decisions(`${prefix}a`, 10)).map(({ gid }) => gid),
+        [`${prefix}a`],
+      )
+      await one.forget(gids.slice(0, 2))
+      assert.deepEqual(await listed(10), gids.slice(2))
+      assert.equal(await one.marker(gids[0] as string), null)
+      assert.equal(await one.marker(gids[2] as string), 'committed')
+      await one.forget(gids)
+      await one.forget([])
+      assert.deepEqual(await listed(10), [])
+    })
+
+    promise('survive kill -9 of the server', ['restart'], async (open) => {
+      const one = await open()
+      if (!one.canDecide) return
+      const [gid, abort] = [newGid(), newGid()]
+      const branch = await begin(one, gid)
+      await branch.commit(decided(gid))
+      await one.decideAbort(abort, ['left'])
+      await harness.restart?.('kill -9')
+      assert.equal((await insist(() => one.decision(gid)))?.verdict, 'commit')
+      assert.equal((await one.decision(abort))?.verdict, 'abort')
+      await one.forget([gid, abort])
+    })
+  })
+
+  describe(`the participant ${engine}: epochs`, () => {
+    const owned = (epoch: number, partition = 0, deployment = `d${run}${names}`): PartitionEpoch => ({ deployment, partition, epoch })
+
+    promise('let the owner write, and everybody above; never one below', [], async (open) => {
+      const one = await open()
+      const deployment = newGid()
+      for (const epoch of [5, 5, 7]) {
+        const branch = await begin(one, newGid(), { epochs: [owned(epoch, 1, deployment)] })
+        await branch.commit()
+      }
+      assert.equal(await codeOf(begin(one, newGid(), { epochs: [owned(6, 1, deployment)] })), 'epoch-outdated')
+      const elsewhere = await begin(one, newGid(), { epochs: [owned(1, 2, deployment), owned(1, 1, newGid())] })
+      await elsewhere.commit()
+    })
+
+    promise('refuse a branch when one of many is too low, and then change none', [], async (open) => {
+      const one = await open()
+      const deployment = newGid()
+      await one.raiseEpochs([owned(9, 2, deployment)])
+      assert.equal(
+        await codeOf(begin(one, newGid(), { epochs: [1, 2, 3].map((partition) => owned(8, partition, deployment)) })),
+        'epoch-outdated',
+      )
+      const below = await begin(one, newGid(), { epochs: [owned(1, 1, deployment), owned(1, 3, deployment)] })
+      await below.commit()
+    })
+
+    promise('are raised once and for all, by anybody', [], async (open) => {
+      const [one, other] = [await open(), await open()]
+      const deployment = newGid()
+      await one.raiseEpochs([owned(4, 0, deployment), owned(4, 1, deployment)])
+      await other.raiseEpochs([owned(4, 0, deployment)])
+      assert.equal(await codeOf(other.raiseEpochs([owned(5, 0, deployment), owned(3, 1, deployment)])), 'epoch-outdated')
+      assert.equal(await codeOf(begin(other, newGid(), { epochs: [owned(3, 0, deployment)] })), 'epoch-outdated')
+      const branch = await begin(other, newGid(), { epochs: [owned(4, 0, deployment), owned(4, 1, deployment)] })
+      await branch.commit()
+      await one.raiseEpochs([])
+    })
+
+    promise('refuse an older owner that takes all others for dead, and leave the living one its branch', ['concurrency'], async (open) => {
+      const [living, copy] = [await open(), await open()]
+      const deployment = newGid()
+      const id = newId()
+      await living.raiseEpochs([owned(7, 0, deployment)], true)
+      const branch = await begin(living, newGid(), { epochs: [owned(7, 0, deployment)] })
+      await branch.database.insertMany('item', [item(id, 1)])
+      assert.equal(await codeOf(copy.raiseEpochs([owned(3, 0, deployment)], true)), 'epoch-outdated')
+      await branch.commit()
+      assert.equal(await amountOf(copy, id), 1)
+    })
+
+    promise('wait, when raised, for a branch that holds them', [], async (open) => {
+      const [one, other] = [await open(), await open()]
+      const deployment = newGid()
+      const id = newId()
+      await one.raiseEpochs([owned(1, 0, deployment)])
+      const branch = await begin(one, newGid(), { epochs: [owned(1, 0, deployment)] })
+      await branch.database.insertMany('item', [item(id, 1)])
+      const raising = insist(() => other.raiseEpochs([owned(2, 0, deployment)]))
+      // The owner goes on writing while the newer one waits for it.
+      for (let n = 0; n < 5; n++) await branch.database.addMany('item', 'id', [{ id, n: 1 }])
+      assert.equal(await waits(raising), true)
+      await branch.commit()
+      await raising
+      assert.equal(await amountOf(other, id), 6)
+      assert.equal(await codeOf(begin(one, newGid(), { epochs: [owned(1, 0, deployment)] })), 'epoch-outdated')
+    })
+
+    promise('of two participants of one database do not make their branches wait for each other', ['concurrency'], async (open) => {
+      const epochs = [owned(1, 0, newGid())]
+      const participants = [await open({ name: 'left' }), await open({ name: 'right' })]
+      for (const one of participants) await one.raiseEpochs(epochs)
+      const branches: Branch[] = []
+      for (const one of participants) branches.push(await begin(one, newGid(), { epochs }))
+      for (const branch of branches) await branch.commit()
+    })
+
+    promise('are held by a prepared branch until it ends', ['byHand', 'concurrency'], async (open) => {
+      const [one, other] = [await open(), await open()]
+      const deployment = newGid()
+      const gid = newGid()
+      const branch = await begin(one, gid, { epochs: [owned(1, 0, deployment)] })
+      await branch.database.insertMany('item', [item(newId(), 1)])
+      await branch.prepare()
+      const raising = insist(() => other.raiseEpochs([owned(2, 0, deployment)]))
+      assert.equal(await waits(raising), true)
+      await insist(() => other.commitPrepared(gid))
+      await raising
+    })
+  })
+
+  databaseConformance(runner, engine, (name, test) =>
+    promise(name, [], async (open) => {
+      await harness.empty()
+      const participant = await open()
+      await test({ reader: participant.reader, begin: () => begin(participant, newGid()) })
+    }),
+  )
+}
+
+const item = (id: string, n: number) => ({ id, n, note: null })
+
+function begin(participant: Participant, gid: string, given: Partial<BranchStart> = {}): Promise<Branch> {
+  return participant.begin({ gid, statementTimeoutMs, ...given })
+}
+
+/** A branch with a short time limit, of which `run` has kept it. */
+function hasty(participant: Participant, run: (branch: Branch) => Promise<unknown>): Promise<Branch> {
+  return insist(async () => {
+    const branch = await begin(participant, newGid(), { statementTimeoutMs: 300 })
+    try {
+      await run(branch)
+      return branch
+    } catch (error) {
+      await branch.abort()
+      throw error
+    }
+  })
+}
+
+async function commitOne(participant: Participant, gid: string, id: string): Promise<void> {
+  const branch = await begin(participant, gid)
+  await branch.database.insertMany('item', [item(id, 1)])
+  await branch.commit()
+  if ((await amountOf(participant, id)) === null) throw new Error('The commit cannot be seen.')
+  await branch.abort()
+}
+
+async function prepareOne(participant: Participant, gid: string, id: string): Promise<Branch> {
+  const branch = await begin(participant, gid)
+  await branch.database.insertMany('item', [item(id, 1)])
+  await branch.prepare()
+  return branch
+}
+
+async function amountOf(participant: Participant, id: string): Promise<number | null> {
+  const [row] = await participant.reader.selectIn('item', 'id', [id])
+  return row === undefined ? null : Number(row['n'])
+}
+
+async function errorOf(running: Promise<unknown>): Promise<HeadraceError> {
+  try {
+    await running
+  } catch (error) {
+    if (HeadraceError.is(error)) return error
+    throw error
+  }
+  throw new Error('It did not fail.')
+}
+
+/** Calls again while the error says that another call is worth it, as recovery does. */
+export async function insist<T>(call: () => Promise<T>, forMs = patienceMs): Promise<T> {
+  const started = performance.now()
+  for (;;) {
+    try {
+      return await call()
+    } catch (error) {
+      if (!HeadraceError.is(error) || !error.retryable || performance.now() - started > forMs) throw error
+      await new Promise((resolve) => setTimeout(resolve, 20))
+    }
+  }
+}
+
+/** Commits what `run` does, in another transaction when a table was changed under it. */
+function insistOn(participant: Participant, run: (branch: Branch) => Promise<unknown>): Promise<void> {
+  return insist(async () => {
+    const branch = await begin(participant, newGid())
+    try {
+      await run(branch)
+      await branch.commit()
+    } finally {
+      await branch.abort()
+    }
+  })
+}
+
+async function eventually(holds: () => Promise<boolean>): Promise<void> {
+  const started = performance.now()
+  while (!(await holds())) {
+    if (performance.now() - started > patienceMs) throw new Error(`It did not become true within ${patienceMs} ms.`)
+    await new Promise((resolve) => setTimeout(resolve, 5))
+  }
+}
+
+/** Whether it is still under way after a time in which it would long have ended, were it not held up. */
+async function waits(running: Promise<unknown>): Promise<boolean> {
+  const waiting = Symbol('waiting')
+  const timer = new Promise((resolve) => setTimeout(() => resolve(waiting), 400))
+  return (await Promise.race([running, timer])) === waiting
+}
+
+/** Lets the event loop turn: what is ready to be sent is handed to the socket. */
+async function turns(count: number): Promise<void> {
+  for (let turn = 0; turn < count; turn++) await new Promise((resolve) => setImmediate(resolve))
+}
+
+/** As code of the app that forgets a call. False where there is none to forget: those of SQLite throw at once. */
+function sendUnheard(client: unknown): boolean {
+  const { query } = client as { query?: (text: string) => unknown }
+  query?.('select 1')
+  return query !== undefined
+}

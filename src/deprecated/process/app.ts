@@ -1,0 +1,125 @@
+/** The old members of an app object, over its link. */
+import { randomUUID } from 'node:crypto'
+import type { Enqueued } from '../../app/contract.ts'
+import type { Definition } from '../../app/definition.ts'
+import { inputText } from '../../app/input-json.ts'
+import { keyOf } from '../../app/command-key.ts'
+import type { ResolvedOptions } from '../../app/options.ts'
+import type { CommandMessage, Link, OwnerStatus, Settled } from '../../link/contract.ts'
+import { check, knownCommand } from '../../owner/admission/validate.ts'
+import { partitionOf } from '../../queue/partition.ts'
+import { deferred } from '../../std/async/deferred.ts'
+import { withOldFields } from '../../std/options/deprecation.ts'
+import type { HeadraceError } from '../../std/errors/errors.ts'
+import type { AppStatus, Gateway, InPartition, OldApp, OutcomeState, Receipt } from '../app/contract.ts'
+import { oldLimits, type OldLimits } from '../app/options.ts'
+
+export function oldOptionsOf(options: ResolvedOptions): OldApp['options'] {
+  const old = Object.entries(oldLimits).map(([name, option]) => [name, 'now' in option ? options[option.now] : 1])
+  return Object.freeze({ ...options, ...(Object.fromEntries(old) as OldLimits) })
+}
+
+export function withOldCounts(status: OwnerStatus): AppStatus {
+  const { counts } = status
+  return { ...status, counts: withOldFields(counts, { queued: counts.waiting, queuedBytes: counts.waitingBytes }) } as AppStatus
+}
+
+export function inPartition<Keyed extends { readonly key: string }>(keyed: Keyed, { options }: Definition): Keyed & InPartition {
+  return withOldFields(keyed, { partition: partitionOf(keyed.key, options.queuePartitions) })
+}
+
+/** What `enqueue` returns. Its `outcome` can be awaited as well as called; nothing is asked or computed until somebody wants it. */
+export class EnqueuedReceipt<Result, Code extends string> {
+  readonly id: string
+  readonly outcome: Enqueued<Result, Code>['outcome'] & Promise<Settled>
+  readonly #message: CommandMessage
+  readonly #definition: Definition
+
+  constructor({ id, outcome }: Enqueued<Result, Code>, settled: () => Promise<Settled>, message: CommandMessage, definition: Definition) {
+    this.id = id
+    this.outcome = Object.assign((...given: Parameters<typeof outcome>) => outcome(...given), lazily(settled))
+    this.#message = message
+    this.#definition = definition
+  }
+
+  get key(): string {
+    const { commands, options } = this.#definition
+    const { command, input, tenant, caller } = this.#message
+    const checked = check(commands, options, this.#message)
+    if (!(checked instanceof Promise)) return checked.key
+    // A getter cannot wait for a schema that takes time. The input has passed that schema, and stands in for its output.
+    checked.catch(() => undefined)
+    return keyOf(knownCommand(commands, command), JSON.parse(input), { tenant, caller: caller === '' ? undefined : JSON.parse(caller) })
+  }
+
+  get partition(): number {
+    return partitionOf(this.key, this.#definition.options.queuePartitions)
+  }
+
+  async durable(): Promise<void> {}
+}
+
+/** An owner in this process answers with more than this. */
+const stored = ({ status, body }: Settled): Settled => ({ status, body })
+
+/** The promise of an outcome that is asked for when it is first awaited. */
+function lazily(ask: () => Promise<Settled>): Promise<Settled> {
+  let asked: Promise<Settled> | undefined
+  const promise = (): Promise<Settled> => (asked ??= ask().then(stored))
+  return {
+    // biome-ignore lint/suspicious/noThenProperty: it is a promise.
+    then: (resolved, rejected) => promise().then(resolved, rejected),
+    catch: (rejected) => promise().catch(rejected),
+    finally: (ended) => promise().finally(ended),
+    [Symbol.toStringTag]: 'Promise',
+  }
+}
+
+export function gatewayOf(definition: Definition, link: Link): Gateway {
+  const { commands, queries, options } = definition
+  const done = (settled: Settled): OutcomeState => ({ state: 'done', ...stored(settled) })
+  const outcomeState: Gateway['outcomeState'] = async (command, tenant, id) => {
+    const known = await link.outcome({ command, tenant, id })
+    return known.state === 'done' ? done(known) : known
+  }
+  return {
+    commands,
+    queries,
+    take: async (command, input, { id = randomUUID(), tenant = 'default' }) => {
+      const text = inputText(`command '${command}'`, input, options)
+      const plain = { caller: '', patient: false, prompt: false, again: false, suspect: false }
+      return receiptOf({ command, tenant, id, input: text, ...plain }, definition, link)
+    },
+    outcomeState,
+    waitForOutcome: async (command, tenant, id, signal) => {
+      const known = await outcomeState(command, tenant, id)
+      return known.state === 'pending' ? done(await link.awaitOutcome({ command, tenant, id }, signal)) : known
+    },
+    ask: async (query, input, signal) =>
+      link.ask({ query, tenant: 'default', caller: '', input: inputText(`query '${query}'`, input, options) }, signal),
+  }
+}
+
+/** Rejects with what the owner refuses at once. What it refuses later rejects `outcome` and `durable()`. */
+async function receiptOf(message: CommandMessage, definition: Definition, link: Link): Promise<Receipt> {
+  const { key } = await check(definition.commands, definition.options, message)
+  const answer = deferred<Settled | null>()
+  const refusals: HeadraceError[] = []
+  answer.promise.catch(() => undefined)
+  const taken = link.take(message, {
+    settled: answer.resolve,
+    kept: () => answer.resolve(null),
+    refused: (error) => {
+      refusals.push(error)
+      answer.reject(error)
+    },
+  })
+  if (refusals[0] !== undefined) throw refusals[0]
+  const { command, tenant, id } = message
+  const outcome = lazily(async () => (await answer.promise) ?? link.awaitOutcome({ command, tenant, id }, new AbortController().signal))
+  const durable = async (): Promise<void> => {
+    taken.keep()
+    await answer.promise
+  }
+  return inPartition({ id, key, outcome, durable }, definition)
+}

@@ -1,0 +1,89 @@
+/** Stands for the other programs that write to Kafka, in the flash sale, in benches and in tests. It may send a message twice. */
+import { Cluster, type Session } from '../connections/kafka/cluster.ts'
+import { kafkaUrl } from '../connections/kafka/url.ts'
+import { describe, leaderOf, type Partition, partitionsIn } from '../command-log/kafka/topics.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { groupBy } from '../std/collections/group-by.ts'
+import { partitionHash } from '../std/hash.ts'
+import { insist } from '../std/async/retry.ts'
+
+const timeoutMs = 10_000
+/** How long a broker that is away is waited for, in milliseconds. */
+const patienceMs = 120_000
+const attempt = { what: 'take the messages of a test', rights: 'all' }
+
+export interface PlainMessage {
+  readonly key: string
+  readonly body: string | Buffer
+  readonly headers?: Readonly<Record<string, string>> | undefined
+  /** Default: that of its key. */
+  readonly partition?: number | undefined
+}
+
+export class PlainProducer {
+  readonly session: Session
+  readonly #partitions = new Map<string, Promise<Partition[]>>()
+
+  static open(url: string): Promise<PlainProducer> {
+    return new Cluster(kafkaUrl(url, []), timeoutMs).session(async (session) => new PlainProducer(session))
+  }
+
+  private constructor(session: Session) {
+    this.session = session
+  }
+
+  /** Resolves when each broker knows a leader of each partition. */
+  async makeTopic(name: string, partitions: number, settings: Readonly<Record<string, string>> = {}): Promise<void> {
+    const configs = Object.entries(settings).map(([setting, value]) => ({ name: setting, value }))
+    const topic = { name, numPartitions: partitions, replicationFactor: -1, assignments: [], configs }
+    const { topics } = await this.session.callAny((client, connection) =>
+      client.createTopicsV7.api.async(connection, [topic], timeoutMs, false),
+    )
+    this.session.check(topics[0]?.errorCode, attempt)
+    await this.#insist(name, async () => {
+      for (const _ of this.session.cluster.candidates()) {
+        this.#partitions.delete(name)
+        for (const partition of await this.#partitionsOf(name)) leaderOf(partition)
+      }
+    })
+  }
+
+  /** Resolves when all replicas have them. What goes to one partition must fit into one batch. */
+  send(topic: string, messages: readonly PlainMessage[]): Promise<void> {
+    return this.#insist(topic, async () => {
+      const partitions = await this.#partitionsOf(topic)
+      const records = messages.map(({ key, body, headers = {}, partition = partitionHash(key) % partitions.length }) => ({
+        topic,
+        partition,
+        key: Buffer.from(key),
+        value: Buffer.from(body),
+        headers: new Map(Object.entries(headers).map(([name, value]) => [Buffer.from(name), Buffer.from(value)])),
+      }))
+      for (const [leader, own] of groupBy(records, ({ partition }) => leaderOf(partitions[partition] as Partition))) {
+        const answer = await this.session.call(leader, (client, connection) =>
+          client.produceV9.api.async(connection, -1, timeoutMs / 2, own, { producerEpoch: -1, firstSequence: -1 }),
+        )
+        for (const { partitionResponses } of typeof answer === 'boolean' ? [] : answer.responses)
+          for (const { errorCode } of partitionResponses) this.session.check(errorCode, attempt)
+      }
+    })
+  }
+
+  close(): void {
+    this.session.cluster.close()
+  }
+
+  #partitionsOf(topic: string): Promise<Partition[]> {
+    const known = this.#partitions.get(topic) ?? describe(this.session, [topic]).then((described) => partitionsIn(described, topic))
+    this.#partitions.set(topic, known)
+    return known
+  }
+
+  #insist<T>(topic: string, call: () => Promise<T>): Promise<T> {
+    const passes = (error: unknown): boolean => {
+      this.#partitions.delete(topic)
+      return !this.session.life.isOver && !(HeadraceError.is(error) && error.code === 'engine-failed')
+    }
+    return insist(call, { passes, signal: this.session.life.signal, patienceMs, baseMs: 20, maxMs: 250 })
+  }
+}

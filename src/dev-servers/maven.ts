@@ -1,0 +1,58 @@
+/** Brokers that run on Java, for tests. Maven fetches their jars once; they are kept in `~/.cache/headrace-tests`. */
+import { execFile, spawnSync } from 'node:child_process'
+import { createHash } from 'node:crypto'
+import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import { findProgram, programMissing, programPath } from './binaries.ts'
+import { testCache } from './cache-folder.ts'
+
+const javaMin = 17
+const fetchMsMax = 300_000
+
+/** Options of a virtual machine that starts quickly on a small machine, and runs at about half its speed. */
+export const quickStart: readonly string[] = ['-XX:TieredStopAtLevel=1', '-XX:+UseSerialGC', '-Xshare:auto']
+
+const folderOf = (artifacts: readonly string[]): string =>
+  join(testCache(), `jars-${createHash('sha256').update(artifacts.join()).digest('hex').slice(0, 16)}`)
+
+/** Null when these artifacts can run here, as far as that is known without a registry; else what is missing. */
+export function javaMissing(artifacts: readonly string[]): string | null {
+  const java = findProgram('java')
+  if (java === null) return programMissing('java')
+  const version = /version "(\d+)/.exec(spawnSync(java, ['-version'], { encoding: 'utf8' }).stderr ?? '')?.[1]
+  if (Number(version ?? 0) < javaMin) return `Java ${javaMin} or newer is needed, and ${java} is ${version ?? 'of no known version'}`
+  return existsSync(folderOf(artifacts)) ? null : programMissing('maven')
+}
+
+/** The class path of these artifacts (`group:name:version`) with all that they need. */
+export async function classPath(artifacts: readonly string[]): Promise<string> {
+  const folder = folderOf(artifacts)
+  if (!existsSync(folder)) await fetchJars(artifacts, folder)
+  return join(folder, '*')
+}
+
+async function fetchJars(artifacts: readonly string[], folder: string): Promise<void> {
+  mkdirSync(testCache(), { recursive: true })
+  const draft = mkdtempSync(`${folder}-`)
+  const named = (artifact: string): string => {
+    const [group, name, version] = artifact.split(':')
+    return `<groupId>${group}</groupId><artifactId>${name}</artifactId><version>${version}</version>`
+  }
+  const dependencies = artifacts.map((artifact) => `<dependency>${named(artifact)}</dependency>`).join('')
+  try {
+    writeFileSync(
+      join(draft, 'pom.xml'),
+      `<project><modelVersion>4.0.0</modelVersion>${named('headrace:tests:1')}<dependencies>${dependencies}</dependencies></project>`,
+    )
+    const goal = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies'
+    const args = ['--quiet', '--batch-mode', goal, '-DincludeScope=runtime', '-DoutputDirectory=jars']
+    await promisify(execFile)(programPath('mvn'), args, { cwd: draft, timeout: fetchMsMax })
+    renameSync(join(draft, 'jars'), folder)
+  } catch (error) {
+    // Another process may have been faster.
+    if (!existsSync(folder)) throw new Error(`Maven could not fetch ${artifacts[0]} from its registry`, { cause: error })
+  } finally {
+    rmSync(draft, { recursive: true, force: true })
+  }
+}

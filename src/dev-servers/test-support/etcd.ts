@@ -1,0 +1,167 @@
+/** etcd for a test: one member, or a cluster whose members can be cut off from each other. */
+import { execFile } from 'node:child_process'
+import { once } from 'node:events'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import { programPath } from '../binaries.ts'
+import { freePort, type Server, startServer } from '../server-process.ts'
+
+export interface EtcdServerOptions {
+  /** Its client port speaks TLS; `args` name the certificates. */
+  readonly secure?: boolean | undefined
+  /** More arguments of etcd, such as `['--auth-token-ttl', '1']`. */
+  readonly args?: readonly string[] | undefined
+}
+
+export interface EtcdCluster {
+  /** Names all members. */
+  readonly url: string
+  readonly members: readonly Server[]
+  /** The same url, with this member first. */
+  urlFrom(member: Server): string
+  /** Waits until there is one. */
+  leader(): Promise<Server>
+  /** The member reaches no other, and no other reaches it; clients still do. Returns what heals that. */
+  cutOff(member: Server): () => void
+  /** Takes the member out of the cluster for good. */
+  remove(member: Server): Promise<void>
+  stop(): Promise<void>
+}
+
+const patienceMs = 60_000
+const urlAt = (port: number): string => `http://127.0.0.1:${port}`
+
+/** Runs etcdctl on this member, and gives what it prints. */
+export async function etcdctl(member: Pick<Server, 'port'>, ...args: readonly string[]): Promise<string> {
+  const all = ['--endpoints', `127.0.0.1:${member.port}`, '--dial-timeout', '20s', '--command-timeout', '20s', ...args]
+  return (await promisify(execFile)(programPath('etcdctl'), all, { env: { ...process.env, ETCDCTL_API: '3' } })).stdout
+}
+
+/** Starts a cluster of one member. */
+export function startEtcd({ secure = false, args = [] }: EtcdServerOptions = {}): Promise<Server> {
+  const noPeers = ['--listen-peer-urls', urlAt(0), '--initial-advertise-peer-urls', urlAt(0), '--initial-cluster', `alone=${urlAt(0)}`]
+  // It elects itself after a few ticks, so those are short.
+  return startMember('alone', secure, [...noPeers, '--heartbeat-interval', '20', '--election-timeout', '200', ...args])
+}
+
+function startMember(name: string, secure: boolean, args: readonly string[]): Promise<Server> {
+  return startServer({
+    name: 'etcd',
+    stopSignal: 'SIGTERM',
+    readyLine: /serving (insecure )?client (requests|traffic)/,
+    command: (directory, port) => {
+      const url = `${secure ? 'https' : 'http'}://127.0.0.1:${port}`
+      const own = ['--name', name, '--data-dir', join(directory, 'data'), '--listen-client-urls', url, '--advertise-client-urls', url]
+      return { program: programPath('etcd'), args: [...own, '--bcrypt-cost', '4', ...args] }
+    },
+    url: (port) => `etcd://127.0.0.1:${port}`,
+  })
+}
+
+/** Starts three members. */
+export async function startEtcdCluster(): Promise<EtcdCluster> {
+  const network = new PeerNetwork()
+  const peers = await Promise.all(['a', 'b', 'c'].map(async (name) => ({ name, ...(await network.add()) })))
+  const initial = peers.map(({ name, gate }) => `${name}=${urlAt(gate)}`).join(',')
+  const starts = await Promise.allSettled(
+    peers.map(({ name, gate, port }) =>
+      startMember(name, false, [
+        ...['--listen-peer-urls', urlAt(port), '--initial-advertise-peer-urls', urlAt(gate)],
+        ...['--initial-cluster', initial, '--pre-vote=true'],
+      ]),
+    ),
+  )
+  const members = starts.flatMap((start) => (start.status === 'fulfilled' ? [start.value] : []))
+  const stop = async (): Promise<void> => {
+    // A leader that ends gently waits for a successor.
+    await Promise.all(members.map((member) => member.kill().then(() => member.stop())))
+    await network.close()
+  }
+  for (const start of starts) if (start.status === 'rejected') await stop().then(() => Promise.reject(start.reason))
+  const urlOf = (some: readonly Server[]): string => `etcd://${some.map(({ port }) => `127.0.0.1:${port}`).join(',')}`
+  return {
+    url: urlOf(members),
+    members,
+    urlFrom: (member) => urlOf([member, ...members.filter((other) => other !== member)]),
+    leader: () =>
+      patiently(async () => {
+        const statuses = await Promise.all(members.map((member) => statusOf(member).catch(() => null)))
+        const leader = members.find((_, place) => statuses[place]?.isLeader)
+        if (leader === undefined) throw new Error('etcd has no leader')
+        return leader
+      }),
+    cutOff: (member) => network.cutOff(peers[members.indexOf(member)]?.gate ?? 0),
+    async remove(member) {
+      const { id } = await statusOf(member)
+      const other = members.find((each) => each !== member) as Server
+      // Refused until the members have been connected for five seconds.
+      await patiently(async () => (await etcdctl(other, 'member', 'list')).includes(id) && etcdctl(other, 'member', 'remove', id))
+    },
+    stop,
+  }
+}
+
+async function statusOf({ port }: Server): Promise<{ readonly id: string; readonly isLeader: boolean }> {
+  const response = await fetch(`${urlAt(port)}/v3/maintenance/status`, { method: 'POST', body: '{}', signal: AbortSignal.timeout(2_000) })
+  const { header, leader } = (await response.json()) as { readonly header: { readonly member_id: string }; readonly leader?: string }
+  return { id: BigInt(header.member_id).toString(16), isLeader: header.member_id === leader }
+}
+
+async function patiently<T>(call: () => Promise<T>): Promise<T> {
+  for (const until = performance.now() + patienceMs; ; await new Promise((resolve) => setTimeout(resolve, 100))) {
+    try {
+      return await call()
+    } catch (error) {
+      if (performance.now() > until) throw error
+    }
+  }
+}
+
+/** Members reach each other through a gate in front of each. A request names the gate of its sender, so both ways can be cut. */
+class PeerNetwork {
+  readonly #gates: ReturnType<typeof createServer>[] = []
+  readonly #links = new Map<Socket, number[]>()
+  readonly #cut = new Set<number>()
+
+  async add(): Promise<{ readonly gate: number; readonly port: number }> {
+    const server = createServer().listen(0, '127.0.0.1')
+    await once(server, 'listening')
+    this.#gates.push(server)
+    const [gate, port] = [(server.address() as AddressInfo).port, await freePort()]
+    server.on('connection', (caller) => this.#pass(caller, gate, port))
+    return { gate, port }
+  }
+
+  cutOff(gate: number): () => void {
+    this.#cut.add(gate)
+    for (const [caller, gates] of this.#links) if (gates.includes(gate)) caller.destroy()
+    return () => this.#cut.delete(gate)
+  }
+
+  async close(): Promise<void> {
+    for (const caller of this.#links.keys()) caller.destroy()
+    await Promise.all(this.#gates.map((server) => once(server.close(), 'close')))
+  }
+
+  #pass(caller: Socket, gate: number, port: number): void {
+    const gates = [gate]
+    const member = connect(port, '127.0.0.1')
+    this.#links.set(caller, gates)
+    for (const socket of [caller, member]) {
+      socket.setNoDelay(true).on('error', () => {})
+      socket.on('close', () => {
+        this.#links.delete(caller)
+        caller.destroy()
+        member.destroy()
+      })
+    }
+    caller.on('data', (piece) => {
+      const sender = gates.length > 1 ? undefined : /^x-peerurls: .*:(\d+)/im.exec(piece.toString('latin1'))?.[1]
+      if (sender !== undefined) gates.push(Number(sender))
+      if (gates.some((each) => this.#cut.has(each))) caller.destroy()
+      else member.write(piece)
+    })
+    member.pipe(caller)
+  }
+}

@@ -1,0 +1,226 @@
+/**
+ * RocketMQ of its own for a test: a broker with its proxy in one process, which is killed and paused,
+ * and a name server beside it. The proxy and the port for replicas cannot be told to listen on
+ * the loopback address alone. So the proxy asks for a secret, which is new for each name server.
+ */
+import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import { writeFileSync } from 'node:fs'
+import { connect, createServer } from 'node:net'
+import { join } from 'node:path'
+import { pause } from '../../std/async/backoff.ts'
+import { programPath } from '../binaries.ts'
+import { classPath, javaMissing, quickStart } from '../maven.ts'
+import { freePort, type Server, startServer } from '../server-process.ts'
+
+export const rocketmqArtifacts: readonly string[] = [
+  'org.apache.rocketmq:rocketmq-proxy:5.5.1',
+  'org.apache.rocketmq:rocketmq-namesrv:5.5.1',
+]
+
+const startTimeoutMs = 120_000
+const stopTimeoutMs = 120_000
+const adminMsMax = 30_000
+const proxyReady = /rocketmq-proxy startup successfully/
+const accessKey = 'key-of-tests'
+/** Codes of RocketMQ's own protocol. */
+const requests = { updateTopic: 17, updateSettings: 25, route: 105, updateGroup: 200 }
+
+export interface RocketmqServer extends Server {
+  /** The port of the name server, and the secret of the url. */
+  readonly cluster: { readonly port: number; readonly secret: string }
+  /** Clients can make neither. Default: ordered, with 4 queues. */
+  makeTopic(name: string, options?: { readonly type?: 'FIFO' | 'NORMAL' | undefined; readonly queues?: number | undefined }): Promise<void>
+  /** Default: ordered, with a million retries. */
+  makeGroup(name: string, options?: { readonly isOrdered?: boolean | undefined; readonly retries?: number | undefined }): Promise<void>
+}
+
+export interface RocketmqServerOptions {
+  /** Paths of PEM files. The proxy takes TLS and plain text at one port. */
+  readonly tls?: { readonly certificate: string; readonly key: string } | undefined
+  /** Joins the name server of that broker, as 127.0.0.2. */
+  readonly beside?: RocketmqServer | undefined
+}
+
+/** Null when RocketMQ can run here; else what is missing. */
+export const rocketmqMissing = (): string | null => javaMissing(rocketmqArtifacts)
+
+export async function startRocketmq({ tls, beside }: RocketmqServerOptions = {}): Promise<RocketmqServer> {
+  const jars = await classPath(rocketmqArtifacts)
+  const names = beside === undefined ? await startNameServer(jars) : null
+  const cluster = beside?.cluster ?? { port: names?.port ?? 0, secret: randomBytes(12).toString('hex') }
+  const host = beside === undefined ? '127.0.0.1' : '127.0.0.2'
+  let ports: Ports
+  let broker: Server
+  try {
+    broker = await startServer({
+      name: 'rocketmq',
+      stopSignal: 'SIGTERM',
+      readyLine: proxyReady,
+      startTimeoutMs,
+      stopTimeoutMs,
+      async prepare() {
+        ports = { broker: await brokerPort(), replicas: await freePort(), remoting: await freePort() }
+      },
+      command(directory, port) {
+        writeSettings(join(directory, 'broker.conf'), brokerSettings(directory, host, ports, cluster.secret))
+        writeFileSync(join(directory, 'proxy.json'), JSON.stringify(proxySettings(port, ports.remoting, tls)))
+        const args = ['-pm', 'local', '-n', `127.0.0.1:${cluster.port}`, '-bc', 'broker.conf', '-pc', 'proxy.json']
+        return java(jars, directory, 'proxy', ['-Xmx768m', 'org.apache.rocketmq.proxy.ProxyStartup', ...args])
+      },
+      url: (port) => `rocketmq://${accessKey}:${cluster.secret}@127.0.0.1:${port}`,
+    })
+  } catch (error) {
+    await names?.stop()
+    throw error
+  }
+  /** A broker that starts quickly misses its name server, and tries again only after 10 seconds, or when its permission is set. */
+  const register = async (topic: string): Promise<void> => {
+    for (const until = performance.now() + adminMsMax; performance.now() < until; await pause(50)) {
+      const route = await ask('127.0.0.1', cluster.port, requests.route, { topic }).catch(() => '')
+      if (route.includes(`"${host}:${ports.broker}"`)) return
+      await ask(host, ports.broker, requests.updateSettings, {}, 'brokerPermission=6')
+    }
+    throw new Error(`The RocketMQ name server still does not list '${topic}' after ${adminMsMax} ms`)
+  }
+  const stopBroker = broker.stop.bind(broker)
+  return Object.assign(broker, {
+    cluster,
+    async makeTopic(topic: string, { type = 'FIFO', queues = 4 } = {}) {
+      const fixed = { defaultTopic: 'TBW102', perm: '6', topicFilterType: 'SINGLE_TAG', order: 'false' }
+      const own = { topic, readQueueNums: `${queues}`, writeQueueNums: `${queues}`, attributes: `+message.type=${type}` }
+      await ask(host, ports.broker, requests.updateTopic, { ...fixed, ...own })
+      await register(topic)
+    },
+    async makeGroup(groupName: string, { isOrdered = true, retries = 1_000_000 } = {}) {
+      const group = { groupName, consumeMessageOrderly: isOrdered, retryMaxTimes: retries }
+      await ask(host, ports.broker, requests.updateGroup, {}, JSON.stringify(group))
+    },
+    // A gentle end takes seconds, and its data is removed.
+    async stop() {
+      await Promise.all([broker.kill(), names?.kill()])
+      await Promise.all([stopBroker(), names?.stop()])
+    },
+  })
+}
+
+/** A proxy in a process of its own, for all brokers of the name server. */
+export async function startRocketmqProxy({ cluster }: RocketmqServer): Promise<Server> {
+  const [jars, remotingPort] = [await classPath(rocketmqArtifacts), await freePort()]
+  return startServer({
+    name: 'rocketmq-proxy',
+    stopSignal: 'SIGTERM',
+    readyLine: proxyReady,
+    startTimeoutMs,
+    command(directory, port) {
+      writeFileSync(join(directory, 'proxy.json'), JSON.stringify(proxySettings(port, remotingPort, undefined)))
+      const args = ['-pm', 'cluster', '-n', `127.0.0.1:${cluster.port}`, '-pc', 'proxy.json']
+      return java(jars, directory, 'proxy', ['-Xmx256m', 'org.apache.rocketmq.proxy.ProxyStartup', ...args])
+    },
+    url: (port) => `rocketmq://${accessKey}:${cluster.secret}@127.0.0.1:${port}`,
+  })
+}
+
+interface Ports {
+  readonly broker: number
+  readonly replicas: number
+  readonly remoting: number
+}
+
+function startNameServer(jars: string): Promise<Server> {
+  return startServer({
+    name: 'rocketmq-names',
+    stopSignal: 'SIGTERM',
+    readyLine: /The Name Server boot success/,
+    startTimeoutMs,
+    command(directory, port) {
+      writeSettings(join(directory, 'names.conf'), { bindAddress: '127.0.0.1', listenPort: port })
+      return java(jars, directory, 'namesrv', ['-Xmx128m', 'org.apache.rocketmq.namesrv.NamesrvStartup', '-c', 'names.conf'])
+    },
+    url: (port) => `127.0.0.1:${port}`,
+  })
+}
+
+/** Its logs are in `logs/rocketmqlogs` of the folder. */
+function java(jars: string, directory: string, part: string, args: readonly string[]): { program: string; args: string[] } {
+  const homes = ['user.home', 'rocketmq.home.dir', 'java.io.tmpdir'].map((name) => `-D${name}=${directory}`)
+  const opens = ['java.nio', 'sun.nio.ch', 'jdk.internal.ref'].map((name) => `--add-opens=java.base/${name}=ALL-UNNAMED`)
+  const logging = `-Drmq.logback.configurationFile=rmq.${part}.logback.xml`
+  return { program: programPath('java'), args: [...quickStart, ...homes, ...opens, logging, '-cp', jars, ...args] }
+}
+
+function writeSettings(file: string, settings: object): void {
+  const lines = Object.entries(settings).map(([name, value]) => `${name}=${value}\n`)
+  writeFileSync(file, lines.join(''))
+}
+
+function brokerSettings(directory: string, host: string, ports: Ports, secret: string): object {
+  return {
+    brokerName: `broker-${ports.broker}`,
+    brokerIP1: host,
+    brokerIP2: host,
+    bindAddress: host,
+    listenPort: ports.broker,
+    haListenPort: ports.replicas,
+    storePathRootDir: join(directory, 'data'),
+    mappedFileSizeCommitLog: 64 * 1024 ** 2,
+    mappedFileSizeConsumeQueue: 200_000,
+    maxHashSlotNum: 50_000,
+    maxIndexNum: 200_000,
+    // A busy machine stands still for longer than a broker waits before it calls itself busy.
+    brokerFastFailureEnable: false,
+    osPageCacheBusyTimeOutMills: 30_000,
+    autoCreateTopicEnable: false,
+    autoCreateSubscriptionGroup: false,
+    authenticationMetadataProvider: 'org.apache.rocketmq.auth.authentication.provider.LocalAuthenticationMetadataProvider',
+    initAuthenticationUser: JSON.stringify({ username: accessKey, password: secret }),
+  }
+}
+
+function proxySettings(port: number, remotingPort: number, tls: RocketmqServerOptions['tls']): object {
+  return {
+    rocketMQClusterName: 'DefaultCluster',
+    grpcServerPort: port,
+    remotingListenPort: remotingPort,
+    grpcShutdownTimeSeconds: 1,
+    minInvisibleTimeMillsForRecv: 1_000,
+    // It remembers that a topic was missing, as after a restart.
+    topicRouteServiceCacheRefreshSeconds: 1,
+    authenticationEnabled: true,
+    authenticationMetadataProvider: 'org.apache.rocketmq.proxy.auth.ProxyAuthenticationMetadataProvider',
+    ...(tls && { tlsTestModeEnable: false, tlsCertPath: tls.certificate, tlsKeyPath: tls.key }),
+  }
+}
+
+/** A broker also listens two ports below its own. */
+async function brokerPort(triesLeft = 20): Promise<number> {
+  const port = await freePort()
+  const probe = createServer().listen({ port: port - 2, host: '127.0.0.1' })
+  try {
+    await once(probe, 'listening')
+  } catch (error) {
+    if (triesLeft === 0) throw error
+    return brokerPort(triesLeft - 1)
+  }
+  await once(probe.close(), 'close')
+  return port
+}
+
+/** One request as `mqadmin` sends it, which would take seconds to start: two lengths, a header of JSON, a body. */
+async function ask(host: string, port: number, code: number, extFields: object, body = ''): Promise<string> {
+  const header = Buffer.from(JSON.stringify({ code, language: 'JAVA', version: 0, opaque: 1, flag: 0, extFields }))
+  const rest = Buffer.from(body)
+  const lengths = Buffer.alloc(8)
+  lengths.writeUInt32BE(4 + header.length + rest.length, 0)
+  lengths.writeUInt32BE(header.length, 4)
+  const socket = connect({ port, host, signal: AbortSignal.timeout(adminMsMax) })
+  socket.write(Buffer.concat([lengths, header, rest]))
+  let answer = Buffer.alloc(0)
+  for await (const chunk of socket) {
+    answer = Buffer.concat([answer, chunk as Buffer])
+    if (answer.length >= 8 && answer.length >= 4 + answer.readUInt32BE(0)) break
+  }
+  const said = JSON.parse(answer.toString('utf8', 8, 8 + answer.readUInt32BE(4))) as { code: number; remark?: string }
+  if (said.code !== 0) throw new Error(`RocketMQ refuses request ${code}: ${said.remark}`)
+  return answer.toString('utf8', 8 + answer.readUInt32BE(4))
+}

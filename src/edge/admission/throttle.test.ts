@@ -1,0 +1,121 @@
+import { Registry } from 'prom-client'
+import { describe, expect, test } from 'vitest'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { Throttle } from './throttle.ts'
+
+const slow = new HeadraceError('queue-slow', 'Too many.', { retryAfterMs: 1_000 })
+
+/** An edge before an owner that lets 100 commands wait and takes some of them each 10 ms, on a clock that the test moves. */
+function edge() {
+  let now = 0
+  let taken = 0
+  let seen = 0
+  const registry = new Registry()
+  const throttle = new Throttle(registry, () => now)
+  const waiting: string[] = []
+  return {
+    throttle,
+    registry,
+    /** Each 10 ms these tenants send a command each, and the owner takes so many. Returns how many it saw and took meanwhile, and of whom. */
+    offer(tenants: (step: number) => readonly string[], takes: number, ms: number) {
+      const before = { seen, taken }
+      const of = new Map<string, number>()
+      for (const end = now + ms; now < end; now += 10) {
+        for (const tenant of waiting.splice(0, takes)) {
+          throttle.heard('buy', tenant, null)
+          of.set(tenant, (of.get(tenant) ?? 0) + 1)
+          taken += 1
+        }
+        for (const tenant of tenants(now / 10)) {
+          if (throttle.refusal('buy', tenant) !== null) continue
+          seen += 1
+          waiting.push(tenant)
+          if (waiting.length <= 100) continue
+          // As the owner does: the greedy one gives way.
+          const greedy = waiting.lastIndexOf('greedy')
+          for (const refused of waiting.splice(greedy, 1)) throttle.heard('buy', refused, slow)
+        }
+      }
+      return { seen: seen - before.seen, taken: taken - before.taken, of }
+    },
+  }
+}
+
+const many = (commands: number, tenant = 'a') => {
+  const tenants = Array<string>(commands).fill(tenant)
+  return () => tenants
+}
+
+describe('an edge before an owner that refuses', () => {
+  test('sends on all that the owner takes, and little more', () => {
+    const { offer } = edge()
+    offer(many(500), 100, 500)
+    const { seen, taken } = offer(many(500), 100, 5_000)
+    expect(taken).toBeGreaterThan(49_500)
+    expect(seen / taken).toBeLessThan(1.25)
+  })
+
+  test('does so when each command comes from another tenant', () => {
+    const { offer } = edge()
+    const crowd = (step: number) => Array.from({ length: 500 }, (_, index) => `user-${step}-${index}`)
+    offer(crowd, 100, 500)
+    const { seen, taken } = offer(crowd, 100, 5_000)
+    expect(taken).toBeGreaterThan(49_500)
+    expect(seen / taken).toBeLessThan(1.25)
+  })
+
+  test('leaves those alone who ask for no more than their share beside a greedy one', () => {
+    const { offer } = edge()
+    const ten = [...Array.from({ length: 90 }, (_, index) => `small-${index % 9}`), ...Array<string>(410).fill('greedy')]
+    const shuffled = (step: number) => ten.map((_, index) => ten[(index * 7 + step) % ten.length] as string)
+    offer(shuffled, 100, 500)
+    const { seen, taken, of } = offer(shuffled, 100, 5_000)
+    expect(taken).toBeGreaterThan(49_500)
+    expect(seen / taken).toBeLessThan(1.25)
+    for (let index = 0; index < 9; index++) expect(of.get(`small-${index}`)).toBeGreaterThan(4_950)
+  })
+
+  test('finds out by itself that the owner takes more, and that there is no need any more', () => {
+    const { offer } = edge()
+    offer(many(500), 10, 1_000)
+    offer(many(500), 100, 500)
+    expect(offer(many(500), 100, 1_000).taken).toBeGreaterThan(9_900)
+    offer(many(70), 100, 50)
+    expect(offer(many(70), 100, 1_000)).toMatchObject({ seen: 7_000, taken: 7_000 })
+  })
+
+  test('asks again after an owner took nothing for long', () => {
+    const { offer } = edge()
+    offer(many(100), 0, 60_000)
+    expect(offer(many(100), 0, 1_000).seen).toBeLessThanOrEqual(21)
+    offer(many(100), 100, 500)
+    expect(offer(many(100), 100, 1_000).taken).toBeGreaterThan(9_900)
+  })
+
+  test('holds back no other tenant or command for a rate, nor anybody for what one command met alone', () => {
+    const { throttle } = edge()
+    const refused = (error: HeadraceError, command = 'buy', tenant = 'a') => {
+      throttle.heard('buy', 'a', error)
+      throttle.refusal(command, tenant)
+      return throttle.refusal(command, tenant)?.problem.code
+    }
+    expect(refused(new HeadraceError('rate-limited', '', { details: { of: 'key' } }))).toBeUndefined()
+    expect(refused(new HeadraceError('key-blocked'))).toBeUndefined()
+    expect(refused(new HeadraceError('input-invalid'))).toBeUndefined()
+    const rate = new HeadraceError('rate-limited', '', { details: { of: 'tenant' } })
+    for (let asked = 0; asked < 50; asked++) expect(refused(rate)).toBeUndefined()
+    expect(refused(rate)).toBe('rate-limited')
+    for (let asked = 0; asked < 150; asked++) expect(refused(rate, 'buy', 'b')).toBeUndefined()
+    expect(refused(rate, 'look')).toBeUndefined()
+    // One tenant is refused: the others have time to show that they are not the ones.
+    expect(refused(slow, 'buy', 'b')).toBeUndefined()
+    for (let user = 0; user < 100; user++) throttle.refusal('buy', `user-${user}`)
+    expect(refused(slow, 'buy', 'b')).toBe('queue-slow')
+  })
+
+  test('counts what it refuses', async () => {
+    const { offer, registry } = edge()
+    const { seen } = offer(many(100), 10, 1_000)
+    expect(await registry.metrics()).toContain(`headrace_http_refusals_total{command="buy",answer="queue-slow"} ${10_000 - seen}`)
+  })
+})

@@ -1,0 +1,87 @@
+/** A reply on the short way: the bytes that Fastify and Node would write, as one text. */
+import { STATUS_CODES } from 'node:http'
+import { Readable } from 'node:stream'
+import type { Reply, Request } from '../routes/exchange.ts'
+import { answerAllErrors } from '../routes/routes.ts'
+import type { ShortConnection } from './connection.ts'
+
+export class ShortReply implements Reply {
+  readonly request: Request
+  readonly #connection: ShortConnection
+  readonly #keptAlive: string
+  #status = 200
+  #fields = ''
+  #closes = false
+
+  /** `keptAlive` has the fields of an answer after which the connection stays. */
+  constructor(request: Request, connection: ShortConnection, keptAlive: string) {
+    this.request = request
+    this.#connection = connection
+    this.#keptAlive = keptAlive
+  }
+
+  code(status: number): this {
+    this.#status = status
+    return this
+  }
+
+  header(name: string, value: string): this {
+    if (name === 'connection') this.#closes = value === 'close'
+    this.#fields += `${name}: ${value}\r\n`
+    return this
+  }
+
+  send(payload: string | Readable | Error): this {
+    if (typeof payload === 'string') {
+      this.#fields += `content-length: ${Buffer.byteLength(payload)}\r\n`
+      this.#connection.write(`${this.#head()}\r\n${payload}`)
+      this.#connection.answered(this.#closes)
+    } else if (payload instanceof Readable) this.#stream(payload)
+    else answerAllErrors(payload, this.request, this)
+    return this
+  }
+
+  #head(): string {
+    return `HTTP/1.1 ${this.#status} ${STATUS_CODES[this.#status]}\r\n${this.#fields}${dateField()}${this.#closes ? '' : this.#keptAlive}`
+  }
+
+  #stream(source: Readable): void {
+    const connection = this.#connection
+    const { socket } = connection
+    let hasBegun = false
+    const resume = (): void => void source.resume()
+    const destroy = (): void => void source.destroy()
+    if (source.destroyed || socket.destroyed) {
+      source.destroy()
+      socket.destroy()
+      return
+    }
+    socket.on('drain', resume).on('close', destroy)
+    source.on('data', (chunk: Buffer) => {
+      const head = hasBegun ? '' : `${this.#head()}Transfer-Encoding: chunked\r\n\r\n`
+      hasBegun = true
+      // The end of the answer mostly comes in this turn: one write for both saves a tenth.
+      if (socket.writableCorked === 0) {
+        socket.cork()
+        setImmediate(() => socket.uncork())
+      }
+      if (!connection.write(`${head}${chunk.length.toString(16)}\r\n${chunk}\r\n`)) source.pause()
+    })
+    source.on('close', () => {
+      socket.off('drain', resume).off('close', destroy)
+      if (!source.readableEnded) return void socket.destroy()
+      connection.write(hasBegun ? '0\r\n\r\n' : `${this.#head()}Content-Length: 0\r\n\r\n`)
+      socket.uncork()
+      connection.answered(this.#closes)
+    })
+  }
+}
+
+let date = { second: 0, field: '' }
+
+/** Made once a second. */
+function dateField(): string {
+  const second = Math.floor(Date.now() / 1_000)
+  if (second !== date.second) date = { second, field: `Date: ${new Date(second * 1_000).toUTCString()}\r\n` }
+  return date.field
+}

@@ -1,0 +1,145 @@
+/**
+ * Routes for whoever operates the node: dead letters, blocked keys, status.
+ *
+ *   await fastify.register(adminRoutes, { link, prefix: '/admin' })
+ *
+ *   GET  /admin/status
+ *   GET  /admin/doctor                              what is wrong now, cause first; 200 also then
+ *   GET  /admin/dead-letters?after=0&limit=100
+ *   GET  /admin/dead-letters/:position
+ *   POST /admin/dead-letters/:position/redrive      drops it, and says so, when its id was used again
+ *   POST /admin/dead-letters/:position/drop
+ *   POST /admin/dead-letters/redrive                many at once: redrive-route.ts
+ *   GET  /admin/dead-events?after=0&limit=100       events that were set aside
+ *   POST /admin/dead-events/:position/redrive
+ *   POST /admin/dead-events/:position/drop
+ *   GET  /admin/blocked-keys
+ *   GET  /admin/nodes
+ *   POST /admin/nodes/:name/drain
+ *   POST /admin/nodes/:name/resume
+ *
+ * `admin/access-control.ts` says who is let in.
+ */
+import { maxHeaderSize, type Server } from 'node:http'
+import type { FastifyPluginAsync } from 'fastify'
+import { guard, type GuardOptions } from '../../admin/access-control.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { shared } from '../../std/async/single-flight.ts'
+import type { DeadLetter } from '../../home/contract.ts'
+import type { Link } from '../../link/contract.ts'
+import { diagnose } from '../../link/diagnosis.ts'
+import { passOn } from '../../link/forward.ts'
+import { asHeadraceError, reported, sendProblem } from './problem-document.ts'
+import { redriveRoute } from './redrive-route.ts'
+
+export interface AdminOptions extends GuardOptions {
+  readonly link: Link
+  /** Inside the server of a user: the prefix of the app's routes there. By it a balancer knows which nodes serve the same. */
+  readonly pluginPrefix?: string
+  /** The server of the callers, whose limit of header fields a balancer must let through. Default: the one that has these routes. */
+  readonly callers?: Server | undefined
+}
+
+/** Dead letters in one answer. */
+const listMax = 1_000
+
+/** Throws 'option-invalid' for a token that is too short. */
+export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { link, pluginPrefix, callers = fastify.server, token }) => {
+  fastify.addHook('onRequest', async (_request, reply) => void reply.header('cache-control', 'no-store'))
+  guard(fastify, { token })
+  fastify.setErrorHandler((error, _request, reply) =>
+    sendProblem(reply, reported(asHeadraceError(error), fastify.log, 'an admin request failed')),
+  )
+
+  fastify.get('/status', async () => {
+    const [{ name, dataDir }, status] = await Promise.all([link.describe(), link.operations.status()])
+    // `queued` and `queuedBytes` are the deprecated names.
+    const counts = { ...status.counts, queued: status.counts.waiting, queuedBytes: status.counts.waitingBytes }
+    return { app: name, pid: process.pid, node: process.version, dataDir, ...status, counts }
+  })
+  const report = shared(() => diagnose(passOn(() => link).operations))
+  fastify.get('/doctor', () => report())
+  fastify.get<{ Querystring: Record<string, unknown> }>('/dead-letters', async ({ query }) => {
+    const page = pageOf(query)
+    const bound =
+      query['bytes'] === undefined ? null : { bytesMax: Math.max(1, wholeNumber('bytes', query['bytes'], Number.MAX_SAFE_INTEGER)) }
+    const found = await link.operations.deadLetters({ ...page, ...bound })
+    // The owner does not tell whether bytes have ended the page.
+    return { deadLetters: found.map(letterDocument), more: bound === null ? found.length === page.limit : found.length > 0 }
+  })
+  fastify.get<{ Params: { position: string } }>('/dead-letters/:position', async ({ params }) =>
+    letterDocument(await link.operations.deadLetter(positionOf(params))),
+  )
+  fastify.post<{ Params: { position: string } }>('/dead-letters/:position/redrive', async ({ params }) => {
+    const position = positionOf(params)
+    const known = await link.operations.redrive(position)
+    return known === undefined ? { position, done: 'redrive' } : { position, done: 'drop', message: usedAgain[known] }
+  })
+  fastify.post<{ Params: { position: string } }>('/dead-letters/:position/drop', async ({ params }) => {
+    const position = positionOf(params)
+    await link.operations.drop(position)
+    return { position, done: 'drop' }
+  })
+  fastify.register(redriveRoute, { link })
+  const events = passOn(() => link).operations
+  fastify.get<{ Querystring: Record<string, unknown> }>('/dead-events', async ({ query }) => {
+    const page = pageOf(query)
+    const deadEvents = await events.deadEvents(page)
+    return { deadEvents, more: deadEvents.length === page.limit }
+  })
+  for (const done of ['redrive', 'drop'] as const) {
+    fastify.post<{ Params: { position: string } }>(`/dead-events/:position/${done}`, async ({ params }) => {
+      const position = positionOf(params)
+      await events[`${done}Event`](position)
+      return { position, done }
+    })
+  }
+  fastify.get('/blocked-keys', async () => ({ blockedKeys: await link.operations.blockedKeys() }))
+  const headerBytesMax = (callers as { readonly maxHeaderSize?: number }).maxHeaderSize || maxHeaderSize
+  fastify.get('/nodes', async () => ({ nodes: await link.operations.nodes(), pluginPrefix, headerBytesMax }))
+  for (const done of ['drain', 'resume'] as const) {
+    fastify.post<{ Params: { name: string } }>(`/nodes/:name/${done}`, async ({ params: { name } }) => {
+      await link.operations.drain(name, done === 'drain')
+      return { node: name, done }
+    })
+  }
+}
+
+/** Why a dead letter was dropped that was to be tried again. */
+const usedAgain = {
+  decided:
+    'A command with the same id was resent and already has an outcome. An id is applied only once, so the dead letter was dropped instead of redriven.',
+  waiting:
+    'A command with the same id was resent and is still queued. An id is applied only once, so the dead letter was dropped instead of redriven.',
+}
+
+/** A dead letter as operators get it: under the id that its caller knows, with caller and input as JSON. */
+export interface LetterDocument extends Omit<DeadLetter, 'caller' | 'input'> {
+  /** Null when the app was told of none. */
+  readonly caller: unknown
+  readonly input: unknown
+}
+
+export function letterDocument(letter: DeadLetter): LetterDocument {
+  // In home an id is unique over all commands and tenants: command/tenant/id.
+  const id = letter.id.slice(letter.command.length + letter.tenant.length + 2)
+  const caller: unknown = letter.caller === '' ? null : JSON.parse(letter.caller)
+  return { ...letter, id, caller, input: JSON.parse(letter.input) as unknown }
+}
+
+function pageOf(query: Readonly<Record<string, unknown>>): { readonly after: number; readonly limit: number } {
+  return {
+    after: wholeNumber('after', query['after'] ?? '0', Number.MAX_SAFE_INTEGER),
+    limit: wholeNumber('limit', query['limit'] ?? '100', listMax),
+  }
+}
+
+function positionOf({ position }: { readonly position: string }): number {
+  return wholeNumber('position', position, Number.MAX_SAFE_INTEGER)
+}
+
+function wholeNumber(name: string, text: unknown, max: number): number {
+  const value = typeof text === 'string' && /^\d{1,16}$/.test(text) ? Number(text) : Number.NaN
+  if (!(value <= max)) throw new HeadraceError('parameter-invalid', `${name} must be a whole number up to ${max}.`)
+  return value
+}

@@ -1,0 +1,56 @@
+/** GET /livez, /readyz and /metrics: what an orchestrator, a balancer and Prometheus ask. */
+import type { FastifyReply, FastifyRequest } from 'fastify'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Readiness } from '../../link/contract.ts'
+import { jsonMediaType } from './responses.ts'
+import type { Edge } from '../edge.ts'
+import { asHeadraceError, problemOf, sendProblem } from './problem-document.ts'
+
+/** Alive as long as the event loop turns, unless only a restart can bring the app back. Nothing is asked, so that a slow disk never restarts the process. */
+export function getLivez(edge: Edge) {
+  return (_request: FastifyRequest, reply: FastifyReply): void => {
+    reply.header('cache-control', 'no-store')
+    if (edge.hasFailed)
+      sendProblem(reply, { ...problemOf(new HeadraceError('not-ready')), detail: 'The app has failed. Restart the server.' })
+    else reply.header('content-type', jsonMediaType).send('{"status":"alive"}')
+  }
+}
+
+/** Ready while a write would go through; else 503 with the reason. */
+export function getReadyz(edge: Edge) {
+  return async (_request: FastifyRequest, reply: FastifyReply): Promise<unknown> => {
+    reply.header('cache-control', 'no-store')
+    const error = await whyNotReady(edge)
+    // Here the reason is told, which may name databases and files: callers of other routes are only told to wait.
+    if (error !== null) return sendProblem(reply, { ...problemOf(error), detail: error.message })
+    reply.header('content-type', jsonMediaType)
+    return '{"status":"ready"}'
+  }
+}
+
+/** Throws what is no state of the app. */
+async function whyNotReady(edge: Edge): Promise<HeadraceError | null> {
+  if (edge.leaving) return new HeadraceError('stopping')
+  try {
+    const status = await edge.readiness.now()
+    if (status.state !== 'ready' || status.reason !== null) return notReady(status)
+    return edge.started ? null : new HeadraceError('not-ready', 'The app is starting.')
+  } catch (cause) {
+    const error = asHeadraceError(cause)
+    if (error.code === 'not-ready' || error.code === 'stopping') return error
+    throw error
+  }
+}
+
+function notReady(status: Readiness): HeadraceError {
+  const code = status.state === 'stopping' || status.state === 'stopped' ? 'stopping' : 'not-ready'
+  return new HeadraceError(code, status.reason ?? `The app is ${status.state}.`)
+}
+
+export function getMetrics(edge: Edge) {
+  return async (_request: FastifyRequest, reply: FastifyReply): Promise<string> => {
+    const { type, text } = await edge.metrics()
+    reply.header('content-type', type).header('cache-control', 'no-store')
+    return text
+  }
+}

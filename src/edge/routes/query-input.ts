@@ -1,0 +1,64 @@
+/**
+ * The input of a query, from the parameters of its address. A parameter is a text, and
+ * a repeated one a list of texts. Three parameters are no fields, and say more:
+ *
+ * - `$json=a,b`: the values of these are JSON. One that is missing is null. A text that is no JSON stands as it is.
+ * - `$list=a,b`: these are lists, also with one value or none.
+ * - `$input=…`: as JSON what cannot be parameters: an input that is no object, or the fields with odd names.
+ *
+ * No value stands in the address twice, or elsewhere than under its name, so a hook or proxy
+ * that checks a parameter has checked what the query gets. JSON is held to the rules of a body (`std/json/json-body.ts`).
+ */
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { jsonText } from '../../std/json/json-limits.ts'
+import { isBareText, isFitName } from '../../std/net/query-parameter-text.ts'
+import { parseBody } from '../../std/json/json-body.ts'
+
+type Parameters = Readonly<Record<string, unknown>>
+
+const invalid = (message: string): HeadraceError => new HeadraceError('parameter-invalid', message)
+
+/** The input as JSON text. Throws 'parameter-invalid', 'body-not-json', 'body-too-deep' and 'body-forbidden-key'. */
+export function queryInput(parameters: Parameters, depthMax: number): string {
+  if (Object.hasOwn(parameters, '__proto__')) throw invalid('A parameter cannot be named __proto__.')
+  if (parameters['$json'] === undefined && parameters['$list'] === undefined && parameters['$input'] === undefined)
+    return JSON.stringify(parameters)
+  const parsed = (name: string, text: unknown): unknown => {
+    if (typeof text !== 'string') throw invalid(`The parameter ${name} must be sent once, as JSON.`)
+    return parseBody(Buffer.from(text), depthMax, { name: `The parameter ${name}` })
+  }
+  const { $json, $list, $input, ...rest } = parameters
+  const fields = new Map(Object.entries(rest))
+  const more = $input === undefined ? {} : parsed('$input', $input)
+  if (typeof more !== 'object' || more === null || Array.isArray(more)) {
+    if (Object.keys(parameters).length > 1) throw invalid('$input is the whole input: send no other parameter with it.')
+    return jsonText(more)
+  }
+  for (const name of namesIn('$list', $list)) fields.set(name, [fields.get(name) ?? []].flat())
+  const member = (name: string, text: unknown): unknown => {
+    if (isBareText(text)) return text
+    const value = parsed(name, text)
+    if (isBareText(value)) throw invalid(`Send the value of the parameter ${name} without quotation marks.`)
+    return value
+  }
+  for (const name of namesIn('$json', $json)) {
+    const given = fields.get(name) ?? 'null'
+    fields.set(name, Array.isArray(given) ? given.map((each) => member(name, each)) : member(name, given))
+  }
+  for (const [name, value] of Object.entries(more)) {
+    if (isFitName(name) || fields.has(name))
+      throw invalid(`$input cannot contain the field ${JSON.stringify(name.slice(0, 64))}: send it as a parameter of that name.`)
+    fields.set(name, value)
+  }
+  const text = jsonText(Object.fromEntries(fields))
+  // The whole is deeper than its parts, and the name of a field may be a forbidden key.
+  parsed('$json', text)
+  return text
+}
+
+function namesIn(parameter: string, given: unknown): ReadonlySet<string> {
+  const texts = [given ?? []].flat()
+  const names = texts.flatMap((text) => (typeof text === 'string' ? text.split(',') : ['']))
+  if (names.includes('')) throw invalid(`${parameter} takes the names of parameters, such as ${parameter}=page,ids.`)
+  return new Set(names)
+}

@@ -1,0 +1,56 @@
+import { afterEach, beforeEach, expect, test, vi } from 'vitest'
+import type { Link, Readiness } from '../../link/contract.ts'
+import { deferred } from '../../std/async/deferred.ts'
+import { OwnerReadiness } from './readiness.ts'
+
+beforeEach(() => void vi.useFakeTimers())
+afterEach(() => void vi.useRealTimers())
+
+const ready: Readiness = { state: 'ready', reason: null }
+
+/** An owner in another process, which has answered and hangs from now on. */
+async function hanging(timeoutMs: number) {
+  let disk = Promise.resolve()
+  const link = { operations: { readiness: () => disk.then(() => ready) } } as Link
+  const readiness = new OwnerReadiness(link, true, timeoutMs)
+  await readiness.now()
+  const back = deferred<void>()
+  disk = back.promise
+  /** What a check hears within so many milliseconds. */
+  const check = async (ms: number): Promise<unknown> => {
+    let heard: unknown = 'nothing'
+    readiness.now().then(
+      (answer) => (heard = answer),
+      ({ message }: Error) => (heard = message),
+    )
+    await vi.advanceTimersByTimeAsync(ms)
+    return heard
+  }
+  return { readiness, back, check }
+}
+
+test('the last answer of an owner stands for two seconds, and no check waits for long', async () => {
+  const { readiness, check } = await hanging(1_000)
+  for (let time = 0; time < 4; time++) expect(await check(520)).toEqual(ready)
+  expect(readiness.wasReady).toBe(true)
+})
+
+test('the first check after three seconds hears at once that it hangs, and the next one that it is back', async () => {
+  const { readiness, back, check } = await hanging(1_000)
+  await vi.advanceTimersByTimeAsync(3_000)
+  expect(await check(0)).toContain('The owner does not respond')
+  expect(readiness.wasReady).toBe(false)
+  back.resolve()
+  await vi.advanceTimersByTimeAsync(0)
+  expect(await check(0)).toEqual(ready)
+  readiness.close()
+  expect(vi.getTimerCount()).toBe(0)
+})
+
+test('a longer statusTimeoutMs lets an owner be silent for longer', async () => {
+  const { check } = await hanging(10_000)
+  await vi.advanceTimersByTimeAsync(8_000)
+  expect(await check(520)).toEqual(ready)
+  await vi.advanceTimersByTimeAsync(2_500)
+  expect(await check(0)).toContain('The owner does not respond')
+})

@@ -1,0 +1,62 @@
+/** Where the SQLite files of an app are, and which of them is home. */
+import { join, resolve } from 'node:path'
+import type { DatabaseHandle } from '../databases/contract.ts'
+import type { ParticipantHandle } from '../databases/participant-contract.ts'
+import type { SqliteOptions } from '../databases/sqlite/database.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { freeName, type HomeOptions } from './contract.ts'
+import type { FileOptions } from './sqlite/integrity-check.ts'
+
+type Where = Pick<HomeOptions, 'home' | 'databases' | 'dataDir'>
+
+/** Home of an app when none of its databases is. */
+export const ownFile = 'home.sqlite'
+
+export function isOnServer(handle: DatabaseHandle): handle is ParticipantHandle {
+  return 'connect' in handle && (handle as ParticipantHandle).embedded !== true
+}
+
+export function serverNamesOf({ databases }: Pick<Where, 'databases'>): string[] {
+  return databases.filter(isOnServer).map(({ name }) => name)
+}
+
+/** The database on a server that is home; undefined for a home in a file. */
+export function homeServerOf({ home, databases }: Omit<Where, 'dataDir'>): ParticipantHandle | undefined {
+  return databases.filter(isOnServer).find(({ name }) => name === home)
+}
+
+export function fileOf(handle: DatabaseHandle, dataDir: string): FileOptions {
+  const { file, schema } = handle.options as SqliteOptions
+  return {
+    name: handle.name,
+    path: file === undefined ? join(resolve(dataDir), `${handle.name}.sqlite`) : resolve(file),
+    schema: schema ?? null,
+  }
+}
+
+export function filesOf({ databases, dataDir }: Omit<Where, 'home'>): FileOptions[] {
+  return databases.filter((handle) => !isOnServer(handle)).map((handle) => fileOf(handle, dataDir))
+}
+
+/** The file that is home of an app. */
+export function homeFileOf(where: Where): FileOptions {
+  const { home, databases, dataDir } = where
+  if (home === null) return { name: freeName(databases.map(({ name }) => name)), path: resolve(dataDir, ownFile), schema: null }
+  const file = filesOf(where).find(({ name }) => name === home)
+  if (file !== undefined) return file
+  throw new HeadraceError('app-invalid', `The home of the app must be one of its SQLite databases, and '${home}' is not one of them.`)
+}
+
+/** Home, and the files beside it. Throws 'app-invalid' when two of them are one. */
+export function appFilesOf(where: Where): { readonly home: FileOptions; readonly others: FileOptions[] } {
+  const home = homeFileOf(where)
+  const others = filesOf(where).filter(({ name }) => name !== where.home)
+  const names = new Map<string, string>()
+  for (const { name, path } of [home, ...others]) {
+    const other = names.get(path)
+    if (other !== undefined)
+      throw new HeadraceError('app-invalid', `SQLite '${name}' and '${other}' use the same file: ${path}. Give each a file of its own.`)
+    names.set(path, name)
+  }
+  return { home, others }
+}

@@ -1,0 +1,14 @@
+import { execFileSync } from 'node:child_process'
+import { expect, test } from 'vitest'
+
+// In a process of its own: in this one, other tests may listen.
+test.each([
+  ['nobody', '', 'HEADRACE_LOST_BATCHES gone'],
+  ['a log', "(await import('node:diagnostics_channel')).subscribe('headrace:notice', ({ level }) => console.log(level))", 'error'],
+])('a loss is told once when %s listens', (_, listen, told) => {
+  const program = `const { tellLoss } = await import('${new URL('../../dist/home/lost-batch-warning.js', import.meta.url)}');
+    process.on('warning', ({ code, message }) => console.log(code, message));
+    ${listen};
+    tellLoss('shop', 'gone', {})`
+  expect(execFileSync(process.execPath, ['--no-warnings', '--input-type=module', '-e', program], { encoding: 'utf8' })).toBe(`${told}\n`)
+})

@@ -1,0 +1,61 @@
+/** All that a home promises, where PostgreSQL is not as usual: behind PgBouncer in transaction mode, with serializable transactions, or silent. */
+import { afterAll, describe, expect, it, onTestFinished } from 'vitest'
+import { because } from '../../../test/crash/disk.ts'
+import { sampledSuite } from '../../../test/support/sampled-suite.ts'
+import { serverMissing, startPgbouncer, type Server } from '../../dev-servers/test-support/servers.ts'
+import { TcpProxy } from '../../testing/tcp-proxy.ts'
+import { homeConformance } from '../test-support/conformance.ts'
+import { codeOf } from '../../testing/assertions.ts'
+import { newStore, store } from './test-support/homes.ts'
+
+const withoutPostgres = serverMissing('postgres')
+const missing = withoutPostgres ?? serverMissing('pgbouncer')
+
+describe.skipIf(missing !== null)(`behind PgBouncer${because(missing)}`, { timeout: 120_000 }, () => {
+  const poolers: Server[] = []
+  afterAll(async () => {
+    for (const pooler of poolers) await pooler.stop()
+  })
+  sampledSuite(8, (runner) =>
+    homeConformance(runner, 'PgBouncer', {
+      databases: ['left'],
+      async create() {
+        const at = await newStore()
+        const pooler = await startPgbouncer({ postgresUrl: at.url, sessionsMax: 4 })
+        poolers.push(pooler)
+        return { ...at, open: (options) => at.openWith({ ...options }, { url: pooler.url }) }
+      },
+    }),
+  )
+})
+
+describe.skipIf(withoutPostgres !== null)(`with serializable transactions${because(withoutPostgres)}`, () => {
+  sampledSuite(8, (runner) =>
+    homeConformance(runner, 'serializable', {
+      databases: ['left'],
+      async create() {
+        const at = await newStore()
+        return { ...at, open: (options) => at.openWith({ ...options }, { isolation: 'serializable' }) }
+      },
+    }),
+  )
+})
+
+describe.skipIf(withoutPostgres !== null)(`a server that falls silent${because(withoutPostgres)}`, () => {
+  it('while it is counted what waits holds the start no longer than at any other step', { timeout: 30_000 }, async () => {
+    const at = await store()
+    await (await at.open()).close()
+    await at.sql(`alter table headrace.headrace_event set schema public; alter table headrace_event rename to slow;
+      create view headrace.headrace_event as select * from slow where pg_sleep(20) is not null;
+      insert into slow values (1, '{}')`)
+    const url = new URL(at.url)
+    const proxy = await TcpProxy.to(Number(url.port))
+    onTestFinished(() => proxy.close())
+    url.port = String(proxy.port)
+    const start = codeOf(at.openWith({ databaseWaitMs: 0 }, { url: url.href, connectTimeoutMs: 1_500 }))
+    const sleeping = "select from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'"
+    await expect.poll(() => at.sql(sleeping), { timeout: 15_000 }).toHaveLength(1)
+    proxy.hold()
+    expect(await start).toBe('engine-unavailable')
+  })
+})

@@ -1,0 +1,90 @@
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { listen } from '../../std/diagnostics.ts'
+import type { Census } from '../cluster-contract.ts'
+import { Losses } from './lost-batches.ts'
+import { ownerAfter } from './cluster-statements.ts'
+
+const census = (server: string, batch: number): Census => ({ server, batch, ownership: null, secret: '', nodes: [] })
+
+/** As home is after it was taken on each of these servers, at that batch. */
+function takenOn(servers: Record<string, number>): Census['ownership'] {
+  let ownership: Census['ownership'] = null
+  for (const [server, batch] of Object.entries(servers)) {
+    const owner: string = ownerAfter({ ...census(server, batch), ownership }, 'opening')
+    ownership = { node: 'b', owner, epoch: 2, reign: '', closed: false, successor: null, ended: false, silentMs: 0 }
+  }
+  return ownership
+}
+
+function watched() {
+  const named: Record<string, unknown>[] = []
+  onTestFinished(listen('headrace:notice', ({ message, details }) => void named.push({ message, ...details })))
+  return { losses: new Losses({ app: 'shop', database: 'stock' }, undefined), named }
+}
+
+it('names the batches that the old server took while home was asked', () => {
+  const { losses, named } = watched()
+  losses.asks()(census('old', 100))
+  const hear = losses.asks()
+  losses.committed(150)
+  hear(census('new', 80))
+  expect(named).toMatchObject([{ lostFrom: 81, lostTo: 150 }])
+})
+
+it('names them too when only they are lost, and the next owner gives their numbers again', () => {
+  const { losses, named } = watched()
+  losses.asks()(census('old', 100))
+  const hear = losses.asks()
+  losses.committed(150)
+  hear(census('new', 120))
+  losses.asks()({ ...census('new', 160), ownership: takenOn({ new: 120 }) })
+  expect(named).toMatchObject([{ lostFrom: 121, lostTo: 150 }])
+})
+
+it('names nothing when a restarted server takes batches while home is asked', () => {
+  const { losses, named } = watched()
+  losses.asks()(census('old', 100))
+  for (const batch of [100, 110, 120]) {
+    const hear = losses.asks()
+    losses.committed(batch + 10)
+    hear(census('restarted', batch))
+  }
+  losses.asks()({ ...census('restarted', 140), ownership: takenOn({ restarted: 130 }) })
+  expect(named).toEqual([])
+})
+
+it('says between which times the lost batches were committed, as far as it remembers', () => {
+  vi.useFakeTimers({ toFake: ['Date'] })
+  onTestFinished(() => void vi.useRealTimers())
+  const at = (second: number): string => new Date(second * 1_000).toISOString()
+  const { losses, named } = watched()
+  for (let second = 1; second <= 9; second++) {
+    vi.setSystemTime(at(second))
+    losses.asks()(census('old', second * 10))
+  }
+  vi.setSystemTime(at(60))
+  losses.asks()(census('new', 45))
+  losses.asks()(census('third', 5))
+  expect(named).toMatchObject([
+    { lostFrom: 46, lostAfter: at(4), lostUntil: at(9), message: expect.stringContaining(`between ${at(4)} and ${at(9)}`) as string },
+    { lostFrom: 6, lostAfter: null, lostUntil: at(60), message: expect.stringContaining(`until ${at(60)}`) as string },
+  ])
+})
+
+it.each<[string, Record<string, number>, object[]]>([
+  ['kept its owner', { old: 5, new: 80 }, [{ lostFrom: 81, lostTo: 110 }]],
+  ['got another owner', { old: 5, new: 80, restarted: 130 }, [{ lostFrom: 81, lostTo: 110 }]],
+  ['lost nothing', { old: 5, new: 110, restarted: 130 }, []],
+])('names what a failover has lost, if any, when it returns after a restart of the new server that %s', (_, servers, lost) => {
+  const { losses, named } = watched()
+  losses.asks()({ ...census('old', 110), ownership: takenOn({ first: 0, old: 5 }) })
+  losses.asks()({ ...census('restarted', 200), ownership: takenOn({ first: 0, ...servers }) })
+  expect(named).toMatchObject(lost)
+})
+
+it('takes no earlier opening of home for a loss', () => {
+  const { losses, named } = watched()
+  const ownership = takenOn({ first: 0, second: 5 })
+  for (const server of ['third', 'fourth', 'fifth']) losses.asks()({ ...census(server, 110), ownership })
+  expect(named).toEqual([])
+})

@@ -1,0 +1,85 @@
+/** Homes on databases of PostgreSQL, for the tests of this folder. */
+import pg from 'pg'
+import { onTestFinished } from 'vitest'
+import { newDatabase } from '../../../../test/support/shared-servers.ts'
+import type { Row } from '../../../databases/contract.ts'
+import { postgres } from '../../../databases/postgres/database.ts'
+import type { PostgresOptions } from '../../../databases/postgres/options.ts'
+import { TcpProxy } from '../../../testing/tcp-proxy.ts'
+import type { Home, HomeOptions } from '../../contract.ts'
+import type { HomeStore } from '../../test-support/harness.ts'
+import { openHome } from '../../open.ts'
+import { openReaders } from '../../readers.ts'
+
+const schema = `
+  create table if not exists item (id text primary key not null, n bigint not null, note text);
+  create table if not exists pair (a text, b bigint, n bigint not null, primary key (a, b));`
+
+export interface DatabaseStore extends HomeStore {
+  readonly url: string
+  /** Opens home as `open` does, with any option changed. */
+  openWith(options: Partial<HomeOptions>, of?: PostgresOptions): Promise<Home>
+  /** Runs SQL past Headrace. */
+  sql(text: string): Promise<Row[]>
+}
+
+/** An empty home in a database of its own. `through`: the url that homes connect by, such as that of a pooler. */
+export async function newStore(url?: string, through?: (url: string) => string): Promise<DatabaseStore> {
+  const direct = url ?? (await newDatabase('postgres'))
+  const admin = new pg.Pool({ connectionString: direct, max: 1 })
+  const participant = await postgres('left', { url: direct, schema }).connect()
+  await participant.migrate()
+  await participant.close()
+  const optionsOf = (options: PostgresOptions): HomeOptions => ({
+    app: 'unit',
+    dataDir: '/nowhere',
+    databases: [postgres('left', { url: through?.(direct) ?? direct, schema, ...options })],
+    home: 'left',
+    databaseWaitMs: 60_000,
+    statementTimeoutMs: 30_000,
+    outcomeRetentionMs: 86_400_000,
+    queue: { name: null, leave: false },
+  })
+  return {
+    url: direct,
+    open: (options = {}) => openHome({ ...optionsOf({}), ...options }),
+    openWith: (options, of = {}) => openHome({ ...optionsOf(of), ...options }),
+    async items(name) {
+      const readers = await openReaders(optionsOf({}))
+      try {
+        return await readers.database(name).sql`select * from item order by id`
+      } finally {
+        await readers.close()
+      }
+    },
+    sql: async (text) => (await admin.query(text)).rows as Row[],
+    remove: () => admin.end(),
+  }
+}
+
+/** An empty home that goes with its test. */
+export async function store(): Promise<DatabaseStore> {
+  const made = await newStore()
+  onTestFinished(() => made.remove())
+  return made
+}
+
+/** Closes home after the test. */
+export async function opened(home: Promise<Home>): Promise<Home> {
+  const now = await home
+  onTestFinished(() => now.close().catch(() => undefined))
+  return now
+}
+
+/** Home through a network that can break. */
+export async function behindProxy(
+  at: DatabaseStore,
+  options: Partial<HomeOptions> = {},
+  of: PostgresOptions = {},
+): Promise<{ readonly proxy: TcpProxy; readonly home: Home }> {
+  const proxy = await TcpProxy.to(Number(new URL(at.url).port))
+  onTestFinished(() => proxy.close())
+  const url = new URL(at.url)
+  url.port = String(proxy.port)
+  return { proxy, home: await opened(at.openWith(options, { ...of, url: url.href })) }
+}

@@ -1,0 +1,327 @@
+/** A server beside home that loses batches: what the log names. The server is in memory; lost-batches.long.test.ts has a real failover. */
+import { afterEach, beforeEach, expect, test } from 'vitest'
+import { heard } from '../../../test/support/apps.ts'
+import { cleanUp, commit, crash, newFolder, opened, Remote } from '../../../test/support/server-homes.ts'
+import { useSteppedClock } from '../../../test/support/stepped-clock.ts'
+import type { Exchange } from '../../databases/sql/system-tables.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { BatchNotes, pageMax } from './batch-watermarks.ts'
+import type { DecidingHome, Home } from '../contract.ts'
+import { spareNotedMarkers } from './lost-batches.ts'
+import { deploymentOf } from './recovery.ts'
+import { recordOf } from '../test-support/harness.ts'
+
+beforeEach(() => useSteppedClock(20))
+afterEach(cleanUp)
+
+const soon = { interval: 5 }
+
+function site() {
+  let looks = 0
+  const hooks = { beforeExchange: (_drops: readonly string[]): void => {} }
+  const remote: Remote = new Remote('a', (participant) => {
+    const forget = participant.forget.bind(participant)
+    return Object.assign(participant, {
+      async marked(gids: readonly string[]) {
+        looks += 1
+        // It fails for a client that is dead.
+        await participant.marker('none')
+        return gids.filter((gid) => markers.get(gid) === 'committed')
+      },
+      async exchange({ needs, adds, drops }: Exchange) {
+        hooks.beforeExchange(drops)
+        await forget([])
+        if (!needs.every((gid) => markers.get(gid) === 'committed' || decisions.has(gid))) return false
+        if (adds !== null) decisions.set(adds.gid, adds)
+        await forget(drops)
+        return true
+      },
+    })
+  })
+  const { markers, decisions, prepared } = remote.store
+  const notices = heard('headrace:notice')
+  let number = 0
+  return {
+    remote,
+    markers,
+    hooks,
+    async write(home: Home, batches: number): Promise<number> {
+      let version = 0
+      for (let each = 0; each < batches; each++) ({ version } = await commit(home, [remote], ++number))
+      return version
+    },
+    open: async (dataDir: string) => (await opened({ dataDir, remotes: [remote] })) as DecidingHome,
+    named: () => notices.filter(({ level }) => level === 'error').map(({ message, details }) => ({ message, ...details })),
+    dropped: () => expect.poll(() => markers.size, soon).toBe(0),
+    looked: (times = 1) => {
+      const before = looks
+      return expect.poll(() => looks, soon).toBeGreaterThanOrEqual(before + times)
+    },
+    /** Returns what puts Headrace's tables back as they are now. */
+    standby(): () => void {
+      const copies = [markers, decisions, prepared].map((table: Map<string, unknown>) => ({ table, rows: [...table] }))
+      return () => {
+        for (const { table, rows } of copies) {
+          table.clear()
+          for (const [gid, row] of rows) table.set(gid, row)
+        }
+        for (const { session } of prepared.values()) session.state = 'prepared'
+      }
+    },
+  }
+}
+
+/** With a home whose first batches are on a standby. */
+async function withStandby() {
+  const made = site()
+  const dataDir = newFolder()
+  const home = await made.open(dataDir)
+  const kept = await made.write(home, 2)
+  await made.dropped()
+  return { ...made, dataDir, home, kept, failOver: made.standby() }
+}
+
+test('nothing is named while the server has all, and one row stays on each side through stops and kills', async () => {
+  const { remote, write, open, named, dropped } = site()
+  let dataDir = newFolder()
+  for (const end of ['stop', 'kill', 'stop']) {
+    const home = await open(dataDir)
+    await write(home, 3)
+    if (end === 'stop') await home.close()
+    else dataDir = crash(dataDir, [remote])
+  }
+  await dropped()
+  expect(await (await open(dataDir)).decisions.decisions('note_', 10)).toHaveLength(1)
+  expect([...remote.store.decisions.keys()].filter((gid) => gid.startsWith('watermark_'))).toHaveLength(1)
+  expect(named()).toEqual([])
+})
+
+test.each(['stopped', 'killed'])('lost batches are named once, although later ones are there, and the app is %s at once', async (end) => {
+  const { remote, write, open, named, dropped, home, dataDir, kept, failOver } = await withStandby()
+  await write(home, 3)
+  await dropped()
+  const last = await write(home, 2)
+  failOver()
+  await write(home, 2)
+  if (end === 'stopped') await home.close()
+  const next = await open(end === 'stopped' ? dataDir : crash(dataDir, [remote]))
+  await write(next, 1)
+  await next.close()
+  expect(named()).toMatchObject([{ database: 'a', lostFrom: kept + 1, lostTo: last, lostAfter: expect.any(String) }])
+})
+
+test.each(['in peace', 'without its server', 'by a kill'])(
+  'a loss is named by the next start, and by no later one, when the app has ended %s',
+  async (end) => {
+    const { remote, write, open, named, home, dataDir, kept, failOver } = await withStandby()
+    const last = await write(home, 3)
+    if (end === 'without its server') remote.kill()
+    if (end !== 'by a kill') await home.close()
+    const folder = crash(dataDir, [remote])
+    failOver()
+    for (let starts = 0; starts < 2; starts++) {
+      const next = await open(folder)
+      expect(named()).toMatchObject([{ lostFrom: kept + 1, lostTo: last }])
+      await next.close()
+    }
+  },
+)
+
+test('batches that a start has recovered are named when they are lost later', async () => {
+  const { remote, write, open, named, dropped, home, dataDir, kept, failOver } = await withStandby()
+  const last = await write(home, 3)
+  const next = await open(crash(dataDir, [remote]))
+  await dropped()
+  failOver()
+  await write(next, 1)
+  await expect.poll(named, soon).toMatchObject([{ lostFrom: kept + 1, lostTo: last }])
+})
+
+test('a failover between the look and the exchange hides nothing', async () => {
+  const { hooks, write, named, home, kept, failOver } = await withStandby()
+  const last = await write(home, 1)
+  hooks.beforeExchange = failOver
+  await expect.poll(named, soon).toMatchObject([{ lostFrom: kept + 1, lostTo: last }])
+})
+
+test('a loss is named once while the watermark cannot be moved', async () => {
+  const { hooks, write, named, looked, home, failOver } = await withStandby()
+  await write(home, 1)
+  failOver()
+  hooks.beforeExchange = () => {
+    throw new HeadraceError('disk-full')
+  }
+  await looked(5)
+  expect(named()).toHaveLength(1)
+})
+
+test('a standby that has every batch, and an old watermark, has lost nothing', async () => {
+  const { write, open, named, standby, home, dataDir } = await withStandby()
+  await write(home, 3)
+  const failOver = standby()
+  await home.close()
+  failOver()
+  await open(dataDir)
+  expect(named()).toEqual([])
+})
+
+test('a copy of home and a later one of the server match when no batch came between', async () => {
+  const { write, open, named, home, dataDir } = await withStandby()
+  await write(home, 3)
+  const copy = crash(dataDir, [])
+  await home.close()
+  await open(copy)
+  expect(named()).toEqual([])
+})
+
+test('a home that was restored alone is named as the one that has lost, and its next batches are watched', async () => {
+  const { write, open, named, standby, home, dataDir, kept } = await withStandby()
+  const backup = crash(dataDir, [])
+  const last = await write(home, 20)
+  await home.close()
+  const restored = await open(backup)
+  const lost = {
+    message: expect.stringMatching(/^Home has lost batches .* are resent, they are applied again/),
+    lostFrom: kept + 1,
+    lostTo: last,
+  }
+  expect(named()).toMatchObject([lost])
+  const failOver = standby()
+  const next = await write(restored, 1)
+  failOver()
+  await restored.close()
+  expect(named()).toMatchObject([lost, { message: expect.stringMatching(/^Database 'a'/), lostTo: next }])
+})
+
+test('a start on an old backup that writes nothing leaves no false alarm for the right home', async () => {
+  const { write, open, named, home, dataDir } = await withStandby()
+  const backup = crash(dataDir, [])
+  await write(home, 5)
+  await home.close()
+  await (await open(backup)).close()
+  // The backup may have drawn a higher epoch. A second start is above it.
+  await open(dataDir).catch(() => open(dataDir))
+  expect(named()).toMatchObject([{ message: expect.stringMatching(/^Home/) }])
+})
+
+test('a watermark from before the restore of home hides no later loss', async () => {
+  const { write, open, named, standby, dropped, home, dataDir } = await withStandby()
+  const backup = crash(dataDir, [])
+  await write(home, 20)
+  await home.close()
+  const failOver = standby()
+  const restored = await open(backup)
+  const last = await write(restored, 3)
+  await dropped()
+  failOver()
+  await write(restored, 1)
+  await restored.close()
+  expect(named()).toMatchObject([{}, { message: expect.stringMatching(/^Database 'a'/), lostTo: last }])
+})
+
+test('markers that cannot be dropped hold up no start, and go later', async () => {
+  const { hooks, markers, write, open, named, dropped, home, dataDir } = await withStandby()
+  hooks.beforeExchange = (drops) => {
+    if (drops.some((gid) => markers.has(gid))) throw new HeadraceError('sql-busy')
+  }
+  await write(home, 3)
+  await home.close()
+  await (await open(dataDir)).close()
+  hooks.beforeExchange = () => {}
+  await open(dataDir)
+  await dropped()
+  expect(named()).toEqual([])
+})
+
+test('an owner leaves the watermark alone when a copy of its home has taken the server', async () => {
+  const { remote, write, open, named, dropped, home, dataDir } = await withStandby()
+  const copy = crash(dataDir, [])
+  await write(home, 2)
+  await dropped()
+  await write(home, 1)
+  const next = await open(copy)
+  await write(next, 1)
+  await next.close()
+  const rows = [...remote.store.decisions.keys()]
+  await home.close()
+  expect([...remote.store.decisions.keys()]).toEqual(rows)
+  expect(named()).toMatchObject([{ message: expect.stringMatching(/^Home/) }])
+})
+
+test('a server that takes no writes may still catch up', async () => {
+  const { remote, write, named, standby, dropped, looked, home, failOver } = await withStandby()
+  await write(home, 2)
+  const catchUp = standby()
+  failOver()
+  remote.fault = (call) => (call === 'forget' ? 'refused' : null)
+  await looked(2)
+  catchUp()
+  remote.fault = () => null
+  await dropped()
+  expect(named()).toEqual([])
+})
+
+test('markers that were dropped, with an answer that was lost, are not missed', async () => {
+  const { remote, write, open, named, dropped } = site()
+  const home = await open(newFolder())
+  let failures = 1
+  remote.fault = (call, gid) => (call === 'forget' && gid !== '' && failures-- > 0 ? 'lost-after' : null)
+  await write(home, 3)
+  await dropped()
+  await home.close()
+  expect(failures).toBeLessThan(1)
+  expect(named()).toEqual([])
+})
+
+test('a batch between its two phases is named when the server loses it, and not before', async () => {
+  const { remote, write, open, named, dropped } = site()
+  const home = await open(newFolder())
+  const kept = await write(home, 1)
+  remote.fault = (call) => (call === 'commitPrepared' ? 'refused' : null)
+  const last = await write(home, 1)
+  await dropped()
+  expect(named()).toEqual([])
+  remote.store.prepared.clear()
+  remote.fault = () => null
+  await expect.poll(named, soon).toMatchObject([{ lostFrom: kept + 1, lostTo: last }])
+})
+
+test('a batch that a standby has only prepared is named when recovery has undone it', async () => {
+  const { remote, write, open, named, standby, home, dataDir, kept } = await withStandby()
+  let failOver = (): void => {}
+  remote.fault = (call) => {
+    if (call === 'commitPrepared') failOver = standby()
+    return null
+  }
+  const last = await write(home, 1)
+  await home.close()
+  failOver()
+  await open(dataDir)
+  expect(named()).toMatchObject([{ lostFrom: kept + 1, lostTo: last }])
+})
+
+test('markers that a person forgets while the app is down are dropped by the next start, and not missed', async () => {
+  const { remote, markers, write, open, named, dropped, home, dataDir } = await withStandby()
+  await write(home, 2)
+  remote.kill()
+  const [gids, participant] = [[...markers.keys()], await remote.handle.connect()]
+  spareNotedMarkers(participant, deploymentOf(home.identity), home.decisions)
+  await home.decisions.forget(gids)
+  await participant.forget(gids)
+  await open(crash(dataDir, [remote]))
+  await dropped()
+  expect(named()).toEqual([])
+})
+
+test('a loss is found behind more notes than are read at once', async () => {
+  const { markers, open, named } = site()
+  const dataDir = newFolder()
+  const home = await open(dataDir)
+  const notes = new BatchNotes('note', deploymentOf(home.identity), 'a')
+  const batches = Array.from({ length: pageMax + 5 }, (_, index) => ({ batch: index + 1, at: 0, gid: `g${index}`, epoch: 1 }))
+  for (const { gid } of batches.slice(0, -2)) markers.set(gid, 'committed')
+  await (await home.begin([], [])).commit(recordOf({ position: 1 }), () => batches.map((each) => notes.rowOf(each)))
+  await home.close()
+  await open(dataDir)
+  expect(named()).toMatchObject([{ lostFrom: pageMax + 4, lostTo: pageMax + 5 }])
+})

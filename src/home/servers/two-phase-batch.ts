@@ -1,0 +1,333 @@
+/**
+ * Databases on servers beside home: PostgreSQL, MySQL and MariaDB take part in
+ * the commit of home.
+ *
+ *   begin    home looks up the ids; a branch begins with the first call to its database.
+ *   commit 1 every branch that wrote is prepared, side by side
+ *          2 home commits its record, and the decision with it. This decides.
+ *          3 phase 2: every branch commits, side by side
+ *
+ * So a batch may change files and databases on servers, and is true in all of
+ * them or in none. What a crash leaves prepared is ended by the next start,
+ * before anything is taken, as home has decided (`src/transaction/`).
+ *
+ * What must hold:
+ * - a prepared branch is rolled back only when home can never decide to commit it;
+ * - while a database does not show what was decided for it, no batch begins on
+ *   it: a handler would decide by what is old;
+ * - a database that loses what it has committed is named in the log (lost-batches.ts);
+ * - a database that is away holds up no batch: `begin` says so at once (availability.ts);
+ * - no command is blamed for a database that does not answer: a statement that
+ *   ran out of time is the command's own only when the database answers others.
+ */
+import type { Database } from '../../databases/contract.ts'
+import type { Decision, PartitionEpoch, Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
+import { pause } from '../../std/async/backoff.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { isPassing } from '../../std/async/retry.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
+import { within } from '../../std/async/timeout.ts'
+import type { Coordinator } from '../../transaction/coordinator-contract.ts'
+import { createCoordinator } from '../../transaction/coordinator/coordinator.ts'
+import type { CommitReceipt, GlobalTransaction } from '../../transaction/global-transaction-contract.ts'
+import type { Batch, BatchRecord, Committed, DecidingBatch, DecidingHome, Home, HomeOptions } from '../contract.ts'
+import { awayRetryMs, Failures, homeClosed, isConflict, markedAway, orAway, rowWaitMs } from '../batch-failures.ts'
+import { Presence } from './availability.ts'
+import { ServerLosses } from './lost-batches.ts'
+import { deploymentOf, takeOver, untilItAnswers } from './recovery.ts'
+
+/** Longest time of a batch until it is decided; what ends it sooner are the bounds of its handlers and statements. */
+const batchTimeoutMs = 3_600_000
+/** Connections of each database beside that of the batch: phase 2 and recovery. */
+const connectionsBeside = 4
+/** How long a batch waits for phase 2; then its outcomes wait for it, and the next batch may begin on other databases. */
+const phase2WaitMs = 50
+/** A database whose phase 2 takes longer counts as away, though it answers, in milliseconds. */
+const phase2AwayMs = 1_000
+/** Longest wait for the databases to close, in milliseconds: after a start that failed, and after work, when there may be something to finish. */
+const closeMsMax = { failed: 500, worked: 5_000 }
+
+/** Connects to the databases and takes them over. The home that is returned is the one given, and closes all. */
+export async function withServers(home: DecidingHome, servers: readonly ParticipantHandle[], options: HomeOptions): Promise<Home> {
+  const deadline = performance.now() + options.databaseWaitMs
+  const life = new Lifetime()
+  const parts = { app: options.app, deployment: deploymentOf(home.identity), epoch: home.epoch, home: home.decisions }
+  const losses = new Map<string, ServerLosses>()
+  // Before recovery can drop a marker.
+  const guarded = (handle: ParticipantHandle): ParticipantHandle => ({
+    ...handle,
+    name: handle.name,
+    async connect(given) {
+      const participant = await handle.connect(given)
+      const guard = ServerLosses.guard(participant, parts)
+      if (guard !== null) losses.set(participant.name, guard)
+      return participant
+    },
+  })
+  try {
+    const { coordinator, epoch } = await takeServers(home, servers.map(guarded), options)
+    try {
+      for (const each of losses.values()) await untilItAnswers(() => each.start(life), deadline, options)
+    } catch (error) {
+      await life.close(() => within(coordinator.close(), closeMsMax.failed))
+      throw error
+    }
+    return joined(home, { coordinator, epoch, losses, life }, options)
+  } catch (error) {
+    await home.close()
+    throw error
+  }
+}
+
+/** Connects to the databases and takes them over, for whoever keeps their decisions. The caller closes the coordinator. */
+export async function takeServers(
+  home: Pick<DecidingHome, 'identity' | 'epoch' | 'decisions'>,
+  servers: readonly ParticipantHandle[],
+  options: HomeOptions,
+): Promise<{ readonly coordinator: Coordinator; readonly epoch: PartitionEpoch }> {
+  let coordinator: Coordinator | null = null
+  try {
+    coordinator = await createCoordinator({
+      deployment: deploymentOf(home.identity),
+      databases: servers,
+      logs: [home.decisions],
+      home: home.decisions.name,
+      epoch: home.epoch,
+      // Only the process that holds home can decide, and the earlier ones do not hold it any more.
+      isRetired: ({ epoch }) => epoch !== null && epoch < home.epoch,
+      transactionsMax: 1 + connectionsBeside,
+      timeoutMs: batchTimeoutMs,
+      statementTimeoutMs: options.statementTimeoutMs,
+      phase2WaitMs,
+    })
+    return { coordinator, epoch: await takeOver(coordinator, home, options) }
+  } catch (error) {
+    // A database that is silent is not waited for.
+    if (coordinator !== null) await within(coordinator.close(), closeMsMax.failed)
+    throw error
+  }
+}
+
+interface Servers {
+  readonly coordinator: Coordinator
+  readonly epoch: PartitionEpoch
+  readonly losses: ReadonlyMap<string, ServerLosses>
+  readonly life: Lifetime
+}
+
+/** Home as it is, but for its batches and its end. */
+function joined(home: DecidingHome, { coordinator, epoch, losses, life }: Servers, { statementTimeoutMs }: HomeOptions): Home {
+  const { participants } = coordinator.deployment
+  const [begin, close] = [home.begin.bind(home), home.close.bind(home)]
+  /** Decided transactions whose phase 2 goes on, with their databases, and since when. */
+  const unfinished = new Map<string, { readonly names: readonly string[]; readonly since: number }>()
+  let questions = 0
+  // By a branch, as a batch would: readers have other connections, and can do without a primary.
+  const ask = async (name: string, mayWrite = true): Promise<void> => {
+    const gid = `ask_${epoch.deployment}_${epoch.epoch}_${++questions}`
+    // To hold the row of an epoch is a write for the server.
+    const branch = await participants
+      .get(name)
+      ?.begin({ gid, epochs: mayWrite ? [epoch] : [], statementTimeoutMs, lockTimeoutMs: rowWaitMs })
+    try {
+      if (!mayWrite && branch !== undefined) await branch.database.sql`select 1`
+    } finally {
+      await branch?.abort()
+    }
+  }
+  const presence = new Presence(ask, life)
+  const shows = async (name: string, gid: string): Promise<boolean> => {
+    try {
+      return (await participants.get(name)?.marker(gid)) === 'committed'
+    } catch (error) {
+      presence.doubt(name)
+      throw orAway(error)
+    }
+  }
+  const mustShow = async (name: string): Promise<void> => {
+    await presence.check(name)
+    for (const [gid, { names, since }] of unfinished) {
+      // Another of its databases may be the one that is away.
+      if (!names.includes(name) || (await shows(name, gid))) continue
+      const error = new HeadraceError(
+        'engine-unavailable',
+        `Database '${name}' does not show all committed changes yet, because it was unavailable when a batch was decided. Try again later.`,
+        { retryAfterMs: awayRetryMs, details: { database: name } },
+      )
+      throw performance.now() - since < phase2AwayMs ? error : markedAway(name, error)
+    }
+  }
+  return Object.assign(home, {
+    servers: [...participants.keys()],
+    reach: ask,
+    async checkRoom(): Promise<void> {
+      await Promise.all([...participants.values()].map(async (participant) => participant.checkRoom?.()))
+    },
+    async begin(databases: readonly string[], ids: readonly string[]): Promise<Batch> {
+      // Home is closed last, and would take a verdict on a command that has failed for the stop.
+      if (life.isOver) throw homeClosed()
+      const remote = databases.filter((name) => participants.has(name))
+      for (const name of remote) await mustShow(name)
+      const inner = await begin(
+        databases.filter((name) => !participants.has(name)),
+        ids,
+      )
+      if (remote.length === 0) return inner
+      try {
+        const global = await coordinator.begin({ databases: remote, epochs: [epoch], lockTimeoutMs: rowWaitMs })
+        return new WideBatch(inner, global, participants, {
+          notesOf: (decision, batch) => decision.participants.flatMap((name) => losses.get(name)?.noteOf(decision, batch) ?? []),
+          async unfinished({ gid, plan, finishing }) {
+            unfinished.set(gid, { names: plan.prepare, since: performance.now() })
+            const isAsDecided = await finishing
+            // What the end of this process leaves, the next start finishes: nobody may be told here.
+            if (!isAsDecided && life.isOver) await new Promise(() => {})
+            unfinished.delete(gid)
+          },
+          troubled() {
+            for (const name of remote) presence.doubt(name)
+          },
+        })
+      } catch (error) {
+        await inner.abort()
+        throw error
+      }
+    },
+    inDoubt: () => [...unfinished.values()].map(({ names, since }) => ({ databases: names, ms: performance.now() - since })),
+    /** What is decided and not finished is finished by the next start. */
+    close(): Promise<void> {
+      return life.close(async () => {
+        try {
+          await within(coordinator.close(), closeMsMax.worked)
+        } finally {
+          await close()
+        }
+      })
+    },
+  })
+}
+
+/** What a batch tells of its end. */
+interface Ends {
+  /** The rows that home commits with this decision. */
+  notesOf(decision: Decision, batch: number): Decision[]
+  /** Takes note of a transaction whose phase 2 goes on; resolves when every database shows it. */
+  unfinished(receipt: CommitReceipt<Committed>): Promise<void>
+  /** One of its databases may be away. */
+  troubled(): void
+}
+
+class WideBatch implements Batch {
+  readonly outcomes: Batch['outcomes']
+  readonly waiting: Batch['waiting']
+  readonly #inner: DecidingBatch
+  readonly #global: GlobalTransaction
+  readonly #servers: ReadonlyMap<string, Participant>
+  readonly #ends: Ends
+  readonly #failures = new Failures()
+
+  constructor(inner: DecidingBatch, global: GlobalTransaction, servers: ReadonlyMap<string, Participant>, ends: Ends) {
+    this.outcomes = inner.outcomes
+    this.waiting = inner.waiting
+    this.#inner = inner
+    this.#global = global
+    this.#servers = servers
+    this.#ends = ends
+  }
+
+  get failure(): unknown {
+    return this.#failures.first ?? this.#inner.failure
+  }
+
+  get roundTrips(): number {
+    return this.#failures.roundTrips
+  }
+
+  async stalled(ms: number): Promise<boolean> {
+    const isStalled = (await this.#failures.stalled(ms)) || (await this.#isSlowToBegin(ms))
+    if (isStalled) this.#ends.troubled()
+    return isStalled
+  }
+
+  /** A server may answer on its open connections while it delays logins. A branch that the handler has only just asked for gets `ms`. */
+  async #isSlowToBegin(ms: number): Promise<boolean> {
+    if (this.#global.isBeginning?.() !== true) return false
+    await pause(ms)
+    return this.#global.isBeginning()
+  }
+
+  database(name: string): Database {
+    const server = this.#servers.get(name)
+    if (server === undefined) return this.#inner.database(name)
+    const database = this.#global.database(name)
+    return this.#failures.watch(database, server)
+  }
+
+  async waitForRows(ms: number): Promise<void> {
+    await this.#failures.own(this.#global.waitForRows?.(ms) ?? Promise.resolve())
+  }
+
+  async savepoint(): Promise<void> {
+    await bothOf(this.#inner.savepoint(), this.#failures.own(this.#global.savepoint()))
+  }
+
+  async rollbackToSavepoint(): Promise<void> {
+    const undo = async (): Promise<void> => {
+      await this.#global.rollbackToSavepoint()
+      await this.#global.releaseSavepoint()
+    }
+    await bothOf(this.#inner.rollbackToSavepoint(), this.#failures.undone(undo()))
+  }
+
+  async releaseSavepoint(): Promise<void> {
+    // A release that fails leaves the savepoint open, on all of them.
+    await this.#global.check()
+    await this.#inner.releaseSavepoint()
+    await this.#failures.own(this.#global.releaseSavepoint())
+  }
+
+  async commit(record: BatchRecord): Promise<Committed> {
+    let refused: unknown = null
+    const decide = async ({
+      gid,
+      participants,
+    }: {
+      readonly gid: string
+      readonly participants: readonly string[]
+    }): Promise<Committed> => {
+      try {
+        if (participants.length === 0) return await this.#inner.commit(record)
+        const decision: Decision = { gid, verdict: 'commit', participants, decidedAt: Date.now() }
+        return await this.#inner.commit(record, (batch) => [decision, ...this.#ends.notesOf(decision, batch)])
+      } catch (error) {
+        refused = error
+        if (HeadraceError.is(error) && error.code !== 'storage-failed') throw error
+        // Whether it is on disk is for home to say: until then nothing is rolled back.
+        throw new HeadraceError('transaction-unknown', undefined, { cause: error })
+      }
+    }
+    try {
+      const receipt = await this.#global.commit({ decide })
+      const { decided } = receipt
+      if (decided === undefined) throw refused
+      if (receipt.finished) return decided
+      const shown = this.#ends.unfinished(receipt)
+      return { ...decided, shown: decided.shown === null ? shown : bothOf(decided.shown, shown) }
+    } catch (error) {
+      await this.#inner.abort()
+      if (refused === null && !isConflict(error)) this.#ends.troubled()
+      throw refused ?? this.#failures.orAway(error)
+    }
+  }
+
+  async abort(): Promise<void> {
+    if (isPassing(this.#failures.first) && !isConflict(this.#failures.first)) this.#ends.troubled()
+    await Promise.all([this.#inner.abort(), this.#global.abort()])
+  }
+}
+
+/** Waits for both, so that no call is left behind, then throws what the first one threw. */
+async function bothOf(...running: Promise<void>[]): Promise<void> {
+  const done = await Promise.allSettled(running)
+  for (const each of done) if (each.status === 'rejected') throw each.reason
+}

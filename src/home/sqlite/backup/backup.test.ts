@@ -1,0 +1,301 @@
+/** A backup of a running app is whole: what was true at one moment, in all files. */
+import { appendFileSync, copyFileSync, existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { DatabaseSync } from '@photostructure/sqlite'
+import { describe, expect, onTestFinished, test } from 'vitest'
+import { rounds } from '../../../../test/support/sample.ts'
+import { useSteppedClock } from '../../../../test/support/stepped-clock.ts'
+import { because, fill, smallDisk, whyNoSmallDisk } from '../../../../test/crash/disk.ts'
+import { sqlite } from '../../../databases/sqlite/database.ts'
+import type { Home } from '../../contract.ts'
+import { commitOf, entryOf } from '../../test-support/harness.ts'
+import { codeOf } from '../../../testing/assertions.ts'
+import { copyApp } from './backup.ts'
+import { bytesIn, killed, newFolder, openOn, put, rowsIn, tamper } from '../test-support/homes.ts'
+import { lockHome, shareLock } from '../lock.ts'
+import type { CopyProgress } from './progress.ts'
+import { filesOfCopy, restoreApp } from './restore.ts'
+
+const three = ['left', 'middle', 'right'] as const
+
+const backUp = async (dataDir: string): Promise<string> => {
+  const folder = join(newFolder(), 'backup')
+  await copyApp(join(dataDir, 'left.sqlite'), folder)
+  return folder
+}
+
+/** Restores into a folder of its own, and opens home there. */
+async function restored(copy: string, names: readonly string[] = three): Promise<{ readonly dataDir: string; readonly home: Home }> {
+  const dataDir = newFolder()
+  await restoreApp(filesOfCopy(copy, dataDir))
+  return { dataDir, home: await openOn(dataDir, names) }
+}
+
+describe('a backup', () => {
+  test('of a home under load has the same commands in every file, and their outcomes', async () => {
+    const dataDir = newFolder()
+    const home = await openOn(dataDir, three)
+    let last = 0
+    let goesOn = true
+    const load = (async () => {
+      for (let number = 1; goesOn; number++) {
+        // Not each batch changes each file.
+        await put(home, number % 3 === 0 ? three : ['left', 'right'], number)
+        last = number
+        await new Promise(setImmediate)
+      }
+    })()
+    for (let round = 0; round < rounds({ some: 3, all: 5 }); round++) {
+      const before = last
+      const copy = await backUp(dataDir)
+      const found = await restored(copy)
+      const numbers = Array.from({ length: found.home.firstPosition - 1 }, (_, index) => index + 1)
+      expect(numbers.length).toBeGreaterThanOrEqual(before)
+      expect((await found.home.outcomes(numbers.map((number) => `id-${number}`))).size).toBe(numbers.length)
+      const ids = numbers.map((number) => `id-${number}`)
+      expect(rowsIn(found.dataDir, 'left')).toEqual(ids)
+      expect(rowsIn(found.dataDir, 'right')).toEqual(ids)
+      expect(rowsIn(found.dataDir, 'middle')).toEqual(ids.filter((_, index) => index % 3 === 2))
+      await found.home.close()
+    }
+    goesOn = false
+    await load
+  })
+
+  test('and a restore tell their phases, and count the bytes of each up to all', async () => {
+    const [dataDir, copy] = [newFolder(), join(newFolder(), 'backup')]
+    await put(await openOn(dataDir, three), three, 1)
+    const phasesOf = async (work: (onProgress: (progress: CopyProgress) => void) => Promise<unknown>): Promise<unknown[]> => {
+      const last = new Map<string, number | null>()
+      await work(({ phase, bytes }) => last.set(phase, bytes && bytes.done / bytes.total))
+      return [...last].flat()
+    }
+    const made = await phasesOf((onProgress) => copyApp(join(dataDir, 'left.sqlite'), copy, onProgress))
+    expect(made).toEqual(['copying', 1, 'completing', null, 'summing', 1, 'checking', null])
+    const putBack = await phasesOf((onProgress) => restoreApp(filesOfCopy(copy, newFolder()), onProgress))
+    expect(putBack).toEqual(['copying', 1, 'completing', null])
+  })
+
+  test('gives a file the batches that it lacked when its home was seen', async () => {
+    const dataDir = newFolder()
+    const home = await openOn(dataDir, three)
+    await put(home, three, 1)
+    const log = readFileSync(join(dataDir, 'right.sqlite-wal'))
+    await put(home, three, 2)
+    const crashed = killed(dataDir)
+    writeFileSync(join(crashed, 'right.sqlite-wal'), log)
+    const copy = await backUp(crashed)
+    expect(readdirSync(copy).toSorted()).toEqual(['SHA256SUMS', 'left.sqlite', 'middle.sqlite', 'right.sqlite'])
+    const { dataDir: again } = await restored(copy)
+    expect(rowsIn(again, 'right')).toEqual(['id-1', 'id-2'])
+  })
+
+  test('is not undone by the journal of a file that it replaces', async () => {
+    const [dataDir, half] = [newFolder(), newFolder()]
+    await put(await openOn(dataDir, three), three, 1)
+    const database = new DatabaseSync(join(half, 'left.sqlite'))
+    database.exec('pragma cache_size = 1; begin; create table half (text); insert into half values (zeroblob(500000))')
+    const place = killed(half)
+    database.close()
+    await restoreApp(filesOfCopy(await backUp(dataDir), place))
+    await openOn(place, three)
+    expect(rowsIn(place, 'left')).toEqual(['id-1'])
+  })
+
+  test('that comes during a start waits until every file belongs to it', async () => {
+    const dataDir = newFolder()
+    const databases = (...steps: string[]) => ['left', 'right'].map((name) => sqlite(name, { schema: steps }))
+    const first = 'create table item (id text primary key not null, n integer not null, note text)'
+    await (await openOn(dataDir, ['left', 'right'], { databases: databases(first) })).close()
+    const other = new DatabaseSync(join(dataDir, 'right.sqlite'))
+    onTestFinished(() => other.close())
+    other.exec('begin immediate')
+    const starting = openOn(dataDir, ['left', 'right'], { databases: databases(first, 'alter table item add column price integer') })
+    await expect.poll(() => rowsIn(dataDir, 'left', 'select epoch > 1 from headrace_home')).toEqual([1])
+    const copying = backUp(dataDir)
+    other.exec('rollback')
+    await starting
+    expect(rowsIn(await copying, 'right', "select name from pragma_table_info('item') where name = 'price'")).toEqual(['price'])
+  })
+
+  test('that looks at an app that does not run lets a start wait, and refuses none', async () => {
+    const dataDir = newFolder()
+    await (await openOn(dataDir, ['left'])).close()
+    const release = shareLock(join(dataDir, 'left.sqlite'))
+    const starting = codeOf(openOn(dataDir, ['left']))
+    await new Promise(setImmediate)
+    release?.()
+    expect(await starting).toBe('nothing')
+    expect(shareLock(join(dataDir, 'left.sqlite'))).toBeNull()
+  })
+
+  test('goes on when the start that it waits for is killed', async () => {
+    useSteppedClock(10)
+    const dataDir = newFolder()
+    const home = await openOn(dataDir, three)
+    await put(home, three, 1)
+    await home.close()
+    // A start has taken home, and not yet the other files.
+    const other = new DatabaseSync(join(dataDir, 'right.sqlite'))
+    other.exec('begin immediate')
+    expect(await codeOf(openOn(dataDir, three))).toBe('sql-busy')
+    other.close()
+    const kill = lockHome(join(dataDir, 'left.sqlite'))
+    const copying = backUp(dataDir)
+    await new Promise(setImmediate)
+    kill()
+    expect(rowsIn(await copying, 'right')).toEqual(['id-1'])
+  })
+
+  test('has the commands that wait, and blames none for having been copied in its try', async () => {
+    const dataDir = newFolder()
+    const home = await openOn(dataDir, ['left'])
+    await home.append([entryOf(1), entryOf(2)])
+    await home.suspect([1])
+    await home.trying(1)
+    const { home: again } = await restored(await backUp(dataDir), ['left'])
+    expect(again.interrupted).toBe(false)
+    expect(await again.parked({ keyLimit: 10, keys: [entryOf(1).key], limit: 9, bytesMax: 1e6 })).toMatchObject([
+      { position: 1, attempts: 0, kills: 1 },
+    ])
+    expect(await again.read({ after: 0, limit: 9, bytesMax: 1e6 })).toMatchObject([{ position: 2 }])
+  })
+
+  test('leaves nothing behind when a file of the app is damaged, and says which', async () => {
+    const dataDir = newFolder()
+    const names = ['left', 'right']
+    const home = await openOn(dataDir, names)
+    for (let number = 1; number <= 200; number++) await put(home, names, number)
+    await home.close()
+    const parent = newFolder()
+    // A page of outcomes, which a start reads, and one with rows of the app, which nobody else looks at.
+    for (const [name, text] of [
+      ['left', '"id-200"'],
+      ['right', 'id-200'],
+    ] as const) {
+      const path = join(dataDir, `${name}.sqlite`)
+      const good = readFileSync(path)
+      const page = Math.floor(good.indexOf(text) / 4096) * 4096
+      writeFileSync(path, Buffer.from(good).fill(0xff, page, page + 2048))
+      await expect(copyApp(join(dataDir, 'left.sqlite'), join(parent, 'backup'))).rejects.toMatchObject({
+        code: 'data-corrupt',
+        message: expect.stringContaining(`'${name}'`),
+      })
+      expect(readdirSync(parent)).toEqual([])
+      writeFileSync(path, good)
+    }
+  })
+})
+
+const why = whyNoSmallDisk()
+
+describe.skipIf(why !== null)(`on a disk that gets full${because(why)}`, () => {
+  test('a backup and a restore are whole, or refused and leave nothing', async () => {
+    const dataDir = newFolder()
+    const home = await openOn(dataDir, three)
+    for (let number = 1; number <= 50; number++) await put(home, three, number)
+    await home.close()
+    const good = await backUp(dataDir)
+    const disk = smallDisk(2 * 1024 ** 2, onTestFinished)
+    const ends = new Set<string>()
+    const steps = rounds({ some: 5, all: 20 })
+    for (let leave = 0; leave <= 640; leave += 640 / steps) {
+      const free = fill(disk, leave * 1024)
+      const [copy, restoredTo] = [join(disk, 'backup'), join(disk, 'data')]
+      const made = await codeOf(copyApp(join(dataDir, 'left.sqlite'), copy))
+      expect(readdirSync(disk)).toEqual(made === 'nothing' ? ['ballast', 'backup'].toSorted() : ['ballast'])
+      if (made === 'nothing') expect(rowsIn((await restored(copy)).dataDir, 'right')).toHaveLength(50)
+      rmSync(copy, { recursive: true, force: true })
+      const put = await codeOf((async () => restoreApp(filesOfCopy(good, restoredTo)))())
+      expect(existsSync(join(restoredTo, 'left.sqlite'))).toBe(put === 'nothing')
+      if (put === 'nothing') expect(rowsIn(restoredTo, 'right')).toHaveLength(50)
+      rmSync(restoredTo, { recursive: true, force: true })
+      ends.add(made).add(put)
+      free()
+    }
+    expect([...ends].toSorted()).toEqual(['disk-full', 'nothing'])
+  })
+
+  test('an app whose own disk is full is backed up to another', async () => {
+    const disk = smallDisk(8 * 1024 ** 2, onTestFinished)
+    const home = await openOn(disk, ['left'])
+    for (let number = 1; number <= 20; number++) await put(home, ['left'], number)
+    fill(disk, 0)
+    expect(rowsIn(await backUp(disk), 'left')).toHaveLength(20)
+  })
+})
+
+describe('a restore', () => {
+  async function backedUp(): Promise<{ readonly dataDir: string; readonly copy: string; readonly home: Home }> {
+    const dataDir = newFolder()
+    const home = await openOn(dataDir, three)
+    await put(home, three, 1)
+    return { dataDir, home, copy: await backUp(dataDir) }
+  }
+
+  test('into another folder takes no file away from the app that runs', async () => {
+    const [dataDir, trial, elsewhere] = [newFolder(), newFolder(), newFolder()]
+    const schema = 'create table if not exists item (id text primary key not null, n bigint not null, note text)'
+    const databases = [sqlite('left', { schema }), sqlite('right', { schema, file: join(elsewhere, 'right.sqlite') })]
+    const home = await openOn(dataDir, ['left'], { databases })
+    const copy = await backUp(dataDir)
+    expect(await codeOf(restoreApp(filesOfCopy(copy, trial)))).toBe('data-in-use')
+    await put(home, ['right'], 1)
+    expect(rowsIn(elsewhere, 'right')).toEqual(['id-1'])
+    await home.close()
+    // As the end of the process leaves it: the driver keeps a file open while there are statements of it.
+    renameSync(join(killed(elsewhere), 'right.sqlite'), join(elsewhere, 'right.sqlite'))
+    await restoreApp(filesOfCopy(copy, dataDir))
+    expect(rowsIn(elsewhere, 'right')).toEqual([])
+  })
+
+  test('puts the old state in the place of the new one', async () => {
+    const { dataDir, home, copy } = await backedUp()
+    await put(home, three, 2)
+    await home.close()
+    await restoreApp(filesOfCopy(copy, dataDir))
+    const again = await openOn(dataDir, three)
+    for (const name of three) expect(rowsIn(dataDir, name)).toEqual(['id-1'])
+    await put(again, three, 2)
+  })
+
+  test('works for a file whose tables a start would refuse, because only the app can repair them', async () => {
+    const { dataDir, home } = await backedUp()
+    await home.close()
+    tamper(dataDir, 'right', "create virtual table search using fts4(body); insert into search (search) values ('automerge=2')")
+    const target = newFolder()
+    await restoreApp(filesOfCopy(await backUp(dataDir), target))
+    expect(rowsIn(target, 'right')).toEqual(['id-1'])
+  })
+
+  test('is refused while a node runs on the files', async () => {
+    const { dataDir, copy } = await backedUp()
+    const before = bytesIn(dataDir)
+    await expect(restoreApp(filesOfCopy(copy, dataDir))).rejects.toMatchObject({ code: 'data-in-use' })
+    expect(bytesIn(dataDir)).toEqual(before)
+  })
+
+  test.for([
+    ['a changed file', (copy: string) => appendFileSync(join(copy, 'right.sqlite'), 'x')],
+    ['a missing file', (copy: string) => rmSync(join(copy, 'right.sqlite'))],
+    ['no checksums', (copy: string) => rmSync(join(copy, 'SHA256SUMS'))],
+  ] as const)('is refused for a backup with %s, and changes nothing', async ([, damage]) => {
+    const { dataDir, home, copy } = await backedUp()
+    await home.close()
+    damage(copy)
+    const before = bytesIn(dataDir)
+    await expect((async () => restoreApp(filesOfCopy(copy, dataDir)))()).rejects.toMatchObject({ code: 'data-corrupt' })
+    expect(bytesIn(dataDir)).toEqual(before)
+  })
+
+  test('begins a history of its own: a file that the app wrote meanwhile does not pass for one of it', async () => {
+    const { dataDir, home, copy } = await backedUp()
+    await put(home, three, 2)
+    await home.close()
+    const { dataDir: other, home: again } = await restored(copy)
+    for (let number = 2; number <= 9; number++) await commitOf(again, { position: number })
+    await again.close()
+    copyFileSync(join(dataDir, 'right.sqlite'), join(other, 'right.sqlite'))
+    await expect(openOn(other, three)).rejects.toMatchObject({ code: 'data-diverged' })
+  })
+})

@@ -1,0 +1,17 @@
+import { expect, onTestFinished, test, vi } from 'vitest'
+import { rester } from './chunked-copy.ts'
+
+test.each([
+  { workMs: 3, restMs: 3 },
+  { workMs: 10_000, restMs: 100 },
+])('beside an app, $workMs ms of reading are followed by $restMs ms of rest', async ({ workMs, restMs }) => {
+  vi.useFakeTimers()
+  onTestFinished(() => void vi.useRealTimers())
+  const rest = rester(true)
+  for (let round = 0; round < 3; round++) {
+    vi.advanceTimersByTime(workMs)
+    const startedAt = performance.now()
+    await Promise.all([rest(), vi.runAllTimersAsync()])
+    expect(performance.now() - startedAt).toBe(restMs)
+  }
+})

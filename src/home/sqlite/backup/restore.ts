@@ -1,0 +1,143 @@
+/**
+ * Puts a copy that backup.ts made in the place of an app: all of its files, or none.
+ * The app must not run; home's lock is held meanwhile.
+ */
+import { createHash } from 'node:crypto'
+import { existsSync, readFileSync, rmSync, statSync } from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
+import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import { openToWrite } from '../../../connections/sqlite/file.ts'
+import { sqliteError } from '../../../connections/sqlite/errors.ts'
+import { HeadraceError } from '../../../std/errors/errors.ts'
+import { followFile, makeFolderForOwner } from '../../../std/os/private-files.ts'
+import type { HomeCounts } from '../../contract.ts'
+import { complete, copyError, sumsFile } from './backup.ts'
+import { lockHomeSoon } from '../lock.ts'
+import { openAsItIs, readMark } from '../file-marker.ts'
+import { piecesOf, writePieces } from './chunked-copy.ts'
+import { readPlaces } from '../database-locations.ts'
+import { countBytes, type OnProgress } from './progress.ts'
+import { finishReplacement, replaceFiles } from './atomic-replace.ts'
+
+export interface RestoredFile {
+  readonly name: string
+  readonly copy: string
+  readonly sum: string
+  /** Where it goes. */
+  readonly path: string
+}
+
+/** The files of a copy, home last, and where they go when home is to be in `dataDir`. Changes nothing. Throws 'data-corrupt' and 'data-version'. */
+export function filesOfCopy(folder: string, dataDir: string): RestoredFile[] {
+  const sums = sumsOf(folder)
+  const home = [...sums.keys()].map((name) => join(folder, name)).find(isHome)
+  if (home === undefined) throw damaged(folder, 'none of its files is the home of an app')
+  const reader = openAsItIs(home)
+  try {
+    const files = readPlaces(reader).flatMap(({ name, file }) => {
+      if (file === null) return []
+      const sum = sums.get(`${name}.sqlite`)
+      const copy = join(folder, `${name}.sqlite`)
+      if (sum === undefined || !existsSync(copy)) throw damaged(folder, `${name}.sqlite is missing`)
+      return [{ name, copy, sum, path: resolve(dataDir, file) }]
+    })
+    return [...files.filter(({ copy }) => copy !== home), ...files.filter(({ copy }) => copy === home)]
+  } finally {
+    reader.close()
+  }
+}
+
+/** Throws 'data-in-use' while a node runs on the files that are there, and what a start would refuse the copy with. */
+export async function restoreApp(files: readonly RestoredFile[], onProgress: OnProgress = () => {}): Promise<HomeCounts> {
+  const home = files.at(-1) as RestoredFile
+  for (const { path } of files) makeFolderForOwner(dirname(path))
+  const release = await lockHomeSoon(home.path)
+  const fresh = files.map(({ name, path }) => ({ name, path: `${path}.restored`, schema: null }))
+  const clear = (): void => {
+    for (const { path } of fresh) for (const end of ['', '-wal', '-shm', '-journal']) rmSync(path + end, { force: true })
+  }
+  const copied = async (): Promise<HomeCounts> => {
+    try {
+      clear()
+      const count = countBytes(
+        onProgress,
+        'copying',
+        files.map(({ copy }) => statSync(copy).size),
+      )
+      for (const [index, { copy, sum, path: place }] of files.entries()) {
+        const path = fresh[index]?.path as string
+        const hash = createHash('sha256')
+        const onPiece = (bytes: Uint8Array): void => {
+          hash.update(bytes)
+          count(bytes.length)
+        }
+        // Root restores for the user of the app.
+        const ownerOf = existsSync(place) ? place : dirname(place)
+        await writePieces(piecesOf(copy), path, { isBesideApp: false, onPiece, ownerOf })
+        if (hash.digest('hex') !== sum) throw damaged(dirname(copy), `${copy} does not match its checksum`)
+      }
+      const counts = await complete(fresh, onProgress)
+      // Those in the folder of home are under its lock.
+      for (const { path } of files) if (dirname(path) !== dirname(home.path)) refuseOpen(path)
+      return counts
+    } catch (error) {
+      clear()
+      throw copyError(error)
+    }
+  }
+  try {
+    finishReplacement(home.path)
+    const counts = await copied()
+    followFile(`${home.path}.lock`, `${home.path}.restored`)
+    replaceFiles(
+      home.path,
+      files.map(({ path }) => ({ fresh: `${path}.restored`, path })),
+    )
+    return counts
+  } finally {
+    release()
+  }
+}
+
+/** Throws 'data-in-use': the app may run on this file under a home in another folder. */
+function refuseOpen(path: string): void {
+  if (!existsSync(path)) return
+  let database: DatabaseSyncInstance | null = null
+  try {
+    database = openToWrite(path)
+    database.exec('pragma busy_timeout = 0; pragma locking_mode = exclusive; begin exclusive; rollback')
+  } catch (error) {
+    // A damaged file is what a restore is for.
+    if (sqliteError(path, error).code !== 'sql-busy') return
+    throw new HeadraceError(
+      'data-in-use',
+      `Another program has the file ${path} open, such as a node of the app. Stop that program; nothing was changed.`,
+      {
+        details: { path },
+      },
+    )
+  } finally {
+    database?.close()
+  }
+}
+
+function sumsOf(folder: string): Map<string, string> {
+  const path = join(folder, sumsFile)
+  if (!existsSync(path)) throw damaged(folder, `it has no ${sumsFile}, which is written last`)
+  const lines = readFileSync(path, 'utf8').split('\n')
+  return new Map(lines.filter((line) => line !== '').map((line) => [line.slice(66), line.slice(0, 64)]))
+}
+
+function isHome(path: string): boolean {
+  if (!existsSync(path)) return false
+  const reader = openAsItIs(path)
+  try {
+    return readMark(reader, path)?.position != null
+  } finally {
+    reader.close()
+  }
+}
+
+function damaged(folder: string, why: string): HeadraceError {
+  return new HeadraceError('data-corrupt', `${folder} is not an intact backup: ${why}. Use another backup; nothing was changed.`)
+}

@@ -1,0 +1,106 @@
+/** The pieces of a snapshot make the file of its moment, whatever others do to the file meanwhile. */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { rmSync, symlinkSync } from 'node:fs'
+import { join } from 'node:path'
+import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import fc from 'fast-check'
+import { expect, onTestFinished, test } from 'vitest'
+import { rounds } from '../../../../test/support/sample.ts'
+import { newFolder } from '../test-support/homes.ts'
+import { openAsItIs } from '../file-marker.ts'
+import { type Piece, writePieces } from './chunked-copy.ts'
+import { Snapshot } from './snapshot.ts'
+
+const schema = `pragma synchronous = off; pragma wal_autocheckpoint = 0; pragma busy_timeout = 0;
+  create table item (n integer primary key, round integer, body blob); insert into item values (0, 0, null)`
+
+const stateOf = (database: DatabaseSyncInstance): unknown =>
+  database.prepare('select n, round, length(body), hex(substr(body, -8)) from item').all()
+
+async function stateOfCopy(pieces: Iterable<Piece>, path: string): Promise<unknown> {
+  await writePieces(pieces, path, { isBesideApp: true, onPiece: () => {} })
+  const copy = openAsItIs(path)
+  try {
+    expect(copy.prepare('pragma integrity_check').all()).toEqual([{ integrity_check: 'ok' }])
+    return stateOf(copy)
+  } finally {
+    copy.close()
+    rmSync(path)
+  }
+}
+
+const steps = {
+  grow: 'insert into item (round, body) values (0, randomblob(600000))',
+  change: 'update item set round = round + 1',
+  shrink: 'delete from item where n = (select max(n) from item) and n > 0; pragma incremental_vacuum',
+  move: 'pragma wal_checkpoint(passive)',
+  empty: 'pragma wal_checkpoint(truncate)',
+  // Of another reader, which lets only a part of the log be moved.
+  hold: 'begin; select * from item limit 1',
+  release: 'rollback',
+}
+type Step = keyof typeof steps
+
+test('has its moment, while the file grows and shrinks and its log is moved and begun anew', async () => {
+  const some = fc.array(fc.constantFrom(...(Object.keys(steps) as Step[])), { maxLength: 8, size: 'max' })
+  const property = fc.asyncProperty(fc.constantFrom(1024, 4096, 65_536), some, some, some, async (pageBytes, before, first, later) => {
+    const path = join(newFolder(), 'file.sqlite')
+    const [writer, other] = [new DatabaseSync(path), new DatabaseSync(path)]
+    writer.exec(`pragma page_size = ${pageBytes}; pragma auto_vacuum = incremental; pragma journal_mode = wal; ${schema}`)
+    const take = (step: Step): void => {
+      if (step !== 'hold' && step !== 'release') writer.exec(steps[step])
+      else if (other.isTransaction === (step === 'release')) other.exec(steps[step])
+    }
+    for (const step of ['grow', 'grow', ...before] as const) take(step)
+    const expected = stateOf(writer)
+    const snapshot = new Snapshot(path, true)
+    function* disturbed(): Generator<Piece> {
+      for (const step of first) take(step)
+      for (const piece of snapshot.pieces()) {
+        yield piece
+        if (piece.at === 0) for (const step of later.splice(0)) take(step)
+      }
+    }
+    try {
+      expect(await stateOfCopy(disturbed(), `${path}.copy`)).toEqual(expected)
+    } finally {
+      for (const each of [snapshot, other, writer]) each.close()
+    }
+  })
+  const examples: [number, Step[], Step[], Step[]][] = [
+    [4096, ['move'], ['change'], ['move', 'change']],
+    [4096, ['change', 'hold', 'change', 'move'], ['release', 'change', 'move'], []],
+    [4096, ['shrink'], [], ['move']],
+  ]
+  await fc.assert(property, { numRuns: rounds({ some: 10, all: 25 }), examples })
+})
+
+test('has what its reader sees, beside a process that commits without a pause', async () => {
+  const path = join(newFolder(), 'file.sqlite')
+  const program = `const database = new (require('@photostructure/sqlite').DatabaseSync)(process.argv[1])
+    database.exec(\`pragma journal_mode = wal; ${schema}; pragma wal_autocheckpoint = 100; pragma busy_timeout = 10000\`)
+    console.log('ready')
+    const change = database.prepare('update item set round = round + 1, body = randomblob(20000)')
+    for (const end = Date.now() + 60000; Date.now() < end; ) change.run()`
+  const child = spawn(process.execPath, ['-e', program, path], { stdio: ['ignore', 'pipe', 'inherit'] })
+  onTestFinished(() => void child.kill())
+  await once(child.stdout, 'data')
+  for (let round = 0; round < rounds({ some: 10, all: 30 }); round++) {
+    const snapshot = new Snapshot(path, true)
+    expect(await stateOfCopy(snapshot.pieces(), `${path}.copy`)).toEqual(stateOf(snapshot.reader))
+    snapshot.moveLog()
+    snapshot.close()
+  }
+})
+
+test.for(['wal', 'delete'])('is taken through a link, of a file with the journal mode %s', async (mode) => {
+  const [path, link] = [join(newFolder(), 'file.sqlite'), join(newFolder(), 'link.sqlite')]
+  const writer = new DatabaseSync(path)
+  onTestFinished(() => writer.close())
+  writer.exec(`pragma journal_mode = ${mode}; ${schema}; ${steps.grow}`)
+  symlinkSync(path, link)
+  const snapshot = new Snapshot(link, true)
+  expect(await stateOfCopy(snapshot.pieces(), `${path}.copy`)).toEqual(stateOf(writer))
+  snapshot.close()
+})

@@ -1,0 +1,31 @@
+import { join } from 'node:path'
+import { expect, onTestFinished, test } from 'vitest'
+import type { DecidingHome } from '../contract.ts'
+import { fill } from '../test-support/harness.ts'
+import { newFolder, openOn } from './test-support/homes.ts'
+import { lookAtHome, type SeenHome } from './inspect.ts'
+
+function looking(dataDir: string, forOutcomes: boolean): SeenHome['records'] {
+  const seen = lookAtHome(join(dataDir, 'left.sqlite'), forOutcomes) as SeenHome
+  onTestFinished(() => seen.close())
+  return seen.records
+}
+
+test('a look beside a node sees the decisions that it makes and forgets meanwhile', async () => {
+  const dataDir = newFolder()
+  const { decisions } = (await openOn(dataDir, ['left'])) as DecidingHome
+  await decisions.decideAbort('earlier', [])
+  const records = looking(dataDir, false)
+  await decisions.forget(['earlier'])
+  await decisions.decideAbort('later', [])
+  expect([records.decisions.find('earlier'), records.decisions.find('later')?.gid]).toEqual([null, 'later'])
+})
+
+test('a look for outcomes takes none for damage that the node drops meanwhile', async () => {
+  const dataDir = newFolder()
+  const home = await openOn(dataDir, ['left'], { outcomeRetentionMs: 0 })
+  await fill(home, 1, 5_000)
+  const records = looking(dataDir, true)
+  while ((await home.prune()) > 0);
+  expect(records.outcomes.find(['id-1']).size).toBe(1)
+})

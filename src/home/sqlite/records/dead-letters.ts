@@ -1,0 +1,82 @@
+/** Dead letters: commands that were given up, with the reason. */
+import type { DeadLetter } from '../../contract.ts'
+import { sealed, unsealed } from './checksum.ts'
+import type { AppFile } from '../file.ts'
+
+interface LetterRow {
+  readonly position: number
+  readonly letter: string
+  readonly crc: number
+}
+
+export class DeadLetters {
+  readonly #file: AppFile
+  size: number
+
+  constructor(file: AppFile) {
+    this.#file = file
+    this.size = (file.run('select count(*) as n from headrace_dead_letter').get() as { n: number }).n
+  }
+
+  insert(letters: readonly DeadLetter[]): void {
+    if (letters.length === 0) return
+    this.#file.insertRows(
+      'insert into headrace_dead_letter',
+      letters.map((letter) => [letter.position, letter.key, letter.blocks ? 1 : 0, ...sealed(letter, letter.position)]),
+    )
+    this.#file.afterCommit(() => {
+      this.size += letters.length
+    })
+  }
+
+  list(after: number, limit: number, bytesMax?: number): DeadLetter[] {
+    const rows = this.#file
+      .run('select position, letter, crc from headrace_dead_letter where position > ? order by position limit ?')
+      .all(after, bytesMax === undefined ? limit : this.#fitting(after, limit, bytesMax)) as LetterRow[]
+    return rows.map((row) => this.#letterOf(row))
+  }
+
+  bytes(positions: readonly number[]): Map<number, number> {
+    const rows = this.#file
+      .run('select position, octet_length(letter) as bytes from headrace_dead_letter where position in (select value from json_each(?))')
+      .all(JSON.stringify(positions)) as { position: number; bytes: number }[]
+    return new Map(rows.map(({ position, bytes }) => [position, bytes]))
+  }
+
+  find(position: number): DeadLetter | null {
+    const row = this.#file.run('select position, letter, crc from headrace_dead_letter where position = ?').get(position)
+    return row === undefined ? null : this.#letterOf(row as LetterRow)
+  }
+
+  has(position: number): boolean {
+    return this.#file.run('select 1 from headrace_dead_letter where position = ?').get(position) !== undefined
+  }
+
+  delete(position: number): void {
+    this.#file.run('delete from headrace_dead_letter where position = ?').run(position)
+    this.#file.afterCommit(() => {
+      this.size -= 1
+    })
+  }
+
+  /** The letters that block these keys. */
+  blocking(keys: readonly string[]): Pick<DeadLetter, 'position' | 'key'>[] {
+    return this.#file
+      .run('select position, key from headrace_dead_letter where blocks = 1 and key in (select value from json_each(?))')
+      .all(JSON.stringify(keys)) as Pick<DeadLetter, 'position' | 'key'>[]
+  }
+
+  /** How many letters begin within so many bytes. `octet_length` reads no text. */
+  #fitting(after: number, limit: number, bytesMax: number): number {
+    const rows = this.#file
+      .run('select octet_length(letter) as bytes from headrace_dead_letter where position > ? order by position limit ?')
+      .all(after, limit) as { bytes: number }[]
+    let [count, sum] = [0, 0]
+    while (count < rows.length && sum < bytesMax) sum += rows[count++]?.bytes ?? 0
+    return count
+  }
+
+  #letterOf({ position, letter, crc }: LetterRow): DeadLetter {
+    return unsealed(this.#file, `the dead letter ${position}`, letter, crc, position)
+  }
+}

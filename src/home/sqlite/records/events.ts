@@ -1,0 +1,100 @@
+/** Events that commands emitted, until their queue has them; in the order of the commits. */
+import type { DeadItem } from '../../../queue/outbox/feed-contract.ts'
+import type { QueuedEvent, SetAsideEvent, StoredEvent } from '../../contract.ts'
+import { type DeadEvent, deadItemOf, headOf, isDeadIn, keptEvent } from '../../dead-events.ts'
+import { sealed, unsealed } from './checksum.ts'
+import type { AppFile } from '../file.ts'
+
+const isDead = isDeadIn('event')
+
+export class Events {
+  readonly #file: AppFile
+  /** Those that wait, and those that are set aside. */
+  size: number
+  deadSize: number
+  /** The highest number that was given: SQLite itself would give it again when its event is gone. */
+  #last: number
+
+  constructor(file: AppFile) {
+    this.#file = file
+    const { size, dead, last } = file
+      .run(
+        `select (select count(*) from headrace_event) as size, (select count(*) from headrace_event where ${isDead}) as dead,
+         (select coalesce(max(n), 0) from headrace_event) as last`,
+      )
+      .get() as { size: number; dead: number; last: number }
+    this.size = size - dead
+    this.deadSize = dead
+    this.#last = last
+  }
+
+  insert(events: readonly StoredEvent[], setAside: readonly SetAsideEvent[] = []): void {
+    if (events.length + setAside.length === 0) return
+    this.#file.insertRows(
+      'insert into headrace_event (n, event, crc)',
+      [...events, ...setAside.map(keptEvent)].map((event) => [++this.#last, ...sealed(event)]),
+    )
+    this.#file.afterCommit(() => {
+      this.size += events.length
+      this.deadSize += setAside.length
+    })
+  }
+
+  list(limit: number, after: number): QueuedEvent[] {
+    if (this.size + this.deadSize === 0) return []
+    const rows = this.#file.run('select n, event, crc from headrace_event where n > ? order by n limit ?').all(after, limit) as {
+      n: number
+      event: string
+      crc: number
+    }[]
+    return rows.map(({ n, event, crc }) => ({ n, ...unsealed<StoredEvent>(this.#file, `the event ${n}`, event, crc) }))
+  }
+
+  pass(topics: readonly string[], after: number, spanMax: number): number {
+    const last = Math.min(after + spanMax, this.#last)
+    const other = this.#file
+      .run(
+        `select n from headrace_event where n > ? and n <= ?
+         and substr(event, 1, instr(event, ',') - 1) not in (select value from json_each(?)) order by n limit 1`,
+      )
+      .get(after, last, JSON.stringify(topics.map(headOf))) as { n: number } | undefined
+    return Math.max(after, other === undefined ? last : other.n - 1)
+  }
+
+  forget(numbers: readonly number[]): void {
+    const { changes } = this.#file
+      .run('delete from headrace_event where n in (select value from json_each(?))')
+      .run(JSON.stringify(numbers))
+    this.#file.afterCommit(() => {
+      this.size -= Number(changes)
+    })
+  }
+
+  mark(events: readonly QueuedEvent[]): number {
+    const update = this.#file.run(`update headrace_event set event = ?, crc = ? where n = ? and (${isDead}) = ?`)
+    const changed = events.filter((event) => Number(update.run(...sealed(keptEvent(event)), event.n, event.refusal ? 0 : 1).changes) > 0)
+    const moreDead = changed.reduce((sum, { refusal }) => sum + (refusal ? 1 : -1), 0)
+    this.#file.afterCommit(() => {
+      this.size -= moreDead
+      this.deadSize += moreDead
+    })
+    return changed.length
+  }
+
+  dead(after: number, limit: number): DeadItem[] {
+    if (this.deadSize === 0) return []
+    const rows = this.#file.run(`select n from headrace_event where n > ? and ${isDead} order by n limit ?`).all(after, limit) as {
+      n: number
+    }[]
+    // One at a time: they may be large.
+    return rows.map(({ n }) => deadItemOf(n, this.list(1, n - 1)[0] as DeadEvent))
+  }
+
+  drop(n: number): boolean {
+    const changes = Number(this.#file.run(`delete from headrace_event where n = ? and ${isDead}`).run(n).changes)
+    this.#file.afterCommit(() => {
+      this.deadSize -= changes
+    })
+    return changes > 0
+  }
+}

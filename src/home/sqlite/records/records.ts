@@ -1,0 +1,140 @@
+/**
+ * What home remembers, and how a batch, an append or a redrive changes it.
+ * Everything here is called inside a transaction of home's file (home/sqlite/home.ts).
+ */
+import { DecisionTable } from '../../../databases/sqlite/system-tables/decisions.ts'
+import type { Decision } from '../../../databases/participant-contract.ts'
+import { HeadraceError } from '../../../std/errors/errors.ts'
+import type { BatchRecord, DeadLetter, Entry, HomeCounts, KnownId, Redriven } from '../../contract.ts'
+import { planRedrive, sortOut } from '../../stored-commands.ts'
+import { sealed, unsealed } from './checksum.ts'
+import { Commands } from './commands.ts'
+import { DeadLetters } from './dead-letters.ts'
+import { Events } from './events.ts'
+import type { AppFile } from '../file.ts'
+import type { Mark } from '../file-marker.ts'
+import { Outcomes } from './outcomes.ts'
+import { RedoLog } from '../redo/redo-log.ts'
+
+export class Records {
+  readonly commands: Commands
+  readonly outcomes: Outcomes
+  readonly dead: DeadLetters
+  readonly events: Events
+  readonly redo: RedoLog
+  readonly decisions: DecisionTable
+  readonly #file: AppFile
+
+  /** Reads what it keeps in memory. Without `findsOutcomes` that is little, as for a copy. Throws 'data-corrupt'. */
+  constructor(file: AppFile, { home, openMs }: Mark, findsOutcomes = true) {
+    this.#file = file
+    this.commands = new Commands(file, home)
+    this.outcomes = new Outcomes(file, home, openMs ?? 0, findsOutcomes)
+    this.dead = new DeadLetters(file)
+    this.events = new Events(file)
+    this.redo = new RedoLog(file)
+    this.decisions = new DecisionTable(file)
+  }
+
+  commit({ outcomes, done, parked, blocked, dead, events, positions, setAside = [] }: BatchRecord, openMs: number): void {
+    this.outcomes.insert(outcomes, openMs)
+    const left = this.commands.take([...done, ...parked.map(({ position }) => position)])
+    this.#park(parked)
+    for (const { key, retryAt } of blocked) this.commands.block(key, retryAt)
+    this.dead.insert(dead)
+    this.events.insert(events, setAside)
+    if (positions !== undefined) this.#file.run('replace into headrace_position values (1, ?, ?)').run(...sealed(positions))
+    for (const key of new Set(left.flatMap((taken) => (taken.parked === 1 ? [taken.entry.key] : [])))) this.commands.freeIfEmpty(key)
+  }
+
+  positions(): string | null {
+    const row = this.#file.run('select positions, crc from headrace_position').get() as { positions: string; crc: number } | undefined
+    return row === undefined ? null : unsealed<string>(this.#file, 'the position in the log', row.positions, row.crc)
+  }
+
+  append(entries: readonly Entry[]): KnownId[] {
+    const outcomes = this.outcomes.find(entries.map(({ id }) => id))
+    const { fresh, known } = sortOut(entries, {
+      decided: (id) => outcomes.get(id),
+      waiting: (id) => this.commands.find(id) ?? undefined,
+    })
+    this.commands.insert(
+      fresh.filter(({ suspect }) => !suspect),
+      0,
+    )
+    this.#park(fresh.filter(({ suspect }) => suspect))
+    return known
+  }
+
+  suspect(positions: readonly number[]): void {
+    this.#park(this.commands.take(positions).map(({ entry }) => ({ ...entry, suspect: true })))
+  }
+
+  /** Counts an attempt or a kill more, or less, for a parked command. */
+  count(position: number, attempts: number, kills: number): void {
+    this.#park(
+      this.commands
+        .take([position])
+        .map(({ entry }) => ({ ...entry, attempts: Math.max(0, entry.attempts + attempts), kills: entry.kills + kills })),
+    )
+  }
+
+  redrive(letters: readonly DeadLetter[]): Redriven[] {
+    if (letters.length === 0) return []
+    const keys = [...new Set(letters.map(({ key }) => key))]
+    const { ends, parked, goOn } = planRedrive(letters, {
+      outcomes: this.outcomes.find(letters.map(({ id }) => id)),
+      waits: (id) => this.commands.find(id) !== null,
+      blocking: this.dead.blocking(keys),
+    })
+    this.outcomes.forget(parked.map(({ id }) => id))
+    for (const { position } of letters) this.dead.delete(position)
+    this.#park(parked)
+    for (const key of goOn) {
+      this.commands.block(key, 0)
+      this.commands.freeIfEmpty(key)
+    }
+    return ends
+  }
+
+  /** Returns whether the key was blocked by the letter alone, and goes on. */
+  drop({ position, key, blocks }: DeadLetter): boolean {
+    this.dead.delete(position)
+    if (!blocks || this.dead.blocking([key]).length > 0) return false
+    this.commands.block(key, 0)
+    this.commands.freeIfEmpty(key)
+    return true
+  }
+
+  /** Drops some outcomes of the oldest page, if that is due, and returns how many. Those of dead letters stay. */
+  dropSome(due: { readonly first: number; readonly last: number } | null, openMs: number): number {
+    return due === null ? 0 : this.outcomes.dropSome(due, this.dead.size === 0 ? null : (position) => this.dead.has(position), openMs)
+  }
+
+  /** Whoever inserts first decides: recovery may have been here. */
+  decide(decision: Decision): Decision {
+    if (this.decisions.find(decision.gid) !== null) throw new HeadraceError('transaction-aborted')
+    this.decisions.insert(decision)
+    return decision
+  }
+
+  counts(): HomeCounts {
+    const { waiting, waitingBytes, parked, blockedCount } = this.commands
+    return {
+      waiting,
+      waitingBytes,
+      parked,
+      outcomes: this.outcomes.size,
+      dead: this.dead.size,
+      blockedKeys: blockedCount,
+      events: this.events.size,
+      deadEvents: this.events.deadSize,
+      oldestAcceptedAt: this.commands.oldestAcceptedAt(),
+    }
+  }
+
+  #park(entries: readonly Entry[]): void {
+    this.commands.insert(entries, 1)
+    for (const key of new Set(entries.map((entry) => entry.key))) this.commands.blockFor(key)
+  }
+}

@@ -1,0 +1,145 @@
+/** Rows with null in their primary key, in a file beside home: no changeset has them, so no crash may find one that was acknowledged. */
+import { rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe, expect, onTestFinished, test } from 'vitest'
+import type { Database } from '../../../databases/contract.ts'
+import { sqlite } from '../../../databases/sqlite/database.ts'
+import type { Home } from '../../contract.ts'
+import { recordOf } from '../../test-support/harness.ts'
+import { AppFile } from '../file.ts'
+import { killed, newFolder, openOn, rowsIn, tamper } from '../test-support/homes.ts'
+import { KeylessRows } from './null-keys.ts'
+
+const names = ['left', 'right'] as const
+const schema = `
+  create table if not exists visit (id text primary key, n integer);
+  create table if not exists seat (row text, place integer, n integer, primary key (row, place));
+  create table if not exists guest (id text primary key, mail text unique, n integer);
+  create table if not exists note (id integer primary key, n integer);
+  create table if not exists filled (id text primary key, n integer);
+  create trigger if not exists copy after insert on note begin insert into visit values (null, new.n); end;
+  create trigger if not exists fill after insert on filled when new.id is null begin
+    update filled set id = 'made-' || new.n where rowid = new.rowid;
+  end;`
+const databases = names.map((name) => sqlite(name, name === 'right' ? { schema } : {}))
+
+const open = (dataDir: string): Promise<Home> => openOn(dataDir, names, { databases })
+
+async function change(home: Home, act: (right: Database) => Promise<unknown>): Promise<void> {
+  const batch = await home.begin(names, [])
+  try {
+    await act(batch.database('right'))
+  } catch (error) {
+    await batch.abort()
+    throw error
+  }
+  await batch.commit(recordOf({}))
+}
+
+/** What a power cut leaves: the log of a file beside home is gone. */
+async function afterPowerCut(dataDir: string): Promise<string> {
+  const copy = killed(dataDir)
+  rmSync(join(copy, 'right.sqlite-wal'))
+  await openOn(copy, names, { databases })
+  return copy
+}
+
+describe('a row with null in its key', () => {
+  const ways: [string, string, (right: Database) => Promise<unknown>][] = [
+    ['an insert', "'visit'.*(id)", (right) => right.insertMany('visit', [{ id: null, n: 1 }])],
+    ['an upsert', "'visit'.*(id)", (right) => right.upsertMany('visit', ['id'], [{ id: null, n: 1 }])],
+    ['a statement', "'visit'.*(id)", (right) => right.sql`insert into visit (n) values (1)`],
+    ['an update', "'visit'.*(id)", (right) => right.sql`update visit set id = null where id = 'there'`],
+    ['a trigger', "'visit'.*(id)", (right) => right.insertMany('note', [{ n: 1 }])],
+    ['a part of a key', "'seat'.*(row, place)", (right) => right.insertMany('seat', [{ row: 'a', place: null, n: 1 }])],
+  ]
+
+  test.for(ways)('is refused by name, and leaves nothing: %s', async ([, message, act]) => {
+    const dataDir = newFolder()
+    const home = await open(dataDir)
+    await change(home, (right) => right.insertMany('visit', [{ id: 'there', n: 0 }]))
+    const refused = { code: 'table-without-key', message: expect.stringMatching(message) }
+    await expect(change(home, act)).rejects.toMatchObject(refused)
+    const beside = async (right: Database): Promise<void> => {
+      await right.insertMany('visit', [{ id: 'beside', n: 5 }])
+      await act(right)
+    }
+    await expect(change(home, beside)).rejects.toMatchObject(refused)
+    await change(home, (right) => right.insertMany('visit', [{ id: 'next', n: 1 }]))
+    expect(rowsIn(dataDir, 'right', 'select id from visit order by n')).toEqual(['there', 'next'])
+  })
+
+  test('may be there within a batch: a trigger of the app gives it a key, or it is deleted or replaced', async () => {
+    const dataDir = newFolder()
+    const home = await open(dataDir)
+    await change(home, async (right) => {
+      await right.sql`insert into guest values (null, 'ann@a', 1)`
+      await right.sql`insert or replace into guest values ('ann', 'ann@a', 2)`
+      await right.insertMany('filled', [{ id: null, n: 1 }])
+      await right.insertMany('visit', [{ id: null, n: 2 }])
+      await right.sql`delete from visit where n = 2`
+    })
+    const copy = await afterPowerCut(dataDir)
+    expect(rowsIn(copy, 'right', 'select id from filled union all select id from guest')).toEqual(['made-1', 'ann'])
+  })
+
+  test('that was there before is in the way of no start when a batch has replaced it', async () => {
+    const dataDir = newFolder()
+    const home = await open(dataDir)
+    tamper(dataDir, 'right', "insert into guest values (null, 'ann@a', 1), (null, 'bob@b', 2); pragma wal_checkpoint(truncate)")
+    await change(home, (right) => right.sql`insert or replace into guest values ('ann', 'ann@a', 3)`)
+    const copy = await afterPowerCut(dataDir)
+    expect(rowsIn(copy, 'right', "select n || ' in row ' || rowid from guest order by n")).toEqual(['2 in row 2', '3 in row 3'])
+  })
+
+  test('that another program left there is neither changed nor deleted, and holds up no other row', async () => {
+    const dataDir = newFolder()
+    const home = await open(dataDir)
+    tamper(dataDir, 'right', 'insert into visit values (null, 1)')
+    const refused = { code: 'table-without-key', message: expect.stringContaining("'visit'") }
+    await expect(change(home, (right) => right.sql`update visit set n = 2`)).rejects.toMatchObject(refused)
+    await expect(change(home, (right) => right.sql`update visit set id = 'late'`)).rejects.toMatchObject(refused)
+    await expect(change(home, (right) => right.deleteIn('visit', 'n', [1]))).rejects.toMatchObject(refused)
+    await change(home, (right) => right.insertMany('visit', [{ id: 'next', n: 3 }]))
+    expect(rowsIn(dataDir, 'right', 'select n from visit order by n')).toEqual([1, 3])
+  })
+})
+
+test('a table that another program makes, drops or changes while home runs is watched as it is now', async () => {
+  const dataDir = newFolder()
+  const home = await open(dataDir)
+  const insert = (id: string | null): Promise<void> => change(home, (right) => right.sql`insert into later values (${id})`)
+  const refused = { code: 'table-without-key', message: expect.stringContaining("'later'") }
+  for (const column of ['id', 'name']) {
+    tamper(dataDir, 'right', `create table later (${column} text primary key)`)
+    // The first batch that sees the table is undone, and the next one sees it no less.
+    await expect(insert(null)).rejects.toMatchObject(refused)
+    await expect(insert(null)).rejects.toMatchObject(refused)
+    await insert('a')
+    tamper(dataDir, 'right', 'drop table later')
+    await change(home, (right) => right.insertMany('visit', [{ id: column, n: null }]))
+  }
+  tamper(dataDir, 'right', 'create table later (id text primary key not null)')
+  await expect(insert(null)).rejects.toMatchObject({ code: 'sql-failed' })
+  await insert('a')
+})
+
+describe('the notes of a file', () => {
+  async function watched(sql: string): Promise<{ file: AppFile; rows: KeylessRows }> {
+    const file = new AppFile({ name: 'right', path: join(newFolder(), 'right.sqlite'), schema: null }, { mark: null, reader: null })
+    await file.open()
+    onTestFinished(() => file.close())
+    file.database.exec(`create table visit (id text primary key, n integer unique); ${sql}`)
+    const rows = new KeylessRows(file)
+    rows.watch()
+    await file.begin()
+    return { file, rows }
+  }
+
+  test('lose what a batch has put in order: no later one looks at it again', async () => {
+    const { file, rows } = await watched('')
+    file.database.exec('insert into visit values (null, 1); delete from visit')
+    rows.refuse()
+    expect(file.run('select * from headrace_keyless').all()).toEqual([])
+  })
+})

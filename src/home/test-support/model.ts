@@ -1,0 +1,211 @@
+/**
+ * Home against a model of it: random appends, batches, redrives, clean-ups and
+ * restarts, done to both, which must agree at every step.
+ */
+import assert from 'node:assert/strict'
+import { rounds } from '../../../test/support/sample.ts'
+import type { TestRunner } from '../../testing/lock-conformance.ts'
+import { createRandom, type Random } from '../../std/random.ts'
+import { errorMessage } from '../../std/errors/thrown.ts'
+import { testSeed as seed } from '../../testing/seed.ts'
+import type { Entry, Home, Redriven, StoredOutcome } from '../contract.ts'
+import { allOf, commitOf, deadOf, entryOf, everything, type OnStore, outcomeOf } from './harness.ts'
+
+const stepsPerRun = rounds({ some: 150, all: 300 })
+const keys = ['a', 'b', 'c']
+const options = { outcomeRetentionMs: 0 }
+
+class Model {
+  readonly waiting = new Map<number, Entry>()
+  readonly parked = new Map<number, Entry>()
+  readonly dead = new Map<number, { readonly entry: Entry; readonly blocks: boolean }>()
+  readonly outcomes = new Map<string, StoredOutcome>()
+  readonly blocked = new Map<string, number | null>()
+  position = 0
+  /** Outcomes that were decided since the last clean-up: a redrive forgets one, but home counts it until it expires. */
+  decided = 0
+
+  ordered(entries: ReadonlyMap<number, Entry>, key?: string): Entry[] {
+    return [...entries.values()].filter((entry) => key === undefined || entry.key === key).sort((a, b) => a.position - b.position)
+  }
+
+  freeIfEmpty(key: string): void {
+    if (this.blocked.get(key) !== null && this.ordered(this.parked, key).length === 0) this.blocked.delete(key)
+  }
+
+  counts() {
+    const kept = [...this.waiting.values(), ...this.parked.values()]
+    const oldest = kept.sort((a, b) => a.position - b.position)[0]
+    return {
+      waiting: kept.length,
+      waitingBytes: kept.reduce((sum, { input }) => sum + input.length, 0),
+      parked: this.parked.size,
+      outcomes: this.decided,
+      dead: this.dead.size,
+      blockedKeys: this.blocked.size,
+      events: 0,
+      deadEvents: 0,
+      oldestAcceptedAt: oldest?.acceptedAt ?? null,
+    }
+  }
+}
+
+async function step(home: Home, model: Model, random: Random): Promise<void> {
+  if (random.chance(0.03)) return forget(home, model)
+  const roll = random.int(10)
+  if (roll < 3) return append(home, model, random)
+  if (roll < 7) return applyBatch(home, model, random)
+  if (roll < 8) return suspect(home, model, random)
+  return raise(home, model, random)
+}
+
+async function append(home: Home, model: Model, random: Random): Promise<void> {
+  const entries = Array.from({ length: random.between(1, 5) }, () => {
+    model.position += 1
+    const id = `id-${random.int(400)}`
+    return entryOf(model.position, { id, key: random.pick(keys), input: 'x'.repeat(random.int(50)), digest: `digest-of-${id}` })
+  })
+  const known = await home.append(entries)
+  const expected: unknown[] = []
+  for (const entry of entries) {
+    const { id } = entry
+    const waits = [...model.waiting.values(), ...model.parked.values()].some((other) => other.id === id)
+    if (model.outcomes.has(id)) expected.push({ id, known: 'decided', digest: `digest-of-${id}` })
+    else if (waits) expected.push({ id, known: 'waiting', digest: `digest-of-${id}` })
+    else model.waiting.set(entry.position, entry)
+  }
+  assert.deepEqual(known, expected)
+}
+
+/** Applies what waits first, or the parked commands of a key: some are done, one may fail, and those of its key behind it are parked. */
+async function applyBatch(home: Home, model: Model, random: Random): Promise<void> {
+  const due = random.chance(0.4) ? random.pick(keys) : null
+  // A key that a dead letter blocks is never due.
+  if (due !== null && model.blocked.get(due) === null) return
+  const from = due === null ? model.waiting : new Map(model.ordered(model.parked, due).map((entry) => [entry.position, entry]))
+  const batch = model.ordered(from).slice(0, random.between(1, 6))
+  const isHeld = (entry: Entry): boolean => entry.key !== due && model.blocked.has(entry.key)
+  const chosen = random.chance(0.4) ? random.pick([...batch, null]) : null
+  const failed = chosen !== null && !isHeld(chosen) ? chosen : null
+  const dies = random.chance(0.5)
+  const blocks = failed !== null && (!dies || random.chance(0.5))
+  const held = batch.filter(
+    (entry) => isHeld(entry) || (blocks && failed !== null && entry.key === failed.key && entry.position > failed.position),
+  )
+  const done = batch.filter((entry) => entry !== failed && !held.includes(entry))
+  // Some dead letters have no outcome any more: older versions forgot it.
+  const isKnown = random.chance(0.7)
+  const outcomes = [
+    ...done.map((entry) => outcomeOf(entry, random.pick(['committed', 'rejected']))),
+    ...(failed !== null && dies && isKnown ? [outcomeOf(failed, 'failed')] : []),
+  ]
+  const again = failed !== null && !dies ? [{ ...failed, attempts: failed.attempts + 1 }] : []
+  const retryAt = dies ? null : random.int(1_000)
+  const gone = failed !== null && dies ? [...done, failed] : done
+  await commitOf(home, {
+    position: model.position,
+    outcomes,
+    done: gone.map(({ position }) => position),
+    parked: [...held, ...again],
+    blocked: blocks && failed !== null ? [{ key: failed.key, retryAt }] : [],
+    dead: failed !== null && dies ? [deadOf(failed, blocks)] : [],
+  })
+  for (const { position } of batch) {
+    model.waiting.delete(position)
+    model.parked.delete(position)
+  }
+  for (const outcome of outcomes) model.outcomes.set(outcome.id, outcome)
+  model.decided += outcomes.length
+  for (const entry of [...held, ...again]) model.parked.set(entry.position, entry)
+  if (blocks && failed !== null) model.blocked.set(failed.key, retryAt)
+  if (due !== null) model.freeIfEmpty(due)
+  if (failed !== null && dies) model.dead.set(failed.position, { entry: failed, blocks })
+}
+
+async function suspect(home: Home, model: Model, random: Random): Promise<void> {
+  const first = model.ordered(model.waiting)[0]
+  if (first === undefined) return
+  await home.suspect([first.position])
+  model.waiting.delete(first.position)
+  const attempts = random.int(2)
+  if (attempts > 0) await home.trying(first.position)
+  model.parked.set(first.position, { ...first, suspect: true, attempts: first.attempts + attempts })
+  if (!model.blocked.has(first.key)) model.blocked.set(first.key, 0)
+}
+
+/** The retention is none at all: all outcomes go but those of dead letters. */
+async function forget(home: Home, model: Model): Promise<void> {
+  while ((await home.prune()) > 0);
+  for (const { id, position } of model.outcomes.values()) if (!model.dead.has(position)) model.outcomes.delete(id)
+  model.decided = model.outcomes.size
+}
+
+/** Redrives or drops a dead letter, or asks for one that is not there. */
+async function raise(home: Home, model: Model, random: Random): Promise<void> {
+  const position = random.pick([...model.dead.keys(), model.position + 1])
+  const letter = model.dead.get(position)
+  model.dead.delete(position)
+  const drops = random.chance(0.5)
+  const place = drops ? await home.drop(position) : ((await home.redrive([position]))[0] ?? null)
+  if (letter === undefined) return assert.equal(place, null)
+  const { entry } = letter
+  assert.equal(place?.key, entry.key)
+  const outcome = model.outcomes.get(entry.id)
+  const waits = [...model.waiting.values(), ...model.parked.values()].some(({ id }) => id === entry.id)
+  const known = waits ? 'waiting' : outcome === undefined || outcome.status === 'failed' ? undefined : 'decided'
+  if (!drops) assert.equal((place as Redriven).known, known)
+  const { key } = entry
+  const isHeld = [...model.dead.values()].some(({ entry, blocks }) => blocks && entry.key === key)
+  if (!drops && known === undefined) {
+    assert.equal(place?.blocked, !isHeld)
+    model.outcomes.delete(entry.id)
+    model.parked.set(position, { ...entry, attempts: 0, suspect: false })
+    if (!isHeld || !model.blocked.has(key)) model.blocked.set(key, 0)
+    return
+  }
+  const lets = letter.blocks && !isHeld
+  assert.equal(place?.blocked, lets)
+  if (!lets) return
+  model.blocked.set(key, 0)
+  model.freeIfEmpty(key)
+}
+
+async function agree(home: Home, model: Model): Promise<void> {
+  assert.deepEqual(await home.counts(), model.counts())
+  assert.deepEqual(await home.read(everything), model.ordered(model.waiting))
+  for (const key of keys) assert.deepEqual(await home.parked(allOf(key)), model.ordered(model.parked, key))
+  assert.deepEqual(
+    (await home.deadLetters({ after: 0, limit: 1_000 })).map(({ position, blocks }) => [position, blocks]),
+    [...model.dead].sort(([a], [b]) => a - b).map(([position, { blocks }]) => [position, blocks]),
+  )
+  assert.deepEqual(
+    await home.blockedKeys(),
+    keys
+      .filter((key) => model.blocked.has(key))
+      .map((key) => ({ key, retryAt: model.blocked.get(key), parked: model.ordered(model.parked, key).length })),
+  )
+  assert.deepEqual(await home.outcomes([...model.outcomes.keys()]), model.outcomes)
+}
+
+export function homeModel({ describe }: Pick<TestRunner, 'describe'>, engine: string, onStore: OnStore): void {
+  describe(`home (${engine})`, () => {
+    onStore('does what a simple model does, whatever is asked in whatever order, over restarts', async (open) => {
+      const random = createRandom(seed)
+      const model = new Model()
+      try {
+        let home = await open(options)
+        for (let count = 0; count < stepsPerRun; count++) {
+          await step(home, model, random)
+          if (random.chance(0.03)) {
+            await home.close()
+            home = await open(options)
+          }
+          if (count % 10 === 0) await agree(home, model)
+        }
+        await agree(home, model)
+      } catch (error) {
+        throw new Error(`with HEADRACE_SEED=${seed}: ${errorMessage(error)}`, { cause: error })
+      }
+    })
+  })
+}

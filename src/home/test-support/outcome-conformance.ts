@@ -1,0 +1,231 @@
+/** What every home promises of dead letters and outcomes, as tests: a part of conformance.ts. */
+import assert from 'node:assert/strict'
+import type { TestRunner } from '../../testing/lock-conformance.ts'
+import { pause } from '../../std/async/backoff.ts'
+import type { Entry } from '../contract.ts'
+import { allOf, commitOf, deadOf, entryOf, fill, type OnStore, outcomeOf, positionsOf, recordOf } from './harness.ts'
+
+export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, engine: string, onStore: OnStore): void {
+  describe(`dead letters of home (${engine})`, () => {
+    onStore('are kept with all that is known of them, in order, over a restart', async (open) => {
+      const home = await open()
+      const letters = [3, 1, 2].map((position) => deadOf(entryOf(position, { caller: '{}' }), position === 2))
+      await commitOf(home, { position: 3, dead: letters, outcomes: letters.map((letter) => outcomeOf(entryOf(letter.position), 'failed')) })
+      await home.close()
+      const again = await open()
+      const expected = [letters[1], letters[2], letters[0]]
+      assert.deepEqual(await again.deadLetters({ after: 0, limit: 10 }), expected)
+      assert.deepEqual(positionsOf(await again.deadLetters({ after: 1, limit: 1 })), [2])
+      const bytes = await again.letterBytes([1, 9])
+      assert.deepEqual([...bytes], [[1, JSON.stringify(letters[1]).length]])
+      assert.deepEqual(positionsOf(await again.deadLetters({ after: 0, limit: 10, bytesMax: 1 })), [1])
+      assert.deepEqual(positionsOf(await again.deadLetters({ after: 0, limit: 10, bytesMax: (bytes.get(1) ?? 0) + 1 })), [1, 2])
+      assert.deepEqual(await again.deadLetter(3), letters[0])
+      assert.equal(await again.deadLetter(9), null)
+      assert.equal((await again.counts()).dead, 3)
+    })
+
+    onStore('come back by a redrive ahead of those they hold, and their outcome is forgotten', async (open) => {
+      const home = await open()
+      await commitOf(home, {
+        position: 2,
+        dead: [deadOf(entryOf(1, { attempts: 3, kills: 2 }), true)],
+        outcomes: [outcomeOf(entryOf(1), 'failed'), outcomeOf(entryOf(9))],
+        parked: [entryOf(2)],
+        blocked: [{ key: 'k', retryAt: null }],
+      })
+      assert.deepEqual(await home.redrive([1]), [{ position: 1, key: 'k', known: undefined, blocked: true }])
+      assert.deepEqual(await home.redrive([1]), [])
+      await home.close()
+      const again = await open()
+      assert.deepEqual([(await again.outcomes(['id-1', 'id-9'])).size, await again.deadLetter(1)], [1, null])
+      assert.deepEqual(await again.waiting('id-1'), { id: 'id-1', known: 'waiting', digest: 'digest-1' })
+      assert.deepEqual(await again.blockedKeys(), [{ key: 'k', retryAt: 0, parked: 2 }])
+      assert.deepEqual(await again.parked(allOf('k')), [entryOf(1), entryOf(2)])
+      await commitOf(again, { done: [1], outcomes: [outcomeOf(entryOf(1), 'rejected')] })
+      assert.equal((await again.outcomes(['id-1'])).get('id-1')?.status, 'rejected')
+    })
+
+    onStore('come back together as far as they are wanted, each id once, and no key goes on that another one blocks', async (open) => {
+      const home = await open()
+      const entries = ['a', 'b', 'a', 'b', 'a'].map((key, place) => entryOf(place + 1, { key, ...(place === 4 && { id: 'id-1' }) }))
+      await commitOf(home, {
+        position: 5,
+        dead: entries.map((entry) => deadOf(entry, entry.position === 3 || entry.position === 4)),
+        outcomes: entries.slice(0, 4).map((entry) => outcomeOf(entry, 'failed')),
+        blocked: ['a', 'b'].map((key) => ({ key, retryAt: null })),
+      })
+      assert.deepEqual(await home.redrive([5, 4, 3, 9, 2, 1, 1], ({ position }) => position !== 4), [
+        { position: 1, key: 'a', known: undefined, blocked: true },
+        { position: 2, key: 'b', known: undefined, blocked: false },
+        { position: 3, key: 'a', known: undefined, blocked: true },
+        { position: 5, key: 'a', known: 'waiting', blocked: false },
+      ])
+      assert.deepEqual(await home.blockedKeys(), [
+        { key: 'a', retryAt: 0, parked: 2 },
+        { key: 'b', retryAt: null, parked: 1 },
+      ])
+      assert.deepEqual([...(await home.outcomes(['id-1', 'id-2', 'id-3', 'id-4'])).keys()], ['id-4'])
+      assert.deepEqual(positionsOf(await home.deadLetters({ after: 0, limit: 10 })), [4])
+      const { dead, parked } = await home.counts()
+      assert.deepEqual([dead, parked], [1, 3])
+    })
+
+    onStore('that are dropped keep their outcome, and let their key go when no other holds it', async (open) => {
+      const home = await open()
+      const letters = [1, 2, 3].map((position) => deadOf(entryOf(position), position !== 3))
+      await commitOf(home, {
+        position: 4,
+        dead: letters,
+        outcomes: letters.map(({ position }) => outcomeOf(entryOf(position), 'failed')),
+        parked: [entryOf(4)],
+        blocked: [{ key: 'k', retryAt: null }],
+      })
+      assert.deepEqual(await home.drop(1), { key: 'k', blocked: false })
+      assert.equal((await home.blockedKeys())[0]?.retryAt, null)
+      assert.deepEqual(await home.drop(2), { key: 'k', blocked: true })
+      assert.equal((await home.blockedKeys())[0]?.retryAt, 0)
+      assert.deepEqual(await home.drop(3), { key: 'k', blocked: false })
+      assert.equal(await home.drop(3), null)
+      assert.equal((await home.outcomes(['id-1', 'id-2', 'id-3'])).size, 3)
+    })
+
+    onStore('whose id was applied since are only dropped by a redrive, and one that failed again is tried', async (open) => {
+      const home = await open()
+      // As after a retention that forgot the first outcome of each.
+      const letters = [1, 2, 3, 4].map((position) => deadOf(entryOf(position), true))
+      await commitOf(home, { position: 4, dead: letters, blocked: [{ key: 'k', retryAt: null }] })
+      const again = [1, 2, 3].map((position) => entryOf(position + 4, { id: `id-${position}`, key: 'other' }))
+      const [applied, failed, waits] = again as [Entry, Entry, Entry]
+      await commitOf(home, { position: 7, outcomes: [outcomeOf(applied), outcomeOf(failed, 'failed')] })
+      await home.append([waits])
+      assert.deepEqual(await home.redrive([1]), [{ position: 1, key: 'k', known: 'decided', blocked: false }])
+      assert.deepEqual(await home.redrive([3]), [{ position: 3, key: 'k', known: 'waiting', blocked: false }])
+      assert.deepEqual(await home.parked(allOf('k')), [])
+      assert.equal((await home.outcomes(['id-1'])).get('id-1')?.status, 'committed')
+      assert.deepEqual(await home.redrive([2]), [{ position: 2, key: 'k', known: undefined, blocked: false }])
+      assert.deepEqual(await home.blockedKeys(), [{ key: 'k', retryAt: null, parked: 1 }])
+      assert.deepEqual(await home.parked(allOf('k')), [entryOf(2)])
+      await commitOf(home, { done: [2], outcomes: [outcomeOf(entryOf(2)), outcomeOf(entryOf(4))] })
+      assert.equal((await home.outcomes(['id-2'])).get('id-2')?.status, 'committed')
+      assert.deepEqual(await home.deadLetters({ after: 0, limit: 10 }), letters.slice(3))
+    })
+
+    onStore('keep their outcome past its retention, until they are redriven or dropped', async (open) => {
+      const home = await open({ outcomeRetentionMs: 0 })
+      const forget = async (): Promise<string[]> => {
+        while ((await home.prune()) > 0);
+        return [...(await home.outcomes(['id-1', 'a"b\\c', 'id-3'])).keys()]
+      }
+      const odd = entryOf(2, { id: 'a"b\\c', key: '"id":"x"' })
+      await commitOf(home, {
+        position: 3,
+        dead: [deadOf(entryOf(1), false), deadOf(odd, false)],
+        outcomes: [outcomeOf(entryOf(1), 'failed'), outcomeOf(odd, 'failed'), outcomeOf(entryOf(3), 'failed')],
+      })
+      for (let round = 0; round < 4; round++) assert.deepEqual((await forget()).sort(), ['a"b\\c', 'id-1'])
+      assert.equal((await home.counts()).outcomes, 2)
+      await home.drop(1)
+      assert.deepEqual(await forget(), ['a"b\\c'])
+      await home.redrive([2])
+      assert.deepEqual(await forget(), [])
+      assert.equal((await home.counts()).outcomes, 0)
+    })
+
+    onStore('do not keep home from closing while outcomes are forgotten beside them', async (open) => {
+      const entries = Array.from({ length: 600 }, (_, index) => entryOf(index + 1))
+      const first = await open({ outcomeRetentionMs: 0 })
+      await commitOf(first, {
+        position: 600,
+        dead: entries.map((entry) => deadOf(entry, false)),
+        outcomes: entries.map((entry) => outcomeOf(entry, 'failed')),
+      })
+      // Wherever the end finds it: it is no failure of home.
+      for (let turns = 0; turns < 4; turns++) {
+        const home = turns === 0 ? first : await open({ outcomeRetentionMs: 0 })
+        const forgetting = home.prune()
+        for (let turn = 0; turn < turns; turn++) await new Promise(setImmediate)
+        await home.close()
+        assert.equal(await forgetting, 0)
+      }
+      assert.equal((await (await open()).outcomes(entries.map(({ id }) => id))).size, 600)
+    })
+
+    onStore('that block a key with nothing behind them block it until they are dropped', async (open) => {
+      const home = await open()
+      await commitOf(home, { position: 1, dead: [deadOf(entryOf(1), true)], blocked: [{ key: 'k', retryAt: null }] })
+      assert.deepEqual(await home.blockedKeys(), [{ key: 'k', retryAt: null, parked: 0 }])
+      await home.drop(1)
+      assert.deepEqual(await home.blockedKeys(), [])
+    })
+  })
+
+  describe(`outcomes of home (${engine})`, () => {
+    onStore('come back byte for byte, and only those that were asked for', async (open) => {
+      const home = await open()
+      const bodies = ['{"a":"日本 🦜 \\u0000"}', '{}', `{"long":"${'x'.repeat(50_000)}"}`]
+      const outcomes = bodies.map((body, index) => ({ ...outcomeOf(entryOf(index + 1)), body }))
+      await commitOf(home, { outcomes })
+      await home.close()
+      const found = await (await open()).outcomes(['id-3', 'id-1', 'never'])
+      assert.deepEqual([found.get('id-1'), found.get('id-3'), found.size], [outcomes[0], outcomes[2], 2])
+    })
+
+    onStore('are all found again, however many there are', async (open) => {
+      const home = await open()
+      const count = 10_000
+      const outcomes = Array.from({ length: count }, (_, index) => outcomeOf(entryOf(index + 1)))
+      for (let start = 0; start < count; start += 700) await commitOf(home, { outcomes: outcomes.slice(start, start + 700) })
+      const ids = outcomes.map(({ id }) => id)
+      assert.equal((await home.outcomes(ids)).size, count)
+      await home.close()
+      const again = await open()
+      assert.equal((await again.outcomes(ids)).size, count)
+      assert.equal((await again.counts()).outcomes, count)
+    })
+
+    onStore('are forgotten only if they had expired when that was asked for, however long it waits for a batch', async (open) => {
+      const retentionMs = 1_000
+      const home = await open({ outcomeRetentionMs: retentionMs })
+      const startedAt = performance.now()
+      await commitOf(home, { position: 1, outcomes: [outcomeOf(entryOf(1))] })
+      await fill(home, 2, 4_600)
+      await pause(retentionMs / 3)
+      const batch = await home.begin([], [])
+      const forgetting = home.prune()
+      const wasDue = performance.now() - startedAt >= retentionMs
+      await pause(retentionMs)
+      await batch.commit(recordOf({}))
+      assert.ok((await forgetting) === 0 || wasDue)
+      assert.ok((await home.prune()) > 0)
+    })
+
+    onStore('are remembered for their time, whatever is forgotten while they are decided, and then forgotten', async (open) => {
+      const retentionMs = 150
+      const home = await open({ outcomeRetentionMs: retentionMs })
+      const startedAt = new Map<string, number>()
+      const forget = async (): Promise<void> => {
+        while ((await home.prune()) > 0);
+      }
+      for (let position = 1; position <= 6; position++) {
+        // Now and then nothing comes for so long that all before it may be forgotten.
+        if (position % 2 === 0) await pause(retentionMs * 1.2)
+        const entry = entryOf(position)
+        const batch = await home.begin([], [entry.id])
+        const forgetting = forget()
+        startedAt.set(entry.id, performance.now())
+        await batch.commit(recordOf({ position, outcomes: [outcomeOf(entry)] }))
+        await forgetting
+        await forget()
+        const asked = performance.now()
+        const known = await home.outcomes([...startedAt.keys()])
+        for (const [id, at] of startedAt)
+          if (!known.has(id)) assert.ok(asked - at > retentionMs - 2, `${id} was forgotten after ${asked - at} ms`)
+      }
+      for (const deadline = performance.now() + 10_000; (await home.counts()).outcomes > 0 && performance.now() < deadline; await pause(10))
+        await forget()
+      assert.equal((await home.counts()).outcomes, 0)
+      assert.equal((await home.outcomes([...startedAt.keys()])).size, 0)
+    })
+  })
+}

@@ -1,0 +1,33 @@
+import { describe, expect, it } from 'vitest'
+import { createRandom } from '../std/random.ts'
+import { evenSpread, spreadOf } from './load-distribution.ts'
+
+/** What the first of the nodes gets, over many runs in which each piece comes to one of them by chance. */
+function drawn(nodes: number, pieces: readonly number[]): { readonly mean: number; readonly deviation: number } {
+  const random = createRandom(11)
+  const loads = Array.from({ length: 4_000 }, () => pieces.reduce((sum, size) => sum + (random.int(nodes) === 0 ? size : 0), 0))
+  const mean = loads.reduce((sum, load) => sum + load, 0) / loads.length
+  return { mean, deviation: Math.sqrt(loads.reduce((sum, load) => sum + (load - mean) ** 2, 0) / loads.length) }
+}
+
+describe('the requests of a node', () => {
+  it.each([
+    ['single requests', 3, Array.from({ length: 300 }, () => 1)],
+    ['a few connections', 4, Array.from({ length: 10 }, () => 30)],
+    ['keys of which one is hot', 3, [200, ...Array.from({ length: 100 }, () => 1)]],
+  ])('are N / M, and as uneven as %s make them', (_name, nodes, pieces) => {
+    const { mean, deviation } = spreadOf(pieces, nodes)
+    const seen = drawn(nodes, pieces)
+    expect(mean).toBeCloseTo(pieces.reduce((sum, size) => sum + size, 0) / nodes, 9)
+    expect(Math.abs(seen.mean / mean - 1)).toBeLessThan(0.05)
+    expect(Math.abs(seen.deviation / deviation - 1)).toBeLessThan(0.05)
+  })
+
+  it('are told without a list where all pieces are alike', () => {
+    const pieces = Array.from({ length: 64 }, () => 5)
+    const { mean, deviation } = evenSpread(320, 64, 3)
+    expect(mean).toBeCloseTo(spreadOf(pieces, 3).mean, 9)
+    expect(deviation).toBeCloseTo(spreadOf(pieces, 3).deviation, 9)
+    expect(evenSpread(320, 64, 1)).toEqual({ mean: 320, deviation: 0 })
+  })
+})

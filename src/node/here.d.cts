@@ -1,2 +1,0 @@
-/** `src/node` or `dist/node`, as an absolute path. */
-export const here: string

@@ -1,0 +1,54 @@
+import { Registry } from 'prom-client'
+import { expect, onTestFinished, test } from 'vitest'
+import type { OwnerVitals, Vitals } from '../link/health-contract.ts'
+import { vitalMetrics } from './health-metrics.ts'
+
+function scraper(): (vitals: Vitals | null) => Promise<string[]> {
+  const registry = new Registry()
+  const { show, close } = vitalMetrics(registry, 'shop')
+  onTestFinished(close)
+  return async (vitals) => {
+    show(vitals)
+    return (await registry.metrics()).split('\n').filter((line) => line.startsWith('headrace_'))
+  }
+}
+
+const owning = (more: Partial<OwnerVitals>): Vitals => ({
+  hasOwner: true,
+  troubles: [],
+  shared: null,
+  owner: { batchMs: 0, commitMs: 0, held: [], unparkedMs: 0, refusedPerSecond: 0, limitedPerSecond: 0, greediest: [], ...more },
+})
+
+test('a tenant is named only while commands are refused, shortened and as text', async () => {
+  const scrape = scraper()
+  const greediest = [{ tenant: `\u001b"${'x'.repeat(500)}`, takenPerSecond: 9, refusedPerSecond: 4 }]
+  const ofTenants = (lines: string[]) => lines.filter((line) => line.includes('tenant='))
+
+  expect(ofTenants(await scrape(owning({ greediest, refusedPerSecond: 4 })))).toContain(
+    `headrace_tenant_commands_per_second{tenant="\\\\u001b\\"${'x'.repeat(98)}",answer="refused"} 4`,
+  )
+  expect(ofTenants(await scrape(owning({ greediest, limitedPerSecond: 4 })))).toHaveLength(2)
+  expect(ofTenants(await scrape(owning({ greediest })))).toEqual([])
+})
+
+test('limits are told by an owner that knows them, and by no standby', async () => {
+  const scrape = scraper()
+  const ofLimits = async (vitals: Vitals) => (await scrape(vitals)).filter((line) => line.startsWith('headrace_limit_'))
+
+  expect(await ofLimits(owning({ limits: [{ limit: 'disk', share: 0.5, reachedInMs: 7_000, isNear: true }] }))).toEqual([
+    'headrace_limit_used_ratio{limit="disk"} 0.5',
+    'headrace_limit_reached_in_seconds{limit="disk"} 7',
+    'headrace_limit_near{limit="disk"} 1',
+  ])
+  expect(await ofLimits({ ...owning({}), owner: null })).toEqual([])
+  expect(await ofLimits(owning({}))).toEqual([])
+})
+
+test('a node that has left home tells nothing more of its batches, and an app that does not run nothing at all', async () => {
+  const scrape = scraper()
+
+  expect(await scrape(owning({ batchMs: 1_500 }))).toContain('headrace_batch_age_seconds 1.5')
+  expect((await scrape({ ...owning({}), owner: null })).join()).not.toContain('_age_')
+  expect(await scrape(null)).toEqual([])
+})

@@ -1,0 +1,169 @@
+/**
+ * The metrics that `docs/alerts.yml` is built on. They are gauges of how things stand
+ * now: a counter would begin anew with each owner, and need two scrapes to tell.
+ *
+ * The labels are `app_name` and `node_name`, since Prometheus often has `app` and
+ * `node` for its targets. Names of tenants are shown only while commands are refused.
+ */
+import { Gauge, type Registry } from 'prom-client'
+import { type LimitVitals, storageTroubles, type Vitals } from '../link/health-contract.ts'
+import { listen } from '../std/diagnostics.ts'
+import { shown } from '../std/text/escape.ts'
+
+/** Commits that must all be slow for a disk to be, and for how long the last of them counts, in milliseconds. */
+const recentCommits = 3
+const recentMs = 12_000
+/** Longest value of a label that a caller or a database has chosen, in UTF-16 units. */
+const labelUnitsMax = 100
+
+const label = (text: string): string => shown(text.slice(0, labelUnitsMax))
+
+/** An edge tells these two itself while the owner does not answer. */
+export const hasOwnerGauge = { name: 'headrace_has_owner', help: '1 while this node applies the commands, or reaches the node that does.' }
+export const commitAgeGauge = {
+  name: 'headrace_commit_age_seconds',
+  help: 'How long the current commit has been running; 0 if there is none.',
+}
+
+type Series = readonly [value: number, labels?: Readonly<Record<string, string>>]
+
+/** `show` takes null from an app that does not run: then all of these are left out. */
+export function vitalMetrics(registry: Registry, app: string): { show(vitals: Vitals | null): void; close(): void } {
+  const commits = { ms: [] as number[], at: 0 }
+  const close = listen('headrace:batch', (event) => {
+    if (event.app !== app) return
+    commits.at = performance.now()
+    if (commits.ms.push(event.commitMs) > recentCommits) commits.ms.shift()
+  })
+  const recentCommitMs = (): number =>
+    commits.ms.length < recentCommits || performance.now() - commits.at > recentMs ? 0 : Math.min(...commits.ms)
+
+  const shows: ((vitals: Vitals | null) => void)[] = []
+  const gauge = (about: { name: string; help: string; labelNames?: string[] }, read: (vitals: Vitals) => readonly Series[]): void => {
+    const metric = new Gauge({ ...about, registers: [registry] })
+    shows.push((vitals) => {
+      metric.reset()
+      // A gauge without labels would stay, at 0.
+      metric.remove({})
+      for (const [value, labels = {}] of vitals === null ? [] : read(vitals)) metric.set(labels, value)
+    })
+  }
+  const one = (value: number | null | undefined, per = 1): Series[] => (value == null ? [] : [[value / per]])
+
+  gauge(
+    {
+      name: 'headrace_info',
+      help: "Always 1. The labels give the app's name and, on a shared home, the node's name.",
+      labelNames: ['app_name', 'node_name'],
+    },
+    ({ shared }) => [[1, { app_name: app, node_name: shared?.name ?? '' }]],
+  )
+  gauge({ name: 'headrace_owner', help: '1 on the node that applies the commands.' }, ({ owner }) => one(Number(owner !== null)))
+  gauge(hasOwnerGauge, ({ hasOwner }) => one(Number(hasOwner)))
+  gauge(
+    {
+      name: 'headrace_node_up',
+      help: 'The state of each node as seen by this node; 0 for a node that stopped responding without a clean stop.',
+      labelNames: ['node_name'],
+    },
+    ({ shared }) => shared?.nodes.map(({ name, isUp }) => [Number(isUp), { node_name: name }]) ?? [],
+  )
+  gauge({ name: 'headrace_home_silent_seconds', help: 'Time since a shared home last responded to this node.' }, ({ shared }) =>
+    one(shared?.homeSilentMs, 1_000),
+  )
+  gauge(
+    { name: 'headrace_home_connections_left', help: "Connections that a shared home's database server can still accept." },
+    ({ shared }) => one(shared?.connectionsLeft),
+  )
+  gauge(
+    {
+      name: 'headrace_storage_trouble',
+      help: '1 while writes fail: a disk is full, a server is out of connections or unavailable, or a file is locked.',
+      labelNames: ['trouble'],
+    },
+    ({ troubles }) => storageTroubles.map((trouble) => [Number(troubles.includes(trouble)), { trouble }]),
+  )
+  gauge(
+    {
+      name: 'headrace_batch_age_seconds',
+      help: 'How long the current batch has been running, including all attempts; 0 if there is none.',
+    },
+    ({ owner }) => one(owner?.batchMs, 1_000),
+  )
+  gauge(commitAgeGauge, ({ owner }) => one(owner?.commitMs, 1_000))
+  gauge({ name: 'headrace_recent_commit_seconds', help: 'Duration of the fastest of the last three commits; 0 while idle.' }, ({ owner }) =>
+    one(owner && recentCommitMs(), 1_000),
+  )
+  gauge(
+    {
+      name: 'headrace_held_row_age_seconds',
+      help: 'How long commands have waited for a row that another transaction has locked, for at most five tables.',
+      labelNames: ['database', 'table'],
+    },
+    ({ owner }) => owner?.held.map(({ database, table, ms }) => [ms / 1_000, { database, table: label(table ?? '') }]) ?? [],
+  )
+  gauge(
+    {
+      name: 'headrace_oldest_unparked_age_seconds',
+      help: 'Age of the oldest waiting command whose key is not blocked; 0 if there is none.',
+    },
+    ({ owner }) => one(owner?.unparkedMs, 1_000),
+  )
+  gauge({ name: 'headrace_log_behind_messages', help: 'Messages that are waiting in the log (Kafka or RocketMQ).' }, ({ owner }) =>
+    one(owner?.log?.behind),
+  )
+  gauge(
+    { name: 'headrace_log_trouble_seconds', help: 'How long commands could not be read from the log, or from a part of the log.' },
+    ({ owner }) => one(owner?.log?.troubleMs, 1_000),
+  )
+  gauge(
+    { name: 'headrace_refused_commands_per_second', help: 'Commands per second that the owner recently refused for lack of capacity.' },
+    ({ owner }) => one(owner?.refusedPerSecond),
+  )
+  gauge(
+    {
+      name: 'headrace_rate_limited_commands_per_second',
+      help: 'Commands per second that the owner recently refused because of a rate limit.',
+    },
+    ({ owner }) => one(owner?.limitedPerSecond),
+  )
+  gauge(
+    {
+      name: 'headrace_tenant_commands_per_second',
+      help: 'Commands per second that the owner accepted and refused, for the five busiest tenants. Present only while the owner refuses commands.',
+      labelNames: ['tenant', 'answer'],
+    },
+    ({ owner }) =>
+      (owner === null || owner.refusedPerSecond + owner.limitedPerSecond === 0 ? [] : owner.greediest).flatMap(
+        ({ tenant, takenPerSecond, refusedPerSecond }) => [
+          [takenPerSecond, { tenant: label(tenant), answer: 'taken' }],
+          [refusedPerSecond, { tenant: label(tenant), answer: 'refused' }],
+        ],
+      ),
+  )
+  const limitGauge = (name: string, help: string, read: (limit: LimitVitals) => number | null): void =>
+    gauge({ name, help, labelNames: ['limit'] }, ({ owner }) =>
+      (owner?.limits ?? []).flatMap((each) => one(read(each)).map(([value]): Series => [value, { limit: each.limit }])),
+    )
+  limitGauge(
+    'headrace_limit_used_ratio',
+    'The fraction in use of the disk, of memory, and of each limit at which commands are refused.',
+    ({ share }) => share,
+  )
+  limitGauge(
+    'headrace_limit_reached_in_seconds',
+    'Time until stored outcomes reach the limit at the recent rate; absent if they will not reach it.',
+    ({ reachedInMs }) => reachedInMs && reachedInMs / 1_000,
+  )
+  limitGauge(
+    'headrace_limit_near',
+    '1 while the owner warns about the limit, because of its current usage or its forecast.',
+    ({ isNear }) => Number(isNear),
+  )
+  return {
+    show: (vitals) => {
+      for (const show of shows) show(vitals)
+    },
+    close,
+  }
+}

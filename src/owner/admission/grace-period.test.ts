@@ -1,0 +1,32 @@
+/** Stops that depend on the turns around them. overload.test.ts has the others, on real apps. */
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { CatchUp, type Pressure } from './grace-period.ts'
+
+interface Turn {
+  readonly idleMs?: number
+  readonly ms?: number
+  readonly commands?: number
+  readonly pressure?: Pressure
+  readonly fails?: boolean
+}
+
+const times = (length: number, turn: Turn): Turn[] => Array.from({ length }, () => turn)
+
+it.each<[string, boolean, Turn[]]>([
+  ['writes that fail at once while commands keep coming', true, [...times(20, { idleMs: 100, ms: 0, fails: true }), {}]],
+  ['a write that fails once a minute', false, [...times(20, { idleMs: 60_000, fails: true }), {}]],
+  ['an outage that ends with a full batch', true, [{ ms: 12_000, fails: true }, { commands: 512 }]],
+  ['a long outage, when nothing came for a minute', false, [{ ms: 600_000, fails: true }, { idleMs: 60_000 }]],
+  ['a server that slows down and then stands', true, [...times(2, { ms: 300, pressure: 'overload' }), { ms: 4_000, pressure: 'overload' }]],
+])('there is time to catch up after %s: %s', (_, hasTime, turns) => {
+  vi.useFakeTimers({ toFake: ['performance'] })
+  onTestFinished(() => void vi.useRealTimers())
+  const catchUp = new CatchUp(false)
+  for (const { idleMs = 0, ms = 10, commands = 1, pressure = 'calm', fails = false } of [...times(3, {}), ...turns]) {
+    vi.advanceTimersByTime(idleMs)
+    catchUp.turnBegins(pressure)
+    vi.advanceTimersByTime(ms)
+    catchUp.turnEnded(commands, fails)
+  }
+  expect(catchUp.isUnderWay).toBe(hasTime)
+})

@@ -1,0 +1,334 @@
+/**
+ * What callers meet while more commands come than can be written. Real apps, to
+ * which each batch brings five times as many commands as the next one takes.
+ */
+import { join } from 'node:path'
+import { DatabaseSync } from '@photostructure/sqlite'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { z } from 'zod'
+import { afterTest, next, type Notes, notes, started, take, temporaryFolder, type TestReceipt } from '../../../test/support/apps.ts'
+import { accept, type App, command, defineApp, type HeadraceError } from '../../index.ts'
+
+const room = 20
+const limits = { batchCommandsMax: room, memoryCommandsMax: 1_000 }
+const small = Array.from({ length: 9 }, (_, index) => `small-${index}`)
+
+// Here a batch takes as long as a test says, however fast the machine is.
+beforeEach(() => {
+  vi.useFakeTimers({ toFake: ['performance'] })
+})
+afterEach(() => {
+  vi.useRealTimers()
+})
+
+/** Requests whose clients wait for the outcome. */
+const send = (app: App, commands: number, tenant = 'greedy', name = 'note.batch', key = tenant): TestReceipt[] =>
+  Array.from({ length: commands }, (_, value) => take(app, name, { key, value }, { tenant, prompt: true }))
+
+/** The moment at which the next batch is committed, after 30 ms, and the one behind it is not taken yet. */
+async function batch(): Promise<void> {
+  await next('headrace:batch')
+  vi.advanceTimersByTime(30)
+}
+
+/** Sends five times what is taken until somebody is refused. What is sent after the next batch finds nobody waiting. */
+async function overload(app: App, name?: string): Promise<void> {
+  let refused = false
+  while (!refused) {
+    const after = batch()
+    for (const { outcome } of send(app, room * 5, 'greedy', name))
+      outcome.catch(() => {
+        refused = true
+      })
+    await after
+  }
+}
+
+async function answersOf(receipts: readonly TestReceipt[]): Promise<string[]> {
+  return Promise.all(
+    receipts.map(({ outcome }) =>
+      outcome.then(
+        ({ status }) => status as string,
+        (error: HeadraceError) => error.code,
+      ),
+    ),
+  )
+}
+
+const committed = async (receipts: readonly TestReceipt[]): Promise<number> =>
+  (await answersOf(receipts)).filter((answer) => answer === 'committed').length
+
+async function running(options: Parameters<typeof notes>[0] = limits): Promise<Notes> {
+  const n = notes(options)
+  await started(n.app)
+  return n
+}
+
+describe('more than can be written', () => {
+  it('is written all the same while it is a burst', async () => {
+    const { app } = await running()
+    expect(await committed(send(app, room * 40))).toBe(room * 40)
+  })
+
+  it('is refused at once when it lasts, but for one batch', async () => {
+    const { app } = await running()
+    await overload(app)
+    const receipts = send(app, room * 5)
+    expect(await committed(receipts)).toBe(room)
+    const errors = await Promise.all(receipts.map(({ outcome }) => outcome.catch((error: unknown) => error)))
+    expect(errors.at(-1)).toMatchObject({ code: 'queue-slow', status: 503, retryAfterMs: 1_000 })
+  })
+
+  it('is refused of the greedy one of ten tenants, and of none that asks for no more than its share, whoever comes first', async () => {
+    const { app } = await running()
+    await overload(app)
+    const ofGreedy: TestReceipt[] = []
+    const ofSmall: TestReceipt[] = []
+    for (const greedyFirst of [true, false]) {
+      const after = batch()
+      if (greedyFirst) ofGreedy.push(...send(app, room * 5))
+      for (const tenant of small) ofSmall.push(...send(app, 2, tenant))
+      if (!greedyFirst) ofGreedy.push(...send(app, room * 5))
+      await after
+    }
+    expect(await committed(ofSmall)).toBe(2 * 2 * small.length)
+    expect(await committed(ofGreedy)).toBe(2 * (room - 2 * small.length))
+  })
+
+  it('is taken of the greedy one as far as the others leave room', async () => {
+    const { app } = await running()
+    await overload(app)
+    const receipts = send(app, room * 5)
+    expect(await committed([...send(app, 1, 'small'), ...receipts])).toBe(room)
+    expect(await committed(receipts)).toBe(room - 1)
+  })
+
+  it('is refused, too, when the burst before did not fit in memory', async () => {
+    const { app } = await running({ ...limits, memoryCommandsMax: room })
+    await overload(app)
+    expect(await committed(send(app, room * 5))).toBeLessThanOrEqual(room)
+  })
+
+  it('may wait behind a backlog that was acknowledged', async () => {
+    const { app, batch: note } = await running()
+    await overload(app)
+    const after = batch()
+    for (let value = 0; value < room * 10; value++) void app.enqueue(note, { key: 'later', value })
+    await after
+    expect(await committed(send(app, room * 3))).toBe(room * 3)
+  })
+
+  it.each(['fewer come', 'nobody comes'])('is a burst again after a moment in which %s', async (moment) => {
+    const { app } = await running()
+    await overload(app)
+    const receipts: TestReceipt[] = []
+    if (moment === 'nobody comes') vi.advanceTimersByTime(200)
+    else
+      for (let batches = 0; batches < 6; batches++) {
+        const after = batch()
+        receipts.push(...send(app, room - 1))
+        await after
+      }
+    receipts.push(...send(app, room * 5))
+    expect(await committed(receipts)).toBe(receipts.length)
+  })
+})
+
+describe('what has gathered while nothing was written', () => {
+  /** Twice what is taken comes with each of ten batches. Resolves with the answers that there were. */
+  async function backlog(app: App): Promise<string[]> {
+    const receipts: TestReceipt[] = []
+    for (let batches = 0; batches < 10; batches++) {
+      const after = batch()
+      receipts.push(...send(app, room * 2))
+      await after
+    }
+    const answers = await answersOf(receipts)
+    await new Promise(setImmediate)
+    return [...new Set(answers)]
+  }
+
+  /** One batch takes so long, as when its server is silent. */
+  async function stand(n: Notes, ms: number, commands = 1): Promise<void> {
+    const after = next('headrace:batch')
+    send(n.app, commands)
+    await after
+    vi.advanceTimersByTime(ms)
+    await new Promise(setImmediate)
+  }
+
+  /** Another program holds the file, until the result is called. */
+  function lock(n: Notes): () => void {
+    const other = new DatabaseSync(join(n.dataDir, 'sums.sqlite'))
+    afterTest(() => other.close())
+    other.exec('begin immediate')
+    // The wait for a lock ends by the clock.
+    const clock = setInterval(() => vi.advanceTimersByTime(100), 1)
+    afterTest(() => clearInterval(clock))
+    return () => {
+      clearInterval(clock)
+      other.exec('rollback')
+    }
+  }
+
+  async function lastingOverload(app: App): Promise<void> {
+    for (const from = performance.now(); performance.now() - from < 2_500; ) await overload(app)
+  }
+
+  async function inUse(options: Parameters<typeof notes>[0] = limits): Promise<Notes> {
+    const n = await running(options)
+    for (let batches = 0; batches < 8; batches++) await stand(n, 30)
+    return n
+  }
+
+  it('is written, and too much is refused again after three times as long', async () => {
+    const n = await inUse()
+    await stand(n, 2_000)
+    vi.advanceTimersByTime(5_000)
+    expect(await backlog(n.app)).toEqual(['committed'])
+    vi.advanceTimersByTime(1_000)
+    expect(await backlog(n.app)).toContain('queue-slow')
+  })
+
+  it('has half a minute at most', async () => {
+    const n = await inUse()
+    await stand(n, 600_000)
+    vi.advanceTimersByTime(30_000)
+    expect(await backlog(n.app)).toContain('queue-slow')
+  })
+
+  it('is no excuse where every batch takes long', async () => {
+    const n = await running()
+    for (let batches = 0; batches < 4; batches++) await stand(n, 2_000)
+    expect(await backlog(n.app)).toContain('queue-slow')
+  })
+
+  it('is no excuse where too much came before', async () => {
+    const { app } = await inUse()
+    await lastingOverload(app)
+    const after = next('headrace:batch')
+    void answersOf(send(app, room * 5))
+    await after
+    const receipts = send(app, room * 5)
+    vi.advanceTimersByTime(2_000)
+    expect(await committed(receipts)).toBe(room)
+  })
+
+  it('is no excuse in an overload, though one batch had room for all', async () => {
+    const n = await inUse()
+    await lastingOverload(n.app)
+    await stand(n, 2_000)
+    expect(await backlog(n.app)).toContain('queue-slow')
+  })
+
+  it('is no excuse where a batch takes long for its size', async () => {
+    const n = await running()
+    await stand(n, 100)
+    await stand(n, 100 * room, room)
+    expect(await backlog(n.app)).toContain('queue-slow')
+  })
+
+  it.each([
+    ['the first batch', []],
+    ['one slow batch', [30, 900]],
+    ['a long stop', [30, 600_000]],
+    ['a long stop and a few batches', [30, 600_000, 30, 30]],
+  ])('is written when the stop comes with or after %s', async (_, before) => {
+    const n = await running()
+    for (const ms of before) await stand(n, ms)
+    vi.advanceTimersByTime(60_000)
+    await stand(n, 2_000)
+    expect(await backlog(n.app)).toEqual(['committed'])
+  })
+
+  it('has more time after a further stop, but not for ever', async () => {
+    const n = await inUse()
+    await stand(n, 1_000)
+    const from = performance.now()
+    let isRefused = false
+    for (let batches = 1; !isRefused && batches < 100; batches++) {
+      const after = batch()
+      for (const { outcome } of send(n.app, room + 5)) outcome.catch(() => (isRefused = true))
+      await after
+      if (batches % 4 === 0) vi.advanceTimersByTime(5_000)
+    }
+    expect(performance.now() - from).toBeGreaterThan(30_000)
+    expect(performance.now() - from).toBeLessThan(70_000)
+  })
+
+  it('is no excuse long after a write has failed', async () => {
+    const n = await inUse({ ...limits, batchRetriesMax: 0 })
+    const unlock = lock(n)
+    expect(await answersOf(send(n.app, 1))).toEqual(['sql-busy'])
+    unlock()
+    await new Promise(setImmediate)
+    vi.advanceTimersByTime(600_000)
+    await stand(n, 30)
+    expect(await backlog(n.app)).toContain('queue-slow')
+  })
+
+  it('is refused for the true cause while the storage fails, and written when it is back', async () => {
+    const n = await inUse({ ...limits, batchRetriesMax: 0 })
+    const unlock = lock(n)
+    const receipts: TestReceipt[] = []
+    for (let batches = 0; batches < 12; batches++) {
+      receipts.push(...send(n.app, room * 3))
+      await next('headrace:retry')
+    }
+    expect(new Set(await answersOf(receipts))).toEqual(new Set(['sql-busy']))
+    unlock()
+    await stand(n, 30)
+    expect(await backlog(n.app)).toEqual(['committed'])
+  })
+})
+
+describe('while others are refused', () => {
+  it('what was acknowledged is written, and so is what an owner before may have taken', async () => {
+    const { app } = await running()
+    await overload(app)
+    const acknowledged = send(app, 5)
+    void Promise.allSettled(acknowledged.map((receipt) => receipt.kept()))
+    const again = Array.from({ length: 5 }, (_, value) =>
+      take(app, 'note.batch', { key: 'again', value }, { tenant: 'greedy', prompt: true, suspect: true }),
+    )
+    send(app, room * 5)
+    for (const tenant of small) send(app, 3, tenant)
+    expect(await committed([...acknowledged, ...again])).toBe(10)
+  })
+
+  it('each key keeps its order', async () => {
+    const { app, run, effects } = await running()
+    await overload(app)
+    for (let round = 0; round < 5; round++) {
+      const after = batch()
+      for (const tenant of ['greedy', ...small, 'greedy']) send(app, tenant === 'greedy' ? room : 2, tenant, 'note.batch', 'shared')
+      await after
+    }
+    await app.submit(run, { key: 'last', value: 1 })
+    const positions = effects().flatMap(({ key, position }) => (key === 'shared' ? [position] : []))
+    expect(positions.length).toBe(5 * room)
+    expect(positions).toEqual(positions.toSorted((a, b) => a - b))
+  })
+
+  it('commands of low priority are refused first, and none overtakes another', async () => {
+    const applied: string[] = []
+    const commands = (['high', 'normal', 'low'] as const).map((priority) =>
+      command(`ticket.${priority}`, {
+        input: z.object({ value: z.int() }),
+        key: () => 'all',
+        priority,
+        run: () => {
+          applied.push(priority)
+          return accept()
+        },
+      }),
+    )
+    const app = await started(defineApp({ name: 'tickets', commands, dataDir: temporaryFolder(), ...limits }))
+    await overload(app, 'ticket.normal')
+    const sent = (['low', 'normal', 'high', 'low'] as const).map((priority, index) =>
+      send(app, [room, 15, 8, 5][index] as number, 'anybody', `ticket.${priority}`),
+    )
+    expect(await Promise.all(sent.map(committed))).toEqual([0, 12, 8, 0])
+    expect(applied.slice(-room)).toEqual([...Array<string>(12).fill('normal'), ...Array<string>(8).fill('high')])
+  })
+})

@@ -1,0 +1,155 @@
+import { describe, expect, it, vi } from 'vitest'
+import { z } from 'zod'
+import { codeOf, errorOf, started, take, temporaryFolder } from '../../../test/support/apps.ts'
+import { accept, command, defineApp, type Rates } from '../../index.ts'
+import { RateCounts } from './rate-limiter.ts'
+
+/** Counts on a clock that the test moves. */
+function counts(app: Rates, ofBuy: Rates = {}) {
+  let now = 5_000
+  const rates = new RateCounts(
+    app,
+    new Map([
+      ['buy', { options: { rates: ofBuy } }],
+      ['look', { options: {} }],
+    ]),
+    () => now,
+  )
+  return {
+    /** Whether a command may come now; null, or the error. */
+    send(tenant: string, key = 'k', name = 'buy') {
+      try {
+        rates.check(name, { tenant, key })
+      } catch (error) {
+        return error
+      }
+      rates.count(name, { tenant, key })
+      return null
+    },
+    pass(ms: number) {
+      now += ms
+    },
+  }
+}
+
+describe('a rate', () => {
+  it('lets all come at once, and then one each time that its share of the seconds has passed', () => {
+    const { send, pass } = counts({ tenant: { commands: 3, seconds: 1 } })
+    expect([send('a'), send('a'), send('a')]).toEqual([null, null, null])
+    expect(send('a')).toMatchObject({ code: 'rate-limited', retryAfterMs: expect.closeTo(1_000 / 3) })
+    pass(334)
+    expect(send('a')).toBeNull()
+    expect(send('a')).not.toBeNull()
+    pass(10_000)
+    expect([send('a'), send('a'), send('a')]).toEqual([null, null, null])
+    expect(send('a')).not.toBeNull()
+  })
+
+  it('is counted for each tenant, and for each key of all tenants', () => {
+    const { send } = counts({ tenant: { commands: 2, seconds: 60 }, key: { commands: 3, seconds: 60 } })
+    expect([send('a'), send('a'), send('b')]).toEqual([null, null, null])
+    expect(send('a', 'other')).toMatchObject({ details: { of: 'tenant', rateLimit: { policy: 'tenant', commands: 2, seconds: 60 } } })
+    expect(send('b')).toMatchObject({ details: { of: 'key', rateLimit: { policy: 'key', commands: 3, seconds: 60 } } })
+    expect(send('b', 'other')).toBeNull()
+  })
+
+  it('of a command counts that one alone, and that of the app counts all', () => {
+    const { send } = counts({ tenant: { commands: 3, seconds: 60 } }, { tenant: { commands: 1, seconds: 60 } })
+    expect(send('a')).toBeNull()
+    expect(send('a')).toMatchObject({ details: { rateLimit: { policy: 'buy/tenant' } } })
+    expect([send('a', 'k', 'look'), send('a', 'k', 'look')]).toEqual([null, null])
+    expect(send('a', 'k', 'look')).toMatchObject({ details: { rateLimit: { policy: 'tenant' } } })
+  })
+})
+
+const sendSms = (rates: Rates) =>
+  command('sms.send', { input: z.object({ to: z.string() }), key: ({ to }) => to, rates, run: () => accept() })
+
+describe('an app with rates', () => {
+  it('counts what it takes, and nothing that it refuses for another reason', async () => {
+    const sms = sendSms({ key: { commands: 2, seconds: 3_600 } })
+    const app = await started(
+      defineApp({ name: 'sms', commands: [sms], rates: { tenant: { commands: 3, seconds: 3_600 } }, dataDir: temporaryFolder() }),
+    )
+    await app.submit(sms, { to: 'ann' })
+    await app.submit(sms, { to: 'ann' })
+    const refused = await errorOf(app.submit(sms, { to: 'ann' }))
+    expect(refused).toMatchObject({ code: 'rate-limited', status: 429, retryable: true })
+    expect(await codeOf(app.submit(sms, { to: 5 } as never))).toBe('input-invalid')
+    await app.submit(sms, { to: 'bob' })
+    expect(await codeOf(app.submit(sms, { to: 'cid' }))).toBe('rate-limited')
+    expect(await codeOf(app.submit(sms, { to: 'cid' }, { tenant: 'other' }))).toBe('nothing')
+  })
+
+  it('counts a command once, also when an edge or a node sends it again', async () => {
+    const sms = sendSms({ key: { commands: 3, seconds: 3_600 } })
+    const app = await started(defineApp({ name: 'sms', commands: [sms], dataDir: temporaryFolder() }))
+    const send = (number: number, again: boolean): Promise<unknown> =>
+      new Promise((resolve) => {
+        const message = { command: 'sms.send', id: `${number}`, tenant: 'default', caller: '', input: '{"to":"ann"}' }
+        const caller = { sent: [1, number] as const, settled: resolve, kept: () => {}, refused: resolve }
+        app.link.take({ ...message, patient: false, prompt: false, again, suspect: false }, caller)
+      })
+    for (const again of [false, true, true]) expect(await send(1, again)).toMatchObject({ status: 'committed' })
+    // This one never came before.
+    expect(await send(2, true)).toMatchObject({ status: 'committed' })
+    expect(await codeOf(app.submit(sms, { to: 'ann' }))).toBe('nothing')
+    expect(await codeOf(app.submit(sms, { to: 'ann' }))).toBe('rate-limited')
+  })
+
+  it('takes as much of the backlog of an earlier owner as the rate allows in two minutes, and is left with no debt', async () => {
+    const sms = sendSms({ key: { commands: 2, seconds: 120 } })
+    const app = await started(defineApp({ name: 'sms', commands: [sms], dataDir: temporaryFolder() }))
+    const backlog = Array.from({ length: 5 }, () => codeOf(take(app, 'sms.send', { to: 'ann' }, { again: true }).outcome))
+    expect(await Promise.all(backlog)).toEqual([...Array(4).fill('nothing'), 'rate-limited'])
+    const refused = await errorOf(app.submit(sms, { to: 'ann' }))
+    expect(refused.code).toBe('rate-limited')
+    expect(refused.retryAfterMs).toBeLessThanOrEqual(60_000)
+  })
+
+  it('takes the backlog of an earlier owner although a slow schema changes its order', async () => {
+    const parts = { key: () => 'k', run: () => accept() }
+    const commands = [
+      command('slow', { ...parts, input: z.object({}).refine(async () => true) }),
+      command('fast', { ...parts, input: z.object({}) }),
+    ]
+    const rates = { tenant: { commands: 1, seconds: 10 } }
+    const app = await started(defineApp({ name: 'sms', commands, rates, dataDir: temporaryFolder() }))
+    const backlog = ['slow', 'slow', 'fast'].map(
+      (name, number) =>
+        new Promise((resolve) => {
+          const message = { command: name, id: `${number}`, tenant: 'default', caller: '', input: '{}' }
+          const caller = { sent: [1, number] as const, settled: resolve, kept: () => {}, refused: resolve }
+          app.link.take({ ...message, patient: false, prompt: false, again: true, suspect: false }, caller)
+        }),
+    )
+    expect(await Promise.all(backlog)).toMatchObject(Array(3).fill({ status: 'committed' }))
+  })
+
+  it.each([
+    [
+      { tenant: { commands: 0, seconds: 1 } },
+      "commands in rates.tenant of command 'sms.send' must be a whole number from 1 to 1000000, not 0.",
+    ],
+    [{ key: { commands: 1, seconds: 0 } }, "seconds in rates.key of command 'sms.send' must be a whole number from 1 to 86400, not 0."],
+    [{ key: { commands: 1 } }, "seconds in rates.key of command 'sms.send' must be a whole number from 1 to 86400, not undefined."],
+    [{ tenant: 5 }, "rates.tenant of command 'sms.send' must be an object, such as { tenant: { commands: 100, seconds: 1 } }."],
+    [
+      { tenants: { commands: 1, seconds: 1 } },
+      "rates of command 'sms.send' has no option 'tenants'; did you mean 'tenant'? Known: tenant, key.",
+    ],
+  ])('refuses %j', (rates, message) => {
+    expect(() => sendSms(rates as never)).toThrow(message)
+  })
+})
+
+it('does not walk through its names for each command, and still forgets those that are made up for', () => {
+  let now = 0
+  const rates = new RateCounts({ key: { commands: 1, seconds: 1 } }, new Map([['c', { options: {} }]]), () => now)
+  const walks = vi.spyOn(Map.prototype as unknown as { walk(): unknown }, Symbol.iterator as unknown as 'walk')
+  for (; now < 5_000; now++) rates.count('c', { tenant: 't', key: `k${now}` })
+  const walked = [...walks.mock.contexts] as Map<string, number>[]
+  walks.mockRestore()
+  expect(walked.length).toBeLessThan(50)
+  expect(walked[0]?.size).toBeLessThan(2_500)
+})

@@ -1,0 +1,41 @@
+/**
+ * Events that commands emit: `accept(result, { emit: [{ topic, message }] })`.
+ *
+ * They are written by the commit that holds the outcome of their command, and
+ * published from there: if and only if the command has committed, and in the
+ * order of the commits, whatever crashes. One that is published twice, since a
+ * crash came between publishing and forgetting it, has the same id both times.
+ */
+import { checkNames } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Entry, StoredEvent } from '../../home/contract.ts'
+import { messageBytesLimit } from '../../queue/contract.ts'
+import { newMessage } from '../../queue/message.ts'
+import { digestOf } from '../../std/hash.ts'
+import type { EmittedEvent } from '../../app/command.ts'
+
+/** Most events of one command. */
+const eventsPerCommandMax = 100
+
+const eventNames = ['topic', 'message', 'key', 'headers']
+
+/** What is stored of the events of a command. Throws 'option-unknown', 'topic-unknown', 'message-invalid', 'message-too-large'. */
+export function storedEvents(entry: Entry, emitted: readonly EmittedEvent[], topics: ReadonlySet<string>): StoredEvent[] {
+  const { command, id: scoped, traceparent } = entry
+  if (!Array.isArray(emitted) || emitted.length > eventsPerCommandMax)
+    throw new HeadraceError('message-invalid', `Command '${command}' must emit a list of at most ${eventsPerCommandMax} events.`)
+  const now = Date.now()
+  return emitted.map((event: EmittedEvent, index) => {
+    checkNames('An emitted event', event, eventNames)
+    const { topic, message, key = entry.key, headers: given = {} } = event
+    const headers = traceparent === undefined ? given : { traceparent, ...given }
+    if (!topics.has(topic))
+      throw new HeadraceError(
+        'topic-unknown',
+        `Command '${command}' emits to the topic ${JSON.stringify(topic)}, which the app does not declare. Add the topic to events.topics of defineApp.`,
+      )
+    const id = `${digestOf(scoped)}.${index}`
+    const { body } = newMessage(message, { key, id, headers }, { partitions: 1 }, messageBytesLimit, now)
+    return { topic, key, id, headers: JSON.stringify(headers), body, at: now }
+  })
+}

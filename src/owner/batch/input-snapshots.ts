@@ -1,0 +1,157 @@
+/**
+ * Handlers may change an input: decide() puts a part of it into its state, and a later
+ * command changes the state there. But an input may be used again, by the check of purity
+ * and by the next try of its batch. So before handlers get it, the content of each of its
+ * objects is noted. Later they get the same objects where nothing in them has changed, for
+ * these may be constants of the app that they know by identity, and new ones for the others.
+ *
+ * That holds for plain objects, arrays, maps, sets and dates. Instances of other classes are
+ * always shared: no copy would have their private fields.
+ */
+import type { Entry } from '../../home/contract.ts'
+import type { Given } from '../admission/validate.ts'
+
+/** What one object holds, in order: its items, or names and values by turns. */
+type Content = readonly unknown[]
+type Lent = [object, Content][]
+
+/** In the place of a getter, which is never called, and of a field that is not enumerable. */
+const asItIs = Symbol('as it is')
+
+/** A schema may add anything to an input: so many items are noted beyond what its JSON text can hold, and so deep. */
+const addedItemsMax = 16_384
+const depthMax = 256
+
+/** Objects with more than `narrowItemsMax` below them. One that is met again is a constant of the app, too wide to note for each command. */
+const wide = new WeakSet<object>()
+const narrowItemsMax = 512
+
+export class KeptInput {
+  readonly #given: Given
+  readonly #contents = new Map<object, Content>()
+  #itemsLeft: number
+
+  constructor(given: Given, { input, caller }: Pick<Entry, 'input' | 'caller'>) {
+    this.#given = given
+    this.#itemsLeft = input.length + caller.length + addedItemsMax
+    this.#note(given.value, 0)
+    this.#note(given.caller, 0)
+  }
+
+  /** `lent` is told of the objects in it that are not new: see `withLent`. */
+  asBefore(lent?: Lent): Given {
+    const anew = new Map<unknown, object>()
+    for (const [object, content] of this.#contents) if (!holds(object, content)) anew.set(object, emptyLike(object))
+    if (anew.size > 0) this.#addHolders(anew)
+    const now = (item: unknown): unknown => anew.get(item) ?? item
+    for (const [object, content] of this.#contents) {
+      const made = anew.get(object)
+      if (made === undefined) lent?.push([object, content])
+      else fill(made, content.map(now), object)
+    }
+    return anew.size === 0 ? this.#given : { value: now(this.#given.value), caller: now(this.#given.caller) }
+  }
+
+  #note(value: unknown, depth: number): void {
+    if (typeof value !== 'object' || value === null || depth > depthMax || this.#contents.has(value) || wide.has(value)) return
+    const left = this.#itemsLeft
+    const content = contentOf(value, left)
+    if (content === null) return
+    this.#contents.set(value, content)
+    this.#itemsLeft -= content.length
+    for (const item of content) this.#note(item, depth + 1)
+    if (left - this.#itemsLeft > narrowItemsMax) wide.add(value)
+  }
+
+  /** Whatever holds a new object is new, too. Parts come after their holders, unless they are held twice. */
+  #addHolders(anew: Map<unknown, object>): void {
+    const partsFirst = [...this.#contents].reverse()
+    for (let known = 0; known < anew.size; ) {
+      known = anew.size
+      for (const [object, content] of partsFirst)
+        if (!anew.has(object) && content.some((item) => anew.has(item))) anew.set(object, emptyLike(object))
+    }
+  }
+}
+
+/** For decisions that are only a trial: the real state may hold what they are lent, so their changes to it are undone. `trial` must not wait. */
+export function withLent<T>(trial: (lend: (kept: KeptInput) => Given) => T): T {
+  const lent: Lent = []
+  try {
+    return trial((kept) => kept.asBefore(lent))
+  } finally {
+    for (const [object, content] of lent) if (!holds(object, content)) fill(object, content, object)
+  }
+}
+
+/** Null for an instance of another class, and for what has more than `itemsMax`. */
+function contentOf(object: object, itemsMax: number): Content | null {
+  if (Array.isArray(object)) return object.length > itemsMax ? null : object.slice()
+  const kind: unknown = Object.getPrototypeOf(object)
+  if (kind === Date.prototype) return [(object as Date).getTime()]
+  if (kind === Set.prototype) return (object as Set<unknown>).size > itemsMax ? null : [...(object as Set<unknown>)]
+  const content: unknown[] = []
+  if (kind === Map.prototype) {
+    if (2 * (object as Map<unknown, unknown>).size > itemsMax) return null
+    for (const [name, item] of object as Map<unknown, unknown>) content.push(name, item)
+    return content
+  }
+  if (kind !== Object.prototype && kind !== null) return null
+  // In half the time of Reflect.ownKeys.
+  const names: (string | symbol)[] = Object.getOwnPropertyNames(object)
+  for (const symbol of Object.getOwnPropertySymbols(object)) names.push(symbol)
+  if (2 * names.length > itemsMax) {
+    // To count them takes long, too.
+    if (names.length > narrowItemsMax) wide.add(object)
+    return null
+  }
+  for (const name of names) {
+    const field = Reflect.getOwnPropertyDescriptor(object, name)
+    content.push(name, field?.enumerable === true && 'value' in field ? field.value : asItIs)
+  }
+  return content
+}
+
+function holds(object: object, content: Content): boolean {
+  const now = Array.isArray(object) ? object : contentOf(object, content.length)
+  if (now?.length !== content.length) return false
+  for (let at = 0; at < content.length; at++) if (!Object.is(now[at], content[at])) return false
+  return true
+}
+
+function emptyLike(object: object): object {
+  if (Array.isArray(object)) return object.slice(0, 0)
+  const kind: object | null = Object.getPrototypeOf(object)
+  if (kind === Set.prototype) return new Set()
+  if (kind === Map.prototype) return new Map()
+  return kind === Date.prototype ? new Date(0) : Object.create(kind)
+}
+
+function fill(object: object, content: Content, original: object): void {
+  const kind: unknown = Object.getPrototypeOf(object)
+  if (Array.isArray(object)) {
+    object.length = 0
+    Object.assign(object, content, { length: content.length })
+  } else if (kind === Set.prototype) {
+    const set = object as Set<unknown>
+    set.clear()
+    for (const item of content) set.add(item)
+  } else if (kind === Map.prototype) {
+    const map = object as Map<unknown, unknown>
+    map.clear()
+    for (let at = 0; at < content.length; at += 2) map.set(content[at], content[at + 1])
+  } else if (kind === Date.prototype) {
+    Date.prototype.setTime.call(object, content[0] as number)
+  } else fillFields(object, content, original)
+}
+
+function fillFields(object: object, content: Content, original: object): void {
+  const fields = new Map(Reflect.ownKeys(original).map((name) => [name, Reflect.getOwnPropertyDescriptor(original, name)]))
+  for (const name of Reflect.ownKeys(object)) Reflect.deleteProperty(object, name)
+  for (let at = 0; at < content.length; at += 2) {
+    const [name, value] = [content[at] as string | symbol, content[at + 1]]
+    const field = value === asItIs ? fields.get(name) : { value, writable: true, enumerable: true, configurable: true }
+    // Not by assignment: a field may be named __proto__. A sealed object takes the value alone.
+    if (field !== undefined && !Reflect.defineProperty(object, name, field) && value !== asItIs) Reflect.set(object, name, value)
+  }
+}

@@ -1,0 +1,81 @@
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { Forecast } from './forecast.ts'
+import { Trail } from './time-series.ts'
+
+const minute = 60_000
+const hour = 60 * minute
+const most = 200e6
+
+/** A home with a retention of a day, minute by minute. The owner begins at `from`. Gives the hours that it foresees at each minute. */
+function foreseen(perSecondAt: (hours: number) => number, from: number, until: number): (number | null)[] {
+  const totals = [0]
+  const forecast = new Forecast(24 * hour, 24 * hour, from * hour)
+  const told: (number | null)[] = []
+  for (let at = 1; at <= until * 60; at++) {
+    const total = (totals[at - 1] as number) + perSecondAt((at - 1) / 60) * 60
+    totals.push(total)
+    if (at <= from * 60) continue
+    forecast.note(at * minute, total - (totals[from * 60] as number))
+    const ms = forecast.msUntil(total - (totals[at - 24 * 60] ?? 0), most)
+    told.push(ms === null ? null : ms / hour)
+  }
+  return told
+}
+const alarms = (told: readonly (number | null)[]): number => told.filter((hours) => hours !== null).length
+
+test.each([0, 5])('a rate that is too high is foreseen to the minute, by an owner that began after %i hours', (from) => {
+  expect(foreseen(() => 3_000, from, 6).at(-1)).toBeCloseTo(most / 3_000 / 3_600 - 6, 2)
+})
+
+test.each([0, 10, 30])('a rate that fits is never foreseen to reach the limit, by an owner that began after %i hours', (from) => {
+  expect(alarms(foreseen(() => 2_200, from, 60))).toBe(0)
+})
+
+test.each([0, 29])('what expires meanwhile is counted, by an owner that began after %i hours', (from) => {
+  const hours = foreseen((at) => (at < 30 ? 1_000 : 5_000), from, 31).at(-1) as number
+  const truly = (most - 86.4e6) / 4_000 / 3_600 - 1
+  // Without the ages of what it has inherited, an owner errs on the safe side.
+  expect(hours).toBeLessThan(truly + 0.01)
+  expect(hours).toBeGreaterThan(truly * (from === 0 ? 0.99 : 0.75))
+})
+
+test('a spike of ten minutes is no reason for a forecast, whenever it comes', () => {
+  for (const begin of [0, 0.25, 1]) expect(alarms(foreseen((at) => (at >= begin && at < begin + 0.166 ? 50_000 : 500), 0, 2))).toBe(0)
+})
+
+test('the peak of each day is no reason, once there is a day before it', () => {
+  const told = foreseen((at) => (at % 24 < 10 ? 4_000 : 300), 0, 72)
+  expect(alarms(told.slice(0, 24 * 60))).toBeGreaterThan(0)
+  expect(alarms(told.slice(24 * 60))).toBe(0)
+})
+
+test('a peak that lasts longer than that of the day before is foreseen to reach the limit', () => {
+  expect(foreseen((at) => (at < 10 || at >= 24 ? 4_000 : 300), 0, 35).at(-1)).toBeLessThan(3)
+})
+
+test('a home that keeps outcomes for longer than the retention grows on after it', () => {
+  const forecast = new Forecast(24 * hour, 30 * hour, 0)
+  for (let at = 1; at <= 25 * 60; at++) forecast.note(at * minute, at * 120_000)
+  expect((forecast.msUntil(180e6, most) as number) / hour).toBeCloseTo(20e6 / 2_000 / 3_600, 2)
+})
+
+test('outcomes that have outlived their retention are not counted on to go', () => {
+  const forecast = new Forecast(hour, hour, 0)
+  for (let at = 1; at <= 120; at++) forecast.note(at * minute, Math.max(0, at - 90) * 600)
+  expect(forecast.msUntil(100_000, 106_000)).toBeCloseTo(10 * minute, -3)
+})
+
+test('a trail tells the growth of a steady number over any span, however unevenly it is noted', () => {
+  fc.assert(
+    fc.property(fc.array(fc.integer({ min: 0, max: 5_000 })), fc.integer({ min: 0, max: 3_600 }), (gaps, ms) => {
+      const trail = new Trail(3_600, 0, 7)
+      let at = 0
+      for (const gap of gaps) {
+        at += gap
+        trail.note(at, 7 + 2 * at)
+      }
+      expect(trail.growthWithin(ms)).toBeCloseTo(2 * Math.min(ms, at), 5)
+    }),
+  )
+})

@@ -1,0 +1,161 @@
+import { expect, test } from 'vitest'
+import { resolveOptions } from '../../app/options.ts'
+import { noCounts } from '../../home/contract.ts'
+import { idBytesAtStart, outcomeCosts, roomFor } from '../../models/storage.ts'
+import { Load } from '../admission/admission-control.ts'
+import { carried, diskForOutcomes } from './sustainable-rate.ts'
+import { RoomWatch } from './monitor.ts'
+
+const gib = 1024 ** 3
+const limits = resolveOptions({}, {})
+
+function watched({ diskBytes = 1_000 * gib, othersBytes = 0, memoryBytes = 16 * gib, shared = false } = {}) {
+  const load = new Load(limits, noCounts)
+  const state = { now: 0, homeBytes: 0, usedBytes: gib / 8, reusableBytes: 0 }
+  const space = () => ({
+    homeBytes: state.homeBytes,
+    usedBytes: othersBytes + state.homeBytes,
+    leftBytes: diskBytes - othersBytes - state.homeBytes,
+    reusableBytes: state.reusableBytes,
+  })
+  const home = shared ? { shared } : { shared, space }
+  const watch = new RoomWatch({
+    limits,
+    load,
+    home,
+    now: () => state.now,
+    memory: () => ({ usedBytes: state.usedBytes, bytes: memoryBytes }),
+  })
+  return {
+    load,
+    state,
+    watch,
+    near: () => watch.sight().map(({ check }) => check),
+    said: async () => (await watch.sight()[0]?.explain())?.[0],
+    write(perSecond: number, minutes: number, bytesEach: number = outcomeCosts.sqlite.diskBytes): void {
+      for (let minute = 0; minute < minutes; minute++) {
+        state.now += 60_000
+        state.homeBytes += perSecond * 60 * bytesEach
+        load.outcomes += perSecond * 60
+        load.served(perSecond * 60, 1)
+        watch.tick()
+      }
+    },
+  }
+}
+
+test.each([false, true])('the default options carry 1,000 commands a second without a warning (shared: %s)', (shared) => {
+  const { write, near } = watched({ shared })
+  for (let hours = 0; hours < (shared ? 30 : 24); hours++) {
+    write(1_000, 60)
+    expect(near()).toEqual([])
+  }
+})
+
+test('outcomesMax is warned of twelve hours ahead, with the time and the remedy', async () => {
+  const { write, near, said } = watched()
+  write(3_000, 6 * 60)
+  expect(near()).toEqual([])
+  write(3_000, 60)
+  expect(await said()).toMatchObject({
+    check: 'room-outcomes',
+    level: 'warn',
+    found:
+      '37% of outcomesMax is used: 75,600,000 of 200,000,000. At 3,000 commands a second, the limit is reached in 12 h. At the limit, new commands are refused.',
+    remedy: expect.stringContaining('Raise outcomesMax'),
+  })
+})
+
+test('the disk is foreseen by what outcomes really take', async () => {
+  const [small, large] = [watched({ diskBytes: 100 * gib }), watched({ diskBytes: 100 * gib })]
+  small.write(1_000, 60)
+  large.write(1_000, 60, 5_000)
+  expect(small.near()).toEqual([])
+  expect(await large.said()).toMatchObject({ check: 'room-disk', found: expect.stringContaining('limit is reached in 5 h') })
+})
+
+test('the disk is foreseen when the rows of the app fill it, though outcomes expire as fast as they come', () => {
+  const { write, near, load, state } = watched({ diskBytes: 300 * gib })
+  const { diskBytes } = outcomeCosts.sqlite
+  write(1_000, 24 * 60, diskBytes + 1_000)
+  const hoursLeft = (): number => (300 * gib - state.homeBytes) / 3_600e6
+  while (near().length === 0) {
+    load.outcomes -= 60_000
+    write(1_000, 1, 1_000)
+  }
+  expect(hoursLeft()).toBeCloseTo(12, 0)
+})
+
+test('large outcomes that have stopped growing are not taken for rows that fill the disk', () => {
+  const { write, near, load } = watched({ diskBytes: 300 * gib })
+  write(1_000, 24 * 60, 2_800)
+  for (let minutes = 0; minutes < 24 * 60; minutes++) {
+    load.outcomes -= 60_000
+    write(1_000, 1, 0)
+    expect(near()).toEqual([])
+  }
+})
+
+test('free pages of home do not hide a disk that has no room for its log', () => {
+  const { near, state, watch } = watched({ diskBytes: 100 * gib, othersBytes: 50 * gib })
+  const withFree = (bytes: number): string[] => {
+    state.reusableBytes = 50 * gib - bytes
+    watch.tick()
+    return near()
+  }
+  expect([5 * gib, gib / 2].map(withFree)).toEqual([[], ['room-disk']])
+})
+
+test('memory is foreseen by what the next start needs', () => {
+  const { write, near } = watched({ memoryBytes: gib / 8 + 20e6 * idBytesAtStart, shared: true })
+  write(1_000, 60)
+  expect(near()).toEqual(['room-memory'])
+})
+
+test('a disk that other things have nearly filled is a trouble only when little is left', () => {
+  expect(watched({ othersBytes: 980 * gib }).near()).toEqual([])
+  expect(watched({ othersBytes: 999 * gib }).near()).toEqual(['room-disk'])
+  expect(watched({ diskBytes: gib }).near()).toEqual([])
+})
+
+test.each([
+  ['outcomes', 'outcomesMax', 'room-outcomes', 0.8],
+  ['inHome', 'waitingCommandsMax', 'room-commands', 0.5],
+  ['inQueue', 'waitingCommandsMax', 'room-commands', 0.5],
+  ['bytesInHome', 'waitingBytesMax', 'room-bytes', 0.5],
+  ['events', 'eventsMax', 'room-events', 0.5],
+  ['deadEvents', 'deadEventsMax', 'room-dead-events', 0.5],
+] as const)('%s near %s is a trouble before a command is refused, and does not flicker', async (count, limit, check, from) => {
+  const { load, near, said, watch } = watched()
+  const at = (share: number): string[] => {
+    load[count] = (limits[limit] as number) * share
+    return near()
+  }
+  expect([from - 0.01, from, from - 0.01, from - 0.2, from].map(at)).toEqual([[], [check], [check], [], [check]])
+  expect(load.refusal(1)).toBeNull()
+  expect(watch.vitals).toContainEqual({ limit, share: from, reachedInMs: null, isNear: true })
+  at(1)
+  expect([load.refusal(1)?.code, (await said())?.level]).toEqual(['queue-full', 'error'])
+})
+
+test('a machine that is too small is told its rate and what it lacks', () => {
+  const day = (perSecond: number) => roomFor({ home: 'sqlite', perSecond, retentionMs: limits.outcomeRetentionMs })
+  const judged = (diskRate: number, memoryRate: number, given = {}) =>
+    carried({ home: 'sqlite', diskBytes: day(diskRate).diskBytes, memoryBytes: day(memoryRate).startMemoryBytes }, { ...limits, ...given })
+
+  expect(judged(1_000, 1_000).level).toBe('ok')
+  expect(judged(345, 1_000)).toMatchObject({
+    level: 'info',
+    found: expect.stringMatching(
+      /^This machine sustains 340 commands a second .* For 1,000 .* GiB of disk \(it has .*\), or lower outcomeRet/,
+    ),
+  })
+  expect(judged(500, 200).details).toEqual({ perSecond: 200, lacks: ['disk', 'memory'] })
+  expect(judged(345, 1_000, { outcomeRetentionMs: 3_600_000 }).level).toBe('ok')
+  expect(judged(345, 1_000, { outcomesMax: 1_000_000 }).level).toBe('ok')
+})
+
+test('the outcomes that home has count as room, and the rows of the app do not', () => {
+  const space = { homeBytes: 50 * gib, usedBytes: 60 * gib, leftBytes: gib, reusableBytes: 0 }
+  expect(diskForOutcomes(space, 1e6)).toBe(gib + 1e6 * outcomeCosts.sqlite.diskBytes)
+})

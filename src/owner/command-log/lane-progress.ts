@@ -1,0 +1,116 @@
+/**
+ * How far each lane of a log is done, and what a commit of home has to keep of that.
+ *
+ *   read ──> open ──> done ──> passed: a commit has kept a position behind it
+ *
+ * An entry is done when home has its command, or when it is no command. The commit that
+ * decides a command passes its entry too, unless an earlier entry of its lane is open.
+ * An entry that is no command is set aside by the commit that passes it, and so only once.
+ */
+import type { BatchRecord, SetAsideEvent } from '../../home/contract.ts'
+import type { LogEntry } from '../../command-log/contract.ts'
+import { Deque } from '../../std/collections/deque.ts'
+
+export interface Tracked {
+  readonly entry: LogEntry
+  /** Its place among all entries that this owner has read. */
+  readonly serial: number
+  isDone: boolean
+  letter: SetAsideEvent | null
+}
+
+/** What one commit has to keep of the log. */
+export interface LogRecord<Passed = void> {
+  readonly record: Pick<BatchRecord, 'positions' | 'setAside'>
+  /** Call it when that commit is on disk, before the next record is asked for. */
+  committed(): Passed
+}
+
+export class Lanes {
+  /** Those with entries that are not passed. */
+  readonly #lanes = new Map<string, Deque<Tracked>>()
+  readonly #positions: Map<string, string>
+  /** Home has no positions yet, not even none. */
+  #isNew: boolean
+  /** Entries that were read. */
+  serial = 0
+  /** Letters that no commit has yet, and the bytes of their messages. */
+  letters = 0
+  letterBytes = 0
+
+  /** `kept` is what home has. Lanes of topics that are not read any more keep their positions: they may be read again. */
+  constructor(kept: string | null) {
+    this.#positions = new Map(Object.entries(JSON.parse(kept ?? '{}') as Record<string, string>))
+    this.#isNew = kept === null
+  }
+
+  get positions(): ReadonlyMap<string, string> {
+    return this.#positions
+  }
+
+  /** Whether a commit without any command would pass something. */
+  get hasNews(): boolean {
+    for (const lane of this.#lanes.values()) if (lane.peek()?.isDone === true) return true
+    return false
+  }
+
+  /** Every entry before this serial is passed. */
+  get firstSerial(): number {
+    let first = this.serial + 1
+    for (const lane of this.#lanes.values()) first = Math.min(first, lane.peek()?.serial ?? first)
+    return first
+  }
+
+  add(tracked: Tracked): void {
+    const name = tracked.entry.lane
+    let lane = this.#lanes.get(name)
+    if (lane === undefined) {
+      lane = new Deque()
+      this.#lanes.set(name, lane)
+    }
+    lane.push(tracked)
+  }
+
+  /** The entry is done; with a letter, it is no command. */
+  finish(tracked: Tracked, letter: SetAsideEvent | null): void {
+    tracked.isDone = true
+    tracked.letter = letter
+    if (letter !== null) this.#count(tracked, 1)
+  }
+
+  /** For a commit that makes the entries in `ending` done. Null when it passes nothing. */
+  advance(ending: ReadonlySet<unknown>): LogRecord<LogEntry[]> | null {
+    const passed: LogEntry[] = []
+    const setAside: SetAsideEvent[] = []
+    const moved = new Map<string, string>()
+    for (const [name, lane] of this.#lanes) {
+      const before = passed.length
+      for (let next = lane.peek(); next !== undefined && (next.isDone || ending.has(next)); next = lane.at(passed.length - before)) {
+        passed.push(next.entry)
+        if (next.letter !== null) setAside.push(next.letter)
+      }
+      const position = passed.length === before ? '' : (passed.at(-1) as LogEntry).position
+      if (position !== '') moved.set(name, position)
+    }
+    if (passed.length === 0) return null
+    const positions = moved.size === 0 && !this.#isNew ? undefined : JSON.stringify(Object.fromEntries([...this.#positions, ...moved]))
+    return { record: { positions, setAside }, committed: () => this.#pass(passed, moved) }
+  }
+
+  #count({ entry }: Tracked, more: 1 | -1): void {
+    this.letters += more
+    this.letterBytes += more * (entry.message?.body?.length ?? 0)
+  }
+
+  #pass(passed: LogEntry[], moved: ReadonlyMap<string, string>): LogEntry[] {
+    this.#isNew = false
+    for (const [name, position] of moved) this.#positions.set(name, position)
+    for (const { lane: name } of passed) {
+      const lane = this.#lanes.get(name)
+      const tracked = lane?.shift()
+      if (tracked?.letter != null) this.#count(tracked, -1)
+      if (lane?.length === 0) this.#lanes.delete(name)
+    }
+    return passed
+  }
+}

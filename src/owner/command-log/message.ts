@@ -1,0 +1,47 @@
+/** A message of a log as a command, or as the letter that is set aside when it is none. */
+import { isUtf8 } from 'node:buffer'
+import type { Limits } from '../../app/options.ts'
+import type { SetAsideEvent } from '../../home/contract.ts'
+import type { CommandMessage } from '../../link/contract.ts'
+import type { LogMessage } from '../../command-log/contract.ts'
+import { reasonCharactersMax } from '../../queue/contract.ts'
+import { utf8Of } from '../../std/json/encoding.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { bodyText } from '../../std/json/json-body.ts'
+import { errorMessage } from '../../std/errors/thrown.ts'
+import { commandWith } from '../command-queue/message.ts'
+
+/** Of the key, and of each header, that a letter keeps. */
+const keptCharactersMax = 8_192
+
+const source = { name: 'The body' }
+
+/** Its body is read as that of a request is. Throws 'message-invalid', 'body-not-json', 'body-too-deep' and 'body-forbidden-key'. */
+export function commandOf(message: LogMessage, { jsonDepthMax }: Pick<Limits, 'jsonDepthMax'>): CommandMessage {
+  const { body } = message
+  if (body === null) throw new HeadraceError('message-invalid', 'The message has no body. Send the input as JSON.')
+  if (body.length > 5 && body[0] === 0 && body[1] === 0)
+    throw new HeadraceError('body-not-json', 'The body begins with zero bytes, as the id of a schema registry does. Send plain JSON.')
+  return commandWith(message, () => bodyText(body, jsonDepthMax, source))
+}
+
+/** A redrive publishes it to its topic again. A body that is no text, or too large for an input, is only in the log. */
+export function letterOf(message: LogMessage, why: HeadraceError, { inputBytesMax }: Pick<Limits, 'inputBytesMax'>): SetAsideEvent {
+  const { topic, id, place, key, headers, body } = message
+  const at = Date.now()
+  const kept = Object.entries({ id, ...headers }).map(([name, value]) => [name, value.slice(0, keptCharactersMax)])
+  return {
+    refusal: { code: why.code, message: `At ${place}: ${errorMessage(why, reasonCharactersMax)}`, diedAt: at },
+    topic,
+    key: key.slice(0, keptCharactersMax),
+    id,
+    headers: JSON.stringify(Object.fromEntries(kept)),
+    body: body === null || body.length > inputBytesMax ? '' : textOrNothing(body),
+    at,
+  }
+}
+
+function textOrNothing(body: Buffer): string {
+  const bytes = utf8Of(body)
+  return isUtf8(bytes) ? bytes.toString() : ''
+}

@@ -1,0 +1,31 @@
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import { Progress } from './ack-progress.ts'
+
+describe('progress', () => {
+  it('reaches exactly as far as everything is done, in whatever order it is', () => {
+    fc.assert(
+      fc.property(
+        fc
+          .uniqueArray(fc.integer({ min: 1, max: 200 }), { minLength: 1 })
+          .chain((positions) =>
+            fc.tuple(fc.constant([...positions].sort((a, b) => a - b)), fc.shuffledSubarray(positions, { minLength: positions.length })),
+          ),
+        ([positions, order]) => {
+          const progress = new Progress()
+          for (const position of positions) progress.begin(position)
+          const done = new Set<number>()
+          for (const position of order) {
+            const before = progress.reached
+            done.add(position)
+            const grew = progress.finish(position)
+            const open = positions.findIndex((each) => !done.has(each))
+            expect(progress.reached).toBe(open === -1 ? positions.at(-1) : (positions[open - 1] ?? 0))
+            expect(grew).toBe(progress.reached > before)
+            expect(progress.span).toBe(open === -1 ? 0 : positions.length - open)
+          }
+        },
+      ),
+    )
+  })
+})

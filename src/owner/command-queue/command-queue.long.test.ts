@@ -1,0 +1,474 @@
+/** What a command meets on its way through the queue. What the whole path promises on a queue is in test/command-queue/queue.long.test.ts. */
+import { join } from 'node:path'
+import type { StandardSchemaV1 } from '@standard-schema/spec'
+import { describe, expect, it } from 'vitest'
+import { because } from '../../../test/crash/disk.ts'
+import { afterTest, awaited, notes, stateOf, take, temporaryFolder } from '../../../test/support/apps.ts'
+import { newDatabase, newVirtualHost } from '../../../test/support/shared-servers.ts'
+import { checkedDefinition } from '../../app/definition.ts'
+import { postgres, postgresQueue } from '../../entries/postgres.ts'
+import { rabbitmqQueue } from '../../entries/rabbitmq.ts'
+import { sqlite, sqliteQueue } from '../../entries/sqlite.ts'
+import type { Home } from '../../home/contract.ts'
+import { commitOf } from '../../home/test-support/harness.ts'
+import { openHome } from '../../home/open.ts'
+import { z } from 'zod'
+import { accept, type App, command, defineApp, HeadraceError } from '../../index.ts'
+import type { CommandMessage, Settled } from '../../link/contract.ts'
+import type { QueueEngine, QueueTopic } from '../../queue/contract.ts'
+import { partitionOf } from '../../queue/partition.ts'
+import { type Deferred, deferred } from '../../std/async/deferred.ts'
+import { late, within } from '../../std/async/timeout.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { check } from '../admission/validate.ts'
+import type { Callers } from '../backlog/callers.ts'
+import { Waiting } from '../backlog/backlog.ts'
+import { CommandQueue } from './command-queue.ts'
+import { FailedChecks } from './validation-failures.ts'
+import { UnderWay } from './in-flight-commands.ts'
+
+interface Place {
+  readonly engine: () => QueueEngine
+  readonly topic: QueueTopic
+}
+
+const engines: Record<string, { readonly missing: string | null; readonly open: () => Promise<() => QueueEngine> }> = {
+  sqlite: {
+    missing: null,
+    open: async () => {
+      const file = join(temporaryFolder(), 'queue.sqlite')
+      return () => sqliteQueue({ file })
+    },
+  },
+  postgres: {
+    missing: serverMissing('postgres'),
+    open: async () => {
+      const url = await newDatabase('postgres')
+      return () => postgresQueue({ url })
+    },
+  },
+  rabbitmq: {
+    missing: serverMissing('rabbitmq'),
+    open: async () => {
+      const url = await newVirtualHost()
+      return () => rabbitmqQueue({ url })
+    },
+  },
+}
+
+/** A queue with the topic of the app 'notes'. */
+async function place(name = 'sqlite', partitions = 2): Promise<Place> {
+  const engine = await (engines[name] as (typeof engines)[string]).open()
+  const client = engine()
+  afterTest(() => client.close())
+  const topic = await client.declare({ name: 'notes.commands', partitions, groups: ['apply'], messagesMax: 10_000 })
+  return { engine, topic }
+}
+
+/** A key of this partition. */
+const keyIn = (partition: number): string => ['a', 'b', 'c', 'd', 'e'].find((key) => partitionOf(key, 2) === partition) as string
+
+const message = (id: string, input: unknown, { key = 'another', type = 'note.run' } = {}) => ({
+  partition: partitionOf(key, 2),
+  key,
+  id,
+  headers: { type },
+  body: JSON.stringify(input),
+  publishedAt: Date.now(),
+  availableAt: null,
+})
+
+const lettersOf = async ({ topic }: Place): Promise<string[]> =>
+  (await topic.deadLetters({ group: 'apply', limit: 1_000 })).map(({ message, reason }) => `${message.id}: ${reason.code}`)
+
+const acknowledged = ({ topic }: Place): Promise<void> =>
+  expect.poll(async () => (await topic.counts('apply')).reduce((sum, { depth }) => sum + depth, 0)).toBe(0)
+
+interface Said {
+  readonly key: string
+  readonly text: string
+}
+
+/** An app whose command is checked by `ask`, which may take its time. It writes down what it has applied. */
+async function checking(
+  { engine }: Place,
+  ask: (text: string) => Promise<void>,
+): Promise<{ readonly app: App; readonly applied: string[] }> {
+  const applied: string[] = []
+  const input: StandardSchemaV1<Said> = {
+    '~standard': {
+      version: 1,
+      vendor: 'test',
+      async validate(value) {
+        await ask((value as Said).text)
+        return { value: value as Said }
+      },
+    },
+  }
+  const say = command('say', {
+    input,
+    key: ({ key }) => key,
+    run({ input: { text } }) {
+      applied.push(text)
+      return accept()
+    },
+  })
+  const app = defineApp({ name: 'notes', commands: [say], dataDir: temporaryFolder(), retryBaseMs: 5, retryMaxMs: 20, queuePartitions: 2 })
+  afterTest(() => app.stop())
+  await app.start({ queue: engine() })
+  return { app, applied }
+}
+
+for (const [name, { missing }] of Object.entries(engines)) {
+  describe.skipIf(missing !== null)(`commands in a queue in ${name}${missing === null ? '' : ` (${missing})`}`, () => {
+    it('are left there by a stop that finds them on their way', async () => {
+      const at = await place(name)
+      const sent = Array.from({ length: 200 }, (_, value) => message(`m-${value}`, { key: 'k', value }, { key: keyIn(value % 2) }))
+      const keyless = Array.from({ length: 50 }, (_, value) => ({
+        ...message(`s-${value}`, { key: 's', value: 1_000 }),
+        partition: -1,
+        key: '',
+      }))
+      await at.topic.append([...sent, ...keyless])
+      const options = { queuePartitions: 2, queueLeaseTtlMs: 500, retryBaseMs: 5, retryMaxMs: 20 }
+      const first = notes(options)
+      afterTest(() => first.app.stop())
+      await first.app.start({ queue: at.engine() })
+      await expect.poll(() => first.effects().length, { interval: 1 }).toBeGreaterThan(0)
+      await first.app.stop()
+      expect(await lettersOf(at)).toEqual([])
+      const second = notes({ ...options, dataDir: first.dataDir })
+      afterTest(() => second.app.stop())
+      await second.app.start({ queue: at.engine() })
+      await expect.poll(() => second.effects().length).toBe(250)
+      const values = second.effects().map(({ value }) => value)
+      // Each partition has its order; what has no key has none.
+      for (const from of [0, 1]) {
+        const own = values.filter((value) => value < 200 && value % 2 === from)
+        expect(own).toEqual([...own].sort((a, b) => a - b))
+      }
+      expect(await lettersOf(at)).toEqual([])
+    })
+
+    it('wait while their check fails, each in front of what came behind it of its key', async () => {
+      const at = await place(name)
+      let away = true
+      const asked: string[] = []
+      const { app, applied } = await checking(at, async (text) => {
+        asked.push(text)
+        if (away && text !== 'other') throw new Error('the database of the check is away')
+      })
+      const say = (text: string, key: string) => message(text, { key, text }, { key, type: 'say' })
+      await at.topic.append([say('one', 'a'), say('two', 'a'), say('three', 'a'), say('other', 'b')])
+      await awaited(app, 'say', 'other', AbortSignal.timeout(20_000))
+      await expect.poll(() => asked.filter((text) => text === 'one').length).toBeGreaterThan(2)
+      expect(applied).toEqual(['other'])
+      expect((await stateOf(app, 'say', 'two')).state).toBe('pending')
+      away = false
+      await expect.poll(() => applied).toEqual(['other', 'one', 'two', 'three'])
+      await acknowledged(at)
+      expect(await lettersOf(at)).toEqual([])
+    })
+  })
+}
+
+describe('a command in a queue', () => {
+  it('waits for room in the partition of its key', async () => {
+    const at = await place()
+    const n = notes({ queuePartitions: 2, waitingCommandsMax: 1 })
+    afterTest(() => n.app.stop())
+    await n.app.start({ queue: at.engine() })
+    const open = await n.hold()
+    // The gate is in one of the partitions, which is full; one of these belongs there, and is in the other.
+    const full = partitionOf('gate hold', 2)
+    const moves = { ...message('moves', { key: keyIn(full), value: 1 }), partition: -1, key: '' }
+    expect(await at.topic.append([moves])).toEqual(['kept'])
+    await expect.poll(async () => (await stateOf(n.app, 'note.run', 'moves')).state).toBe('pending')
+    await open()
+    expect(await awaited(n.app, 'note.run', 'moves', AbortSignal.timeout(20_000))).toMatchObject({ status: 'committed' })
+    expect(await lettersOf(at)).toEqual([])
+  })
+
+  it('is applied where somebody has sent it, when its own partition is full as well', async () => {
+    const at = await place()
+    const misplaced = [0, 1].map((partition) =>
+      message(`m-${partition}`, { key: keyIn(1 - partition), value: 1 }, { key: keyIn(partition) }),
+    )
+    await at.topic.append(misplaced)
+    const n = notes({ queuePartitions: 2, waitingCommandsMax: 1 })
+    afterTest(() => n.app.stop())
+    await n.app.start({ queue: at.engine() })
+    await acknowledged(at)
+    expect(n.effects().length).toBe(2)
+    expect(await lettersOf(at)).toEqual([])
+  })
+
+  const missing = serverMissing('postgres')
+  it.skipIf(missing !== null)(`waits in home for a node that knows it, and holds up no other in the queue${because(missing)}`, async () => {
+    const at = await place('sqlite', 1)
+    const url = await newDatabase('postgres')
+    const applied: string[] = []
+    const version = async (...names: string[]): Promise<App> => {
+      const book = postgres('book', { url, schema: 'create table if not exists note (n integer primary key)' })
+      const participant = await book.connect()
+      await participant.migrate()
+      await participant.close()
+      const run = (name: string) => () => {
+        applied.push(name)
+        return accept()
+      }
+      const commands = names.map((name) => command(name, { input: z.object({}), key: () => name, databases: { book }, run: run(name) }))
+      const app = defineApp({ name: 'notes', commands, dataDir: temporaryFolder(), queuePartitions: 1, retryBaseMs: 5, retryMaxMs: 20 })
+      afterTest(() => app.stop())
+      await app.start({ queue: at.engine() })
+      return app
+    }
+    await at.topic.setPaused('apply', true)
+    const newer = await version('old', 'new')
+    for (const name of ['new', 'old']) await take(newer, name, {}, { id: name }).kept()
+    await newer.stop()
+    // Nobody has accepted this one: its name is mistyped.
+    await at.topic.append([{ ...message('typo', {}, { type: 'odl' }), partition: 0 }])
+    await at.topic.setPaused('apply', false)
+    const older = await version('old')
+    await acknowledged(at)
+    expect(applied).toEqual(['old'])
+    expect(await lettersOf(at)).toEqual(['typo: command-unknown'])
+    await older.stop()
+    const again = await version('old', 'new')
+    expect(await awaited(again, 'new', 'new', AbortSignal.timeout(20_000))).toMatchObject({ status: 'committed' })
+  })
+
+  it('is checked again beside the others of its batch, when it was accepted and its input is refused now', async () => {
+    const at = await place()
+    const asked = new Map<string, number>()
+    const delivered = deferred<void>()
+    const together = deferred<void>()
+    const { app, applied } = await checking(at, async (text) => {
+      const times = (asked.get(text) ?? 0) + 1
+      asked.set(text, times)
+      const all = ['b', 'c', 'd'].every((each) => (asked.get(each) ?? 0) >= times)
+      if (times === 2) {
+        if (all) delivered.resolve()
+        throw new HeadraceError('input-invalid')
+      }
+      if (times < 3) return
+      // The first one keeps the owner busy until the others are there.
+      if (text === 'a') return delivered.promise
+      if (all) together.resolve()
+      await together.promise
+    })
+    await at.topic.setPaused('apply', true)
+    for (const text of ['a', 'b', 'c', 'd']) await take(app, 'say', { key: text, text }, { id: text }).kept()
+    await at.topic.setPaused('apply', false)
+    await expect.poll(() => applied.length).toBe(4)
+    expect([...asked.values()]).toEqual([3, 3, 3, 3])
+    expect(await lettersOf(at)).toEqual([])
+  })
+
+  it('does not keep its owner from stopping when the server of the queue is silent', async () => {
+    const at = await place()
+    const engine = at.engine()
+    const { topic } = at
+    const silent = deferred<void>()
+    let asked = 0
+    const call = (): Promise<void> => {
+      asked += 1
+      return silent.promise
+    }
+    const { lease } = topic
+    topic.lease = async (options) => {
+      const given = await lease.call(topic, options)
+      return given && Object.assign(given, { acknowledge: call, release: call })
+    }
+    engine.declare = async () => topic
+    const n = notes({ queuePartitions: 2 })
+    afterTest(() => n.app.stop())
+    afterTest(silent.resolve)
+    await n.app.start({ queue: engine })
+    await topic.append([
+      message('keyed', { key: 'a', value: 1 }),
+      { ...message('keyless', { key: 'a', value: 2 }), partition: -1, key: '' },
+    ])
+    await expect.poll(() => n.effects().length).toBe(2)
+    await expect.poll(() => asked).toBeGreaterThan(1)
+    expect(await within(n.app.stop(), 20_000)).not.toBe(late)
+  })
+
+  it('waits no longer for its check when that has failed for all of its name for a minute, and counts tries again when one has gone through', () => {
+    const checks = new FailedChecks()
+    for (const now of [0, 10_000, 60_000]) expect(checks.failed('say', 'one', now)).toBe(0)
+    expect(checks.failed('say', 'one', 60_001)).toBe(Number.POSITIVE_INFINITY)
+    checks.passed('say', 'two')
+    expect(checks.failed('say', 'one', 60_002)).toBe(1)
+  })
+
+  it('waits for its check in an outage that comes long after another one', () => {
+    const checks = new FailedChecks()
+    checks.failed('say', 'one', 0)
+    checks.forget('one')
+    expect(checks.failed('say', 'two', 3_600_000)).toBe(0)
+  })
+
+  it('waits for room when it is a line of a bulk request, and keeps its place', async () => {
+    const n = notes({ inFlightMax: 2, queuePartitions: 2 })
+    afterTest(() => n.app.stop())
+    await n.app.start({ queue: (await place()).engine() })
+    const line = (value: number) => take(n.app, 'note.run', { key: 'a', value }, { id: `l${value}`, patient: true })
+    const values = [0, 1, 2, 3, 4, 5]
+    const lines = values.map(line)
+    expect(await stateOf(n.app, 'note.run', 'l5')).toEqual({ state: 'pending' })
+    await Promise.all(lines.map(({ outcome }) => outcome))
+    expect(n.effects().map(({ value }) => value)).toEqual(values)
+    const [, , last] = [6, 7, 8].map(line)
+    await n.app.stop()
+    await expect(last?.outcome).rejects.toMatchObject({ code: 'stopping' })
+  })
+
+  it('is not said to be nowhere before the queue has taken what was sent after it', () => {
+    const stopped = new AbortController().signal
+    const underWay = new UnderWay({ home: {} as Home, callers: {} as Callers, retryBaseMs: 1, retryMaxMs: 1, stopped })
+    const look = (): void => underWay.look()(() => 0)
+    underWay.begin('sent', 'digest')
+    underWay.unconfirmed('sent', 1)
+    look()
+    underWay.confirmed(0)
+    look()
+    expect(underWay.has('sent')).toBe(true)
+    underWay.confirmed(1)
+    look()
+    expect(underWay.has('sent')).toBe(false)
+  })
+
+  it('is looked up in home anew when it is repeated during a look', async () => {
+    const looks: Deferred<Map<string, never>>[] = []
+    const outcomes = () => looks[looks.push(deferred()) - 1]?.promise
+    const home = { waiting: async () => null, outcomes } as unknown as Home
+    const underWay = new UnderWay({ home, callers: {} as Callers, retryBaseMs: 1, retryMaxMs: 1, stopped: new AbortController().signal })
+    underWay.repeated('sent')
+    await expect.poll(() => looks.length).toBe(1)
+    underWay.repeated('sent')
+    looks[0]?.resolve(new Map<string, never>())
+    await expect.poll(() => looks.length).toBe(2)
+  })
+
+  it('is given up when its check fails although it goes through for others, and holds up nobody', async () => {
+    const at = await place()
+    const { applied } = await checking(at, async (text) => {
+      if (text === 'bad') throw new Error('no text for it')
+    })
+    const said = (text: string) => message(text, { key: 'a', text }, { key: 'a', type: 'say' })
+    const keyless = (text: string) => ({ ...said(text), partition: -1, key: '' })
+    await at.topic.append([said('bad'), said('one'), said('two')])
+    await expect.poll(() => applied).toEqual(['one', 'two'])
+    await at.topic.append([{ ...keyless('bad'), id: 'keyless' }, keyless('three'), keyless('four')])
+    await expect.poll(() => applied).toEqual(['one', 'two', 'three', 'four'])
+    await acknowledged(at)
+    expect(await lettersOf(at)).toEqual(['bad: handler-failed', 'keyless: handler-failed'])
+  })
+
+  it('is pending at each moment on its way', async () => {
+    const at = await place()
+    const n = notes({ queuePartitions: 2, does: ({ value }) => (value === 1 ? 'throw' : 'accept'), retries: 2, retryBaseMs: 5 })
+    afterTest(() => n.app.stop())
+    await n.app.start({ queue: at.engine() })
+    await expect.poll(async () => (await stateOf(n.app, 'note.run', 'never')).state).toBe('unknown')
+    const seen = new Set<string>()
+    for (const value of [0, 1]) {
+      const kept = n.app.enqueue(n.run, { key: 'a', value }, { id: `id-${value}` })
+      for (let state = ''; state !== 'done'; seen.add(state)) {
+        state = (await stateOf(n.app, 'note.run', `id-${value}`)).state
+        await new Promise(setImmediate)
+      }
+      await kept
+    }
+    expect([...seen].sort()).toEqual(['done', 'pending'])
+  })
+
+  it('is pending for the next owner, too, before that is given it', async () => {
+    const at = await place()
+    await at.topic.setPaused('apply', true)
+    const first = notes({ queuePartitions: 2 })
+    afterTest(() => first.app.stop())
+    await first.app.start({ queue: at.engine() })
+    await first.app.enqueue(first.run, { key: 'a', value: 1 }, { id: 'kept' })
+    await first.app.stop()
+    const second = notes({ queuePartitions: 2, dataDir: first.dataDir })
+    afterTest(() => second.app.stop())
+    await second.app.start({ queue: at.engine() })
+    // Longer than an owner needs to see that nothing comes.
+    const until = performance.now() + 800
+    while (performance.now() < until) {
+      expect((await stateOf(second.app, 'note.run', 'kept')).state).toBe('pending')
+      await new Promise(setImmediate)
+    }
+    await at.topic.setPaused('apply', false)
+    expect(await awaited(second.app, 'note.run', 'kept', AbortSignal.timeout(20_000))).toMatchObject({ status: 'committed' })
+    await expect.poll(async () => (await stateOf(second.app, 'note.run', 'never')).state).toBe('unknown')
+  })
+
+  it('is unknown again when it was sent twice, and its outcome is forgotten', async () => {
+    const at = await place()
+    const n = notes({ queuePartitions: 2, outcomeRetentionMs: 1_000 })
+    afterTest(() => n.app.stop())
+    await n.app.start({ queue: at.engine() })
+    const open = await n.hold()
+    const twice = [n.app.submit(n.run, { key: 'a', value: 1 }, { id: 'twice' })]
+    // Who waits for an id counts, and so does a command that was delivered: now the first one was, behind the gate.
+    await expect.poll(async () => (await n.app.status()).inFlight).toBe(4)
+    twice.push(n.app.submit(n.run, { key: 'a', value: 1 }, { id: 'twice' }))
+    await expect.poll(async () => (await n.app.status()).inFlight).toBe(5)
+    await open()
+    await Promise.all(twice)
+    await expect.poll(async () => (await stateOf(n.app, 'note.run', 'twice')).state).toBe('unknown')
+  })
+
+  it('is answered when it is sent again while home is away, as soon as home is back', async () => {
+    const at = await place()
+    const dataDir = temporaryFolder()
+    const book = sqlite('book', { schema: 'create table if not exists t (n integer primary key)' })
+    const note = command('note', { input: z.object({}), key: () => 'a', databases: { book }, run: () => accept() })
+    const definition = checkedDefinition({ name: 'notes', commands: [note], dataDir, queuePartitions: 2, retryBaseMs: 1 }, {})
+    const { options, databases, commands } = definition
+    const home = await openHome({ ...options, app: 'notes', dataDir, databases, home: 'book', queue: null })
+    afterTest(() => home.close())
+    let away = 3
+    const failing: Home = Object.create(home, {
+      outcomes: {
+        value: async (ids: string[]) => {
+          if (away-- > 0) throw new HeadraceError('engine-unavailable')
+          return home.outcomes(ids)
+        },
+      },
+      waiting: { value: (id: string) => home.waiting(id) },
+    }) as Home
+    const waiting = new Waiting({ limits: options, commands, firstPosition: 1, counts: await home.counts(), blocked: [] })
+    // Nothing is delivered: the queue has the command, and home its outcome.
+    await at.topic.setPaused('apply', true)
+    const queue = await CommandQueue.open(at.engine(), { definition, waiting, home: failing, lookForNext: undefined, watch: undefined })
+    afterTest(() => queue.close())
+    const sent: CommandMessage = {
+      command: 'note',
+      tenant: 'default',
+      id: 'once',
+      caller: '',
+      input: '{}',
+      traceparent: undefined,
+      patient: false,
+      prompt: false,
+      again: false,
+      suspect: false,
+    }
+    const checked = await check(commands, options, sent)
+    const take = (): Promise<Settled> => {
+      const { promise, resolve, reject } = deferred<Settled>()
+      queue.add(checked, sent, { settled: resolve, kept: () => {}, refused: reject })
+      return promise
+    }
+    void take()
+    const { id, digest } = checked
+    await commitOf(home, { position: 1, outcomes: [{ id, status: 'committed', digest, body: '{}', position: 1, at: Date.now() }] })
+    expect(await take()).toMatchObject({ status: 'committed' })
+    expect(away).toBeLessThan(0)
+  })
+})

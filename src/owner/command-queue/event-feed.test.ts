@@ -1,0 +1,35 @@
+import { expect, it } from 'vitest'
+import { commitOf } from '../../home/test-support/harness.ts'
+import { newFolder, openOn } from '../../home/sqlite/test-support/homes.ts'
+import { EventFeed, type EventHome } from './event-feed.ts'
+
+const event = (topic: string, id: number) => ({ topic, key: 'a', id: String(id), headers: '{}', body: '1', at: 1 })
+
+it('finds an event behind the backlog of a held topic without reading that, and gives the whole backlog later', async () => {
+  const home = await openOn(newFolder(), ['left'])
+  const backlog = Array.from({ length: 15_000 }, (_, id) => event('full', id))
+  await commitOf(home, { events: [...backlog, event('news', 0)] })
+  let read = 0
+  const counting: EventHome = {
+    passEvents: home.passEvents.bind(home),
+    forgetEvents: home.forgetEvents.bind(home),
+    markEvents: home.markEvents.bind(home),
+    async events(limit, after) {
+      const events = await home.events(limit, after)
+      read += events.length
+      return events
+    },
+  }
+  const feed = new EventFeed(counting, new Set(['full', 'news']), () => {})
+  const drain = async (passedOver: string[]): Promise<string[]> => {
+    const ids: string[] = []
+    for (let page = await feed.page(passedOver); page.more || page.items.length > 0; page = await feed.page(passedOver)) {
+      ids.push(...page.items.map(({ topic, id }) => `${topic} ${id}`))
+      if (page.items.length > 0) await feed.forget(page.items)
+    }
+    return ids
+  }
+  expect(await drain(['full'])).toEqual(['news 0'])
+  expect(read).toBeLessThan(2_000)
+  expect(await drain([])).toEqual(backlog.map(({ id }) => `full ${id}`))
+})

@@ -1,0 +1,185 @@
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { codeOf } from '../../../test/support/apps.ts'
+import type { QueuedEvent } from '../../home/contract.ts'
+import type { NewMessage, QueueEngine } from '../../queue/contract.ts'
+import { type Deferred, deferred } from '../../std/async/deferred.ts'
+import type { ErrorCode } from '../../std/errors/error-table.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { EventHome } from './event-feed.ts'
+import { EventRelay } from './event-relay.ts'
+
+const eventOf = (n: number, topic: string): QueuedEvent => ({ n, topic, key: 'a', id: `${n}`, headers: '{}', body: '1', at: 1 })
+const markEvents = async (): Promise<number> => 0
+const passEvents: EventHome['passEvents'] = async (_topics, after) => after
+
+it('forgets each event that is published, also one that is published while others are forgotten', async () => {
+  let events = [eventOf(1, 'quick'), eventOf(2, 'slow')]
+  const forgetting: Deferred<void>[] = []
+  const home: EventHome = {
+    passEvents,
+    markEvents,
+    events: async (limit, after = 0) => events.filter(({ n }) => n > after).slice(0, limit),
+    async forgetEvents(numbers) {
+      const given = new Set(numbers)
+      const forgotten = deferred<void>()
+      forgetting.push(forgotten)
+      await forgotten.promise
+      events = events.filter(({ n }) => !given.has(n))
+    },
+  }
+  const slow = deferred<void>()
+  const engine = {
+    declare: async ({ name }: { readonly name: string }) => ({
+      name,
+      partitions: 1,
+      async append(messages: readonly NewMessage[]) {
+        if (name === 'slow') await slow.promise
+        return messages.map(() => 'kept')
+      },
+    }),
+  } as unknown as QueueEngine
+  let forgotten = 0
+  const relay = await EventRelay.open(
+    { app: 'shop', target: { engine, topics: { quick: {}, slow: {} } }, mayRefuse: true },
+    home,
+    (more) => {
+      forgotten -= more
+    },
+  )
+  onTestFinished(() => relay.close())
+  await expect.poll(() => forgetting.length).toBe(1)
+  slow.resolve()
+  // By then the other one is published as well.
+  await new Promise(setImmediate)
+  forgetting[0]?.resolve()
+  await expect.poll(() => forgetting.length).toBe(2)
+  forgetting[1]?.resolve()
+  await expect.poll(() => [events, forgotten]).toEqual([[], 2])
+})
+
+it('lets no event pass an earlier one of its key that has failed', async () => {
+  let events = [eventOf(1, 'placed')]
+  const home: EventHome = {
+    passEvents,
+    markEvents,
+    events: async (_limit, after = 0) => events.filter(({ n }) => n > after),
+    async forgetEvents(numbers) {
+      events = events.filter(({ n }) => !numbers.includes(n))
+    },
+  }
+  const first = deferred<void>()
+  const published: string[] = []
+  let calls = 0
+  const append = async (messages: readonly NewMessage[]) => {
+    if (calls++ === 0) await first.promise
+    return messages.map(({ id }) => published.push(id) && 'kept')
+  }
+  const engine = { declare: async () => ({ partitions: 1, append }) } as unknown as QueueEngine
+  const relay = await EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, mayRefuse: true }, home, () => {})
+  onTestFinished(() => relay.close())
+  await expect.poll(() => calls).toBe(1)
+  const read = vi.spyOn(home, 'events')
+  events.push(eventOf(2, 'placed'))
+  relay.wake()
+  await expect.poll(() => read.mock.calls.some(([, after]) => after === 2)).toBe(true)
+  first.reject(new HeadraceError('engine-failed'))
+  await expect.poll(() => published).toEqual(['1', '2'])
+})
+
+it('lets the event loop turn while it sets a backlog aside', async () => {
+  const events = Array.from({ length: 1_500 }, (_, n) => eventOf(n + 1, 'removed'))
+  let waiting = events.length
+  const home: EventHome = {
+    passEvents,
+    events: async (limit, after = 0) => events.slice(after, after + limit),
+    async forgetEvents() {},
+    markEvents,
+  }
+  const turned = new Promise((resolve) => setImmediate(() => resolve(waiting)))
+  const relay = await EventRelay.open({ app: 'shop', target: null, mayRefuse: true }, home, (more) => {
+    waiting += more
+  })
+  onTestFinished(() => relay.close())
+  expect(await turned).toBeGreaterThan(0)
+  await expect.poll(() => waiting, { interval: 5 }).toBe(0)
+})
+
+it('publishes an event whose redrive had its effect, and failed', async () => {
+  let events: QueuedEvent[] = [{ ...eventOf(1, 'placed'), refusal: { code: 'message-too-large', message: '', diedAt: 1 } }]
+  const home: EventHome = {
+    passEvents,
+    events: async (_limit, after = 0) => events.filter(({ n }) => n > after),
+    async forgetEvents() {
+      events = []
+    },
+    async markEvents(marked) {
+      events = [...marked]
+      throw new HeadraceError('engine-failed')
+    },
+  }
+  const engine = { declare: async () => ({ partitions: 1, append: async () => ['kept'] }) } as unknown as QueueEngine
+  const relay = await EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, mayRefuse: true }, home, () => {})
+  onTestFinished(() => relay.close())
+  expect(await codeOf(relay.redrive(1))).toBe('engine-failed')
+  await expect.poll(() => events, { interval: 5 }).toEqual([])
+})
+
+describe('while the queue of the events cannot be opened', () => {
+  /** A relay with one event, whose topic is refused with these errors, and then declared. */
+  async function begun(mayRefuse: boolean, ...refusals: ErrorCode[]) {
+    const published: string[] = []
+    let events = [eventOf(1, 'placed')]
+    const home: EventHome = {
+      passEvents,
+      markEvents,
+      events: async (_limit, after = 0) => events.filter(({ n }) => n > after),
+      async forgetEvents() {
+        events = []
+      },
+    }
+    const engine = {
+      async declare() {
+        const code = refusals.shift()
+        if (code !== undefined) throw new HeadraceError(code)
+        return { append: async (messages: readonly NewMessage[]) => messages.map(({ id }) => published.push(id) && 'kept') }
+      },
+    } as unknown as QueueEngine
+    const relay = await EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, mayRefuse }, home, () => {})
+    onTestFinished(() => relay.close())
+    return published
+  }
+
+  it.each([true, false])('they wait, and nothing else does (first start: %s)', async (isFirst) => {
+    const published = await begun(isFirst, 'engine-unavailable', 'engine-timeout')
+    await expect.poll(() => published).toEqual(['1'])
+  })
+
+  it('a first start says what is wrong for good; whoever follows an owner goes on as that one did', async () => {
+    expect(await codeOf(begun(true, 'engine-refused'))).toBe('engine-refused')
+    const published = await begun(false, 'engine-refused', 'engine-refused')
+    await expect.poll(() => published).toEqual(['1'])
+  })
+
+  it('an owner that has left home does not publish them when it can be', async () => {
+    const declaring = deferred<void>()
+    const published = vi.fn()
+    const engine = { declare: () => declaring.promise.then(() => ({ append: published })) } as unknown as QueueEngine
+    const home = {
+      events: async (_limit: number, after = 0) => (after === 0 ? [eventOf(1, 'placed')] : []),
+      async forgetEvents() {},
+      markEvents,
+      passEvents,
+    }
+    vi.useFakeTimers({ toFake: ['setTimeout'] })
+    onTestFinished(() => void vi.useRealTimers())
+    const opening = EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, mayRefuse: false }, home, () => {})
+    await vi.advanceTimersByTimeAsync(10_000)
+    const relay = await opening
+    const closing = relay.close()
+    await vi.advanceTimersByTimeAsync(10_000)
+    await closing
+    declaring.resolve()
+    await new Promise(setImmediate)
+    expect(published).not.toHaveBeenCalled()
+  })
+})

@@ -1,0 +1,57 @@
+/** The queues and logs of a running app: where commands come from, and where events go. */
+import type { Definition } from '../../app/definition.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { CommandLog } from '../command-log/command-log.ts'
+import { CommandQueue, type CommandQueueParts } from './command-queue.ts'
+import { type EventQueue, EventRelay } from './event-relay.ts'
+
+export interface Queues {
+  readonly commands: CommandQueue | null
+  readonly log: CommandLog | null
+  readonly relay: EventRelay
+  /** Takes no more commands. */
+  stop(): void
+  close(): Promise<void>
+}
+
+/** Ends the connections to the queues of an app, which cannot be opened again after that. */
+export async function closeEngines({ queue, log = null, events, eventLog = null }: Definition): Promise<void> {
+  const engines = new Set([queue, log, events?.queue ?? eventLog].filter((engine) => engine !== null))
+  await Promise.all([...engines].map((engine) => engine.close()))
+}
+
+/** Opens both, or neither. Throws what the queue in front refuses with, and with `isFirst` what that of events refuses for good. */
+export async function openQueues(parts: CommandQueueParts, isFirst: boolean): Promise<Queues> {
+  const { definition, waiting, home } = parts
+  const { name, queue, log: source = null } = definition
+  let commands: CommandQueue | null = null
+  let log: CommandLog | null = null
+  let relay: EventRelay | null = null
+  const close = async (): Promise<void> => {
+    await Promise.all([commands?.close(), log?.close(), relay?.close()])
+    // A node that leaves home to another one may own it again.
+    if (!home.shared) await closeEngines(definition)
+  }
+  try {
+    relay = await EventRelay.open({ app: name, target: targetOf(definition), source, mayRefuse: isFirst }, home, (more, moreSetAside) => {
+      waiting.load.events += more
+      waiting.load.deadEvents += moreSetAside
+    })
+    if (queue !== null) commands = await CommandQueue.open(queue, parts)
+    if (source !== null) log = await CommandLog.open(source, parts, isFirst)
+    return { commands, log, relay, stop: () => (commands ?? log)?.stop(), close }
+  } catch (error) {
+    await close().catch(() => undefined)
+    throw error
+  }
+}
+
+function targetOf({ queue, log = null, events, eventLog }: Definition): EventQueue['target'] {
+  if (events === null) return null
+  const engine = events.queue ?? eventLog ?? queue ?? log
+  if (engine !== null) return { engine, topics: events.topics }
+  throw new HeadraceError(
+    'option-invalid',
+    'The app emits events but has no queue for them. Set events.queue in defineApp, or start the app with a queue (--queue).',
+  )
+}

@@ -1,0 +1,120 @@
+/**
+ * Accounts for the time that the owner spends in handlers and their statements, by command name. Attempts that fail
+ * count, too. Beginning and committing a batch is charged to no command.
+ */
+import type { Batch } from '../../home/contract.ts'
+import type { Command } from '../command.ts'
+
+/** Why a command that declares `tables` needed round trips of its own. */
+export interface Fallback {
+  readonly reason:
+    | 'databases' // The command also declares `databases`, so it runs alone.
+    | 'own-write' // The command reads what only the database knows after the command's own write, so it runs alone.
+    | 'side-effects' // A write may change any row, for example through a trigger, so all rows are read again.
+    | 'cascade' // A foreign key carries a write on to other rows, so all rows are read again.
+    | 'two-keys' // One table is declared with different keys, so all rows are read again after a write to it.
+    | 'key-comparison' // Only the database can tell which row a key or a condition matches.
+    | 'unknown-value' // The command reads a value that the database computed in an earlier command's write.
+    | 'dependent-read' // The rows that the command reads depend on an earlier command's write.
+    | 'violation' // The database refused a write, so the commands were applied again in smaller groups.
+  readonly table: string | null
+  /** The column for 'unknown-value' and 'own-write', and `TableSchema.sideEffects` for 'side-effects'. Otherwise null. */
+  readonly detail: string | null
+}
+
+export interface CommandCost {
+  readonly command: string
+  /** How many commands were attempted. A command counts again when it or its batch is retried. */
+  attempts: number
+  ms: number
+  /** The part of `ms` in which batched table handlers waited for something other than their tables. */
+  outsideMs: number
+  /** Waits for a database on a server. A wait that several commands share is divided among them. */
+  roundTrips: number
+  /** One entry for each reason, with the table and the detail of its first occurrence. */
+  readonly fallbacks: (Fallback & { count: number })[]
+}
+
+export interface RecentCosts {
+  /** The time that was observed, in milliseconds: 50 to 60 seconds, and less after the owner's start. */
+  readonly overMs: number
+  /** The command that took the most time comes first. */
+  readonly commands: readonly CommandCost[]
+}
+
+type Named = Pick<Command, 'entry'>
+
+export class Costs {
+  readonly #report: (costs: readonly CommandCost[]) => void
+  readonly #costs = new Map<string, CommandCost>()
+  #batch: Pick<Batch, 'roundTrips'> = {}
+  #chargedUntil = 0
+  #chargedTrips = 0
+
+  /** `report` gets the costs of each attempt. */
+  constructor(report: (costs: readonly CommandCost[]) => void) {
+    this.#report = report
+  }
+
+  /** Starts the clock, before the first handler of an attempt. */
+  start(batch: Pick<Batch, 'roundTrips'>, segments: readonly (readonly Named[])[]): void {
+    this.#batch = batch
+    this.#chargedUntil = performance.now()
+    this.#chargedTrips = batch.roundTrips ?? 0
+    for (const commands of segments) for (const { entry } of commands) costOf(this.#costs, entry.command).attempts += 1
+  }
+
+  /** Divides the time and the round trips since the last call evenly among these commands. Returns the time of this call. */
+  charge(commands: readonly Named[], hasWaitedOutside = false): number {
+    const now = performance.now()
+    if (commands.length === 0) return now
+    const trips = this.#batch.roundTrips ?? 0
+    const msEach = (now - this.#chargedUntil) / commands.length
+    const tripsEach = (trips - this.#chargedTrips) / commands.length
+    this.#chargedUntil = now
+    this.#chargedTrips = trips
+    for (const { entry } of commands) {
+      const cost = costOf(this.#costs, entry.command)
+      cost.ms += msEach
+      cost.roundTrips += tripsEach
+      if (hasWaitedOutside) cost.outsideMs += msEach
+    }
+    return now
+  }
+
+  fellBack({ entry }: Named, fallback: Fallback): void {
+    addFallback(costOf(this.#costs, entry.command), fallback, 1)
+  }
+
+  /** Reports the attempt, whether or not it has failed. */
+  end(): void {
+    const costs = [...this.#costs.values()]
+    this.#costs.clear()
+    if (costs.length > 0) this.#report(costs)
+  }
+}
+
+/** Adds a cost to the sum for its command name. */
+export function addCost(sums: Map<string, CommandCost>, cost: CommandCost): void {
+  const sum = costOf(sums, cost.command)
+  sum.attempts += cost.attempts
+  sum.ms += cost.ms
+  sum.outsideMs += cost.outsideMs
+  sum.roundTrips += cost.roundTrips
+  for (const fallback of cost.fallbacks) addFallback(sum, fallback, fallback.count)
+}
+
+function costOf(costs: Map<string, CommandCost>, command: string): CommandCost {
+  let cost = costs.get(command)
+  if (cost === undefined) {
+    cost = { command, attempts: 0, ms: 0, outsideMs: 0, roundTrips: 0, fallbacks: [] }
+    costs.set(command, cost)
+  }
+  return cost
+}
+
+function addFallback({ fallbacks }: CommandCost, fallback: Fallback, count: number): void {
+  const known = fallbacks.find(({ reason }) => reason === fallback.reason)
+  if (known === undefined) fallbacks.push({ ...fallback, count })
+  else known.count += count
+}

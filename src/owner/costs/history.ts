@@ -1,0 +1,64 @@
+/** Keeps the costs of the last minute for the doctor, and passes each attempt's costs on to the metrics and the log. */
+import { tell } from '../../std/diagnostics.ts'
+import { explainFallback } from './findings.ts'
+import { addCost, type CommandCost, type Fallback, type RecentCosts } from './accounting.ts'
+
+/** The history has this many periods, including the current one. */
+const periodsMax = 6
+const periodMs = 10_000
+
+/** These reasons come from a table's schema or declaration, so they do not show in the handler's code. */
+const loggedReasons: ReadonlySet<Fallback['reason']> = new Set(['side-effects', 'cascade', 'two-keys'])
+
+export class CostHistory {
+  readonly #app: string
+  readonly #now: () => number
+  readonly #startedAt: number
+  /** The costs by the number of their period and by command name. */
+  readonly #periods = new Map<number, Map<string, CommandCost>>()
+  /** Only the app's own commands have costs, so this set is bounded by their number. */
+  readonly #logged = new Set<string>()
+
+  /** `now` is a monotonic clock, in milliseconds. */
+  constructor(app: string, now: () => number = () => performance.now()) {
+    this.#app = app
+    this.#now = now
+    this.#startedAt = now()
+  }
+
+  add(costs: readonly CommandCost[]): void {
+    const { current } = this.#advance()
+    const period = this.#periods.get(current) ?? new Map<string, CommandCost>()
+    this.#periods.set(current, period)
+    for (const cost of costs) {
+      addCost(period, cost)
+      for (const fallback of cost.fallbacks) this.#logOnce(cost.command, fallback)
+    }
+    tell('headrace:costs', () => ({ app: this.#app, costs }))
+  }
+
+  read(): RecentCosts {
+    const { overMs } = this.#advance()
+    const sums = new Map<string, CommandCost>()
+    for (const period of this.#periods.values()) for (const cost of period.values()) addCost(sums, cost)
+    return { overMs, commands: [...sums.values()].sort((a, b) => b.ms - a.ms) }
+  }
+
+  /** Drops the periods that have expired. */
+  #advance(): { current: number; overMs: number } {
+    const elapsedMs = this.#now() - this.#startedAt
+    const current = Math.floor(elapsedMs / periodMs)
+    const oldest = Math.max(0, current - periodsMax + 1)
+    for (const period of this.#periods.keys()) if (period < oldest) this.#periods.delete(period)
+    return { current, overMs: Math.max(1, Math.round(elapsedMs - oldest * periodMs)) }
+  }
+
+  #logOnce(command: string, fallback: Fallback): void {
+    const { reason, table } = fallback
+    if (!loggedReasons.has(reason) || this.#logged.has(`${reason} ${command}`)) return
+    this.#logged.add(`${reason} ${command}`)
+    const { explanation, remedy } = explainFallback(fallback)
+    const message = `Command '${command}' is not fully batched. ${explanation} ${remedy}`
+    tell('headrace:notice', () => ({ app: this.#app, level: 'info', message, details: { command, reason, table } }))
+  }
+}

@@ -1,0 +1,42 @@
+/** Tells the diagnostics channels of a batch, its outcomes and its dead letters, and of retries and refusals. */
+import type { StoredOutcome } from '../home/contract.ts'
+import type { CommandAddress } from '../link/contract.ts'
+import { tell } from '../std/diagnostics.ts'
+import type { HeadraceError } from '../std/errors/errors.ts'
+import type { BatchResult } from './batch/batch.ts'
+
+export function reportBatch(app: string, { outcomes, repeated, dead, times }: BatchResult, ms: number): void {
+  const now = performance.now()
+  tell('headrace:batch', () => ({
+    app,
+    commands: outcomes.size,
+    ms,
+    ...times,
+    outcomes,
+    repeated,
+    waitMs: Math.max(0, ...[...outcomes.keys()].map(({ takenAt }) => now - ms - takenAt)),
+  }))
+  for (const [command, outcome] of outcomes)
+    tell('headrace:outcome', () => ({
+      app,
+      command: command.entry.command,
+      status: outcome.status,
+      code: codeOf(outcome),
+      ms: now - command.takenAt,
+      repeated: repeated.has(command),
+    }))
+  for (const { command, key, id, position, code, message } of dead)
+    tell('headrace:dead-letter', () => ({ app, command, key, id, position, code, message }))
+}
+
+export function reportRetry(app: string, commands: number, way: 'whole' | 'split' | 'alone', error: unknown): void {
+  tell('headrace:retry', () => ({ app, commands, way, error }))
+}
+
+export function reportRefusal(app: string, { command, tenant, id }: CommandAddress, { code, message }: HeadraceError): void {
+  tell('headrace:admission', () => ({ app, command, answer: code, refused: { tenant, id, reason: message } }))
+}
+
+function codeOf({ status, body }: StoredOutcome): string | null {
+  return status === 'committed' ? null : ((JSON.parse(body) as { code?: string }).code ?? null)
+}

@@ -1,0 +1,155 @@
+/** Commands whose data is refused, on SQLite and in memory. `constraint-violations.long.test.ts` has the servers. */
+import { join } from 'node:path'
+import { describe, expect, it } from 'vitest'
+import { next, rowsOf, temporaryFolder } from '../../../test/support/apps.ts'
+import { commandFor } from '../../../test/support/commands.ts'
+import { forms, hiding, item, itemSchema, openShop, violationsOn } from '../../../test/support/violations.ts'
+import { memory } from '../../entries/memory.ts'
+import { sqlite } from '../../entries/sqlite.ts'
+import { sqliteQueue } from '../../queue/sqlite/engine.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { partsOf } from './constraint-violations.ts'
+
+const shop = (more = '') => sqlite('shop', { schema: `${itemSchema}; ${more}` })
+const constraints = { 'item.file': 'file-taken' }
+const twice = (name: string) => [item(`${name}1`), item(`${name}2`, { file: `file-${name}1` }), item(`${name}3`)]
+
+describe('on SQLite', () => {
+  violationsOn({
+    open: async () => sqlite('shop', { schema: `${itemSchema.replaceAll('varchar(20)', 'text')} strict` }),
+    primary: 'item.id',
+    foreign: 'FOREIGN KEY',
+    unfit: [{ n: 'many' }],
+  })
+
+  it.each(Object.entries(hiding))('knows the constraint when a handler %s the error', async (_, write) => {
+    const { add } = await openShop(shop(), { constraints, write })
+    // In one batch: a savepoint of the second form must not undo the failure of the first.
+    expect(await Promise.all(forms.map((form) => add(form, twice(form))))).toEqual([
+      [1, 'file-taken', 2],
+      [3, 'file-taken', 4],
+    ])
+  })
+
+  it('knows it from the statement of a query builder, and leaves nothing in another file', async () => {
+    const sql = 'insert into item (id, file) values (?, ?) returning id'
+    const { add, dataDir } = await openShop(shop(), {
+      constraints,
+      withFile: true,
+      // The others go on when one has failed.
+      write: (shop, _, rows) => Promise.all(rows.map(({ id, file }) => shop.run({ sql, params: [id, file] }))),
+    })
+    expect(await add('fast', twice('a'))).toEqual([1, 'file-taken', 2])
+    expect(rowsOf(join(dataDir, 'file.sqlite'), 'select id from seen')).toHaveLength(2)
+  })
+
+  it('keeps what an undone save writes later out of the batch', async () => {
+    const { add, dataDir } = await openShop(shop(), {
+      constraints,
+      async write(shop, table, rows) {
+        const late = async (): Promise<void> => {
+          for (let turns = 0; turns < 40; turns++) await Promise.resolve()
+          await shop.insertMany(table, [item(`late-${rows.map(({ id }) => id).join()}`)])
+        }
+        await Promise.all([shop.insertMany(table, rows), late()])
+      },
+    })
+    await add('fast', twice('a'))
+    expect(rowsOf(join(dataDir, 'shop.sqlite'), `select id from item where id like '%a2%'`)).toEqual([])
+  })
+
+  it('finds the culprit where no savepoint does: at the commit, and when a trigger ends the transaction', async () => {
+    const more = `create table if not exists child (id text primary key not null, parent text references item deferrable initially deferred);
+      create trigger if not exists no_x before insert on child when new.id = 'x' begin select raise(rollback, 'not x'); end`
+    const { add } = await openShop(shop(more), { constraints: { 'FOREIGN KEY': 'no-parent', 'not x': 'no-x' } })
+    for (const form of forms) {
+      const rows = [`${form}1`, 'orphan', 'x', `${form}2`].map((id) => ({ id, parent: id === 'orphan' ? 'nobody' : null }))
+      expect(await add(form, rows, 'child')).toEqual([1, 'no-parent', 'no-x', 1])
+    }
+  })
+
+  it('knows the message of a trigger, from a verb and from sql', async () => {
+    const more = `create trigger if not exists no_x before insert on item when new.id = 'x' begin select raise(abort, 'not x'); end`
+    const { add } = await openShop(shop(more), {
+      constraints: { 'not x': 'no-x' },
+      write: (shop, table, rows) =>
+        table === 'item' ? shop.insertMany(table, rows) : shop.sql`insert into item (id, file) values ('x', 'x')`,
+    })
+    expect([await add('run', [item('x')]), await add('run', [{}], 'by sql')]).toEqual([['no-x'], ['no-x']])
+  })
+
+  it.each([
+    ['abort', "-- A comment.\ninsert into item (id, file) values ('x', 'x')"],
+    ['rollback', "/* A comment. */ insert into item (id, file) values ('x', 'x')"],
+    ['rollback', "with given (id) as (values ('x')) insert into item (id, file) select id, 'returning' from given"],
+    ['abort', "insert into item (id, file) values ('x', 'x') returning id"],
+    ['fail', "with given (id) as (values ('x')) insert into item (id, file) select id, id from given returning id"],
+  ])('knows the message of raise(%s) in %j', async (action, sql) => {
+    // The message is also that of a failing disk.
+    const more = `create trigger if not exists no_x before insert on item begin select raise(${action}, 'disk I/O error'); end`
+    const { add } = await openShop(shop(more), {
+      constraints: { 'disk I/O error': 'no-x' },
+      write: (shop) => shop.run({ sql, params: [] }),
+    })
+    expect(await add('run', [{}])).toEqual(['no-x'])
+  })
+
+  it('makes dead letters of all when save breaks a constraint for each, in two tries a command', async () => {
+    let saves = 0
+    const { add } = await openShop(shop(), {
+      write(shop, table) {
+        saves += 1
+        return shop.insertMany(table, [item('same'), item('same')])
+      },
+    })
+    expect(await add('fast', Array(40).fill(item('a')))).toEqual(Array(40).fill('sql-failed'))
+    expect(saves).toBeLessThanOrEqual(80)
+  })
+
+  it('blocks the key where the command asks for it, and then judges what has waited, by its input as it came', async () => {
+    const { app, add, dataDir } = await openShop(shop(), {
+      constraints,
+      onDeadLetter: 'block',
+      write(shop, table, rows) {
+        // Twice would break the check.
+        for (const row of rows) Object.assign(row, { n: row['n'] === 1 ? 2 : 0 })
+        return shop.insertMany(table, rows)
+      },
+    })
+    const died = next('headrace:dead-letter')
+    const added = add('fast', [item('a'), item('b', { n: 0 }), ...twice('c')])
+    const { position } = await died
+    expect(rowsOf(join(dataDir, 'shop.sqlite'), 'select id from item')).toEqual([{ id: 'a' }])
+    await app.deadLetters.drop(position)
+    expect(await added).toEqual([1, 'sql-failed', 2, 'file-taken', 3])
+  })
+})
+
+it('answers the same through a queue', async () => {
+  const { add } = await openShop(shop(), { constraints, queue: sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') }) })
+  expect(await add('fast', [...twice('a'), item('b', { n: 0 }), item('c')])).toEqual([1, 'file-taken', 2, 'sql-failed', 3])
+})
+
+it('names the primary key of a database in memory', async () => {
+  const handle = memory('shop', { tables: { item: { key: 'id' } }, sql: (_text, _values, database) => database.rows('item') })
+  const { add } = await openShop(handle, { constraints: { item_pkey: 'id-taken' } })
+  expect(await add('fast', [item('a'), item('a'), item('b')])).toEqual([1, 'id-taken', 2])
+})
+
+it('cuts commands around the one that has the refused value, and else in half', () => {
+  const commands = Array.from({ length: 70 }, (_, n) => commandFor(n, { input: JSON.stringify({ shop: 'one', file: `f${n}`, n }) }))
+  const sizes = (count: number, value: string | null) =>
+    partsOf(commands.slice(0, count), { error: new HeadraceError('sql-failed'), names: [], value, mayBeRace: true }).map(
+      ({ length }) => length,
+    )
+  expect([sizes(20, 'f3'), sizes(20, 'one, 12'), sizes(20, 'f0')]).toEqual([
+    [3, 1, 16],
+    [12, 1, 7],
+    [1, 19],
+  ])
+  expect([sizes(20, 'other'), sizes(20, null), sizes(70, 'f3')]).toEqual([
+    [10, 10],
+    [10, 10],
+    [35, 35],
+  ])
+})

@@ -1,0 +1,80 @@
+/** How long batches wait for rows, by a clock that the test moves. */
+import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { failedCalls } from '../../databases/failure-contract.ts'
+import type { Batch } from '../../home/contract.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Command } from '../command.ts'
+import { Neighbours } from './lock-contention.ts'
+import { Stalls } from '../health/stalls.ts'
+
+beforeEach(() => void vi.useFakeTimers({ toFake: ['Date', 'performance'] }))
+afterEach(() => void vi.useRealTimers())
+
+const commandOf = (key: string) => ({ entry: { key, command: 'add', acceptedAt: Date.now() }, definition: null }) as unknown as Command
+
+/** As for a command that is set aside. */
+const pauseOf = ({ entry }: Command) => Math.max(50, Math.round((Date.now() - entry.acceptedAt) / 10))
+
+/** Commands of one key need a row that another program holds `holdMs` at a time, and changes each time. Gives the waits for turns. */
+function beside(holdMs: number) {
+  const neighbours = new Neighbours('shop', 500, new Stalls(5_000))
+  let written = 0
+  return async (forMs: number, { isAlone = false } = {}) => {
+    const turns: number[] = []
+    const start = performance.now()
+    let waitMs = 0
+    const locked = () => {
+      const error = new HeadraceError('row-locked', 'locked', { details: { database: 'shop' } })
+      failedCalls.set(error, { method: 'addMany', given: ['product', 'id', [{ id: 1 }]] })
+      return error
+    }
+    const selectIn = async (...[, , , { lock }]: [string, string, unknown, { lock?: boolean }]) => {
+      const ms = performance.now() - start
+      if (lock === false) return [{ id: 1, written, changed: Math.floor(ms / holdMs) }]
+      const leftMs = holdMs - (ms % holdMs)
+      turns.push(Math.min(leftMs, waitMs))
+      vi.advanceTimersByTime(Math.min(leftMs, waitMs))
+      if (leftMs > waitMs) throw locked()
+      return []
+    }
+    const waitForRows = async (ms: number) => {
+      waitMs = ms
+    }
+    const batch = { waitForRows, database: () => ({ selectIn }) } as unknown as Batch
+    for (let held = commandOf('held'); performance.now() - start < forMs; vi.advanceTimersByTime(pauseOf(held))) {
+      if (!isAlone) await neighbours.begin(batch, [commandOf('free')])
+      const before = turns.length
+      try {
+        await neighbours.begin(batch, [held])
+        if (turns.length === before) throw locked()
+        neighbours.committed()
+        written += 1
+        held = commandOf('held')
+      } catch (error) {
+        if (!neighbours.met(error, [held])) throw error
+      }
+    }
+    // The row is free, and a batch writes it.
+    written += 1
+    return { share: turns.reduce((a, b) => a + b, 0) / forMs, longestMs: Math.max(...turns) }
+  }
+}
+
+it.each([110, 1_000, 1_900, 3_000])('turns at a row that is held %i ms at a time leave other keys most of the time', async (holdMs) => {
+  const { share } = await beside(holdMs)(holdMs * 20)
+  expect(share).toBeGreaterThan(0)
+  expect(share).toBeLessThan(0.35)
+})
+
+it('a key that is alone takes one turn after the other', async () => {
+  expect((await beside(1_000)(20_000, { isAlone: true })).share).toBeGreaterThan(0.5)
+})
+
+it('a row that is held for long gets few and short turns, also when a batch has written it since the last hold', async () => {
+  const hold = beside(Number.POSITIVE_INFINITY)
+  for (const round of [1, 2]) {
+    const { share, longestMs } = await hold(60_000)
+    expect({ round, longestMs }).toEqual({ round, longestMs: 125 })
+    expect(share).toBeLessThan(0.03)
+  }
+})

@@ -1,0 +1,141 @@
+/** Servers on which commands wait through no fault of theirs: for rows that other programs hold, and for a server that stands still. */
+import pg from 'pg'
+import { describe, expect, it } from 'vitest'
+import { z } from 'zod'
+import { because } from '../../../test/crash/disk.ts'
+import { afterTest, codeOf, heard, next, started, temporaryFolder } from '../../../test/support/apps.ts'
+import { newDatabase } from '../../../test/support/shared-servers.ts'
+import { postgres } from '../../entries/postgres.ts'
+import { sqlite } from '../../entries/sqlite.ts'
+import { accept, command, defineApp } from '../../index.ts'
+import { deferred } from '../../std/async/deferred.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { TcpProxy } from '../../testing/tcp-proxy.ts'
+
+const missing = serverMissing('postgres')
+const schema = 'create table if not exists account (name text primary key, balance bigint not null)'
+const input = z.object({ name: z.string() })
+const retries = 1
+
+/** Counts on rows of PostgreSQL, which is home unless the app has a file as well. */
+async function counting(withFile: boolean) {
+  const url = await newDatabase('postgres')
+  const bank = postgres('bank', { url, schema })
+  const participant = await bank.connect()
+  await participant.migrate()
+  afterTest(() => participant.close())
+  const common = { input, key: ({ name }: { name: string }) => name, databases: { bank }, retries }
+  const run = command('add.run', {
+    ...common,
+    run: async ({ input: { name }, databases }) => {
+      await databases.bank.upsertMany('account', 'name', [{ name, balance: 1 }], { add: ['balance'] })
+      return accept()
+    },
+  })
+  const batch = command('add.batch', {
+    ...common,
+    load: async (given, databases) => databases.bank.selectIn('account', 'name', [...new Set(given.map(({ input: { name } }) => name))]),
+    decide: () => accept(),
+    save: async (_rows, accepted, databases) => {
+      const rows = accepted.map(({ input: { name } }) => ({ name, balance: 1 }))
+      await databases.bank.upsertMany('account', 'name', rows, { add: ['balance'] })
+    },
+  })
+  const file = sqlite('file', { schema: 'create table if not exists unused (id text primary key not null)' })
+  const touch = command('touch', { input, key: ({ name }) => name, databases: { file }, run: () => accept() })
+  const app = await started(
+    defineApp({ name: 'bank', commands: withFile ? [run, batch, touch] : [run, batch], dataDir: temporaryFolder(), retryMaxMs: 100 }),
+  )
+  const admin = new pg.Pool({ connectionString: url })
+  afterTest(() => admin.end())
+  return { app, run, batch, admin }
+}
+
+describe.skipIf(missing !== null)(`a row that another program holds${missing === null ? '' : ` (${missing})`}`, { timeout: 60_000 }, () => {
+  for (const home of ['PostgreSQL', 'a file'] as const) {
+    for (const form of ['run', 'batch'] as const) {
+      it(`delays its key alone, for as long as it is held, and makes no dead letter (${form}, home is ${home})`, async () => {
+        const { app, admin, ...forms } = await counting(home === 'a file')
+        const add = forms[form]
+        await app.submit(add, { name: 'held' })
+        const other = await admin.connect()
+        afterTest(() => other.release(true))
+        await other.query(`begin; update account set balance = balance where name = 'held'`)
+
+        const held = [1, 2, 3].map(() => app.submit(add, { name: 'held' }))
+        const free = Array.from({ length: 20 }, (_, place) => app.submit(add, { name: `free-${place % 7}` }))
+        expect(new Set((await Promise.all(free)).map(({ status }) => status))).toEqual(new Set(['committed']))
+        // More often than a command may fail.
+        for (let batches = 0; batches < 2 * (retries + 1); batches++) await next('headrace:batch')
+        expect(await app.deadLetters.list()).toEqual([])
+
+        await other.query('commit')
+        const outcomes = await Promise.all(held)
+        expect(outcomes.map(({ status }) => status)).toEqual(['committed', 'committed', 'committed'])
+        expect((await admin.query(`select balance::int from account where name = 'held'`)).rows).toEqual([{ balance: 4 }])
+      })
+    }
+  }
+})
+
+it.skipIf(missing !== null)(
+  `a server that stands still for longer than a handler may take costs its command no try${because(missing)}`,
+  { timeout: 60_000 },
+  async () => {
+    const url = new URL(await newDatabase('postgres'))
+    const direct = await postgres('bank', { url: url.href, schema }).connect()
+    await direct.migrate()
+    await direct.close()
+    const proxy = await TcpProxy.to(Number(url.port))
+    afterTest(() => proxy.close())
+    url.port = String(proxy.port)
+    let tries = 0
+    const add = command('add', {
+      input,
+      key: ({ name }) => name,
+      databases: { bank: postgres('bank', { url: url.href, schema }) },
+      retries: 0,
+      timeoutMs: 1_000,
+      async run({ input: { name }, databases }) {
+        tries += 1
+        if (tries === 1) proxy.hold('up')
+        await databases.bank.insertMany('account', [{ name, balance: 1 }])
+        return accept()
+      },
+    })
+    const app = await started(defineApp({ name: 'bank', commands: [add], dataDir: temporaryFolder() }))
+    const repeated = next('headrace:retry')
+    const outcome = app.submit(add, { name: 'a' })
+    expect(await repeated).toMatchObject({ way: 'whole' })
+    proxy.heal()
+    expect(await outcome).toMatchObject({ status: 'committed' })
+  },
+)
+
+const outlasting = `a statement that outlasts a stop ends with it, and no app has failed${because(missing)}`
+it.skipIf(missing !== null)(outlasting, { timeout: 60_000 }, async () => {
+  const bank = postgres('bank', { url: await newDatabase('postgres'), schema })
+  const participant = await bank.connect()
+  await participant.migrate()
+  await participant.close()
+  const begun = deferred<void>()
+  const wait = command('wait', {
+    input,
+    key: ({ name }) => name,
+    databases: { bank },
+    timeoutMs: 60_000,
+    retries: 0,
+    async run({ databases }) {
+      begun.resolve()
+      await databases.bank.sql`select pg_sleep(60)`
+      return accept()
+    },
+  })
+  const app = await started(defineApp({ name: 'bank', commands: [wait], dataDir: temporaryFolder(), stopTimeoutMs: 50 }))
+  const notices = heard('headrace:notice')
+  const told = codeOf(app.submit(wait, { name: 'a' }))
+  await begun.promise
+  await app.stop()
+  expect(await told).toBe('stopping')
+  expect(notices).toEqual([])
+})

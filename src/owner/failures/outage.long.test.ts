@@ -1,0 +1,201 @@
+/** Failures of a server that look like an outage, and concern only some of the commands. */
+import pg from 'pg'
+import { describe, expect, it } from 'vitest'
+import { z } from 'zod'
+import { trackConcurrentTests } from '../../../test/support/concurrent.ts'
+import { afterTest, codeOf, heard, next, started, temporaryFolder } from '../../../test/support/apps.ts'
+import { newDatabase } from '../../../test/support/shared-servers.ts'
+import { postgres } from '../../entries/postgres.ts'
+import { sqlite } from '../../entries/sqlite.ts'
+import { type AppOptions, accept, command, defineApp } from '../../index.ts'
+import { raisingAsServer } from '../../queue/test-support/protocol-proxy.ts'
+import { pause } from '../../std/async/backoff.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { TcpProxy } from '../../testing/tcp-proxy.ts'
+
+const missing = serverMissing('postgres')
+const skipped = missing === null ? '' : ` (${missing})`
+const schema = `create table if not exists item (id text primary key);
+  create or replace function fail(state text, said text) returns int language plpgsql as $$ begin raise exception '%', said using errcode = state; end $$`
+
+const states = {
+  locks: ['53200', 'out of shared memory'],
+  sort: ['53100', 'could not write to file "base/pgsql_tmp/pgsql_tmp1.0": No space left on device'],
+  table: ['53100', 'could not extend file "base/1/2": No space left on device'],
+  conflict: ['40001', 'could not serialize access'],
+  account: ['28000', 'not your order'],
+  readOnly: ['25006', 'the books are closed'],
+} as const
+const input = z.object({
+  key: z.string(),
+  fault: z.enum(['locks', 'sort', 'table', 'conflict', 'session', 'account', 'readOnly']).optional(),
+})
+
+/** An app on PostgreSQL, which is home unless the app has a file as well. */
+async function shop(withFile: boolean, limits: AppOptions = {}) {
+  const url = new URL(await newDatabase('postgres'))
+  const direct = await postgres('stock', { url: url.href, schema }).connect()
+  await direct.migrate()
+  await direct.close()
+  const admin = new pg.Client(url.href)
+  await admin.connect()
+  afterTest(() => admin.end())
+  url.username = `of_${url.pathname.slice(1)}`
+  await admin.query(`create role ${url.username} superuser login`)
+  const alterAccount = (change: string) => admin.query(`alter role ${url.username} ${change}`)
+  const proxy = await TcpProxy.to(Number(new URL(await raisingAsServer(url.href)).port))
+  afterTest(() => proxy.close())
+  url.port = String(proxy.port)
+  const stock = postgres('stock', { url: url.href, schema, connectTimeoutMs: 1_500 })
+  const file = sqlite('file', { schema: 'create table if not exists sale (id text primary key not null)' })
+  const state = { isMended: false }
+  const common = { input, key: ({ key }: { key: string }) => key, retries: 0, timeoutMs: 20_000 }
+  const remote = command('remote', {
+    ...common,
+    databases: { stock },
+    async run({ id, input: { fault }, databases }) {
+      await databases.stock.insertMany('item', [{ id }])
+      if (fault === undefined || state.isMended) return accept()
+      if (fault === 'session') await databases.stock.sql`select pg_terminate_backend(pg_backend_pid())`
+      else await databases.stock.sql`select fail(${states[fault][0]}, ${states[fault][1]})`
+      return accept()
+    },
+  })
+  const order: string[] = []
+  const local = command('local', {
+    ...common,
+    databases: { file },
+    async run({ id, databases }) {
+      order.push(id)
+      await databases.file.insertMany('sale', [{ id }])
+      return accept()
+    },
+  })
+  const commands = withFile ? [remote, local] : [remote]
+  const app = await started(defineApp({ name: 'shop', commands, dataDir: temporaryFolder(), retryBaseMs: 2, retryMaxMs: 50, ...limits }))
+  afterTest(() => proxy.heal())
+  return { app, remote, local, proxy, state, order, alterAccount }
+}
+
+const committed = { status: 'committed' }
+
+trackConcurrentTests()
+
+describe.skipIf(missing !== null).each(['PostgreSQL', 'a file'])(`with home in %s${skipped}`, { timeout: 60_000 }, (home) => {
+  it.concurrent.each([
+    ['is read-only', 'set default_transaction_read_only = on', 'reset all'],
+    ['refuses their account', 'nologin', 'login'],
+  ])('commands wait while their server %s, hold up no others, and are no dead letters', async (_, change, undo) => {
+    const { app, remote, local, proxy, alterAccount } = await shop(home === 'a file', { batchRetriesMax: 100, retryMaxMs: 200 })
+    await alterAccount(change)
+    proxy.drop()
+    const kept = home === 'a file' ? await app.enqueue(remote, { key: 'a' }) : null
+    const outcome = kept?.outcome() ?? app.submit(remote, { key: 'a' })
+    await pause(500)
+    if (home === 'a file') expect(await app.submit(local, { key: 'b' })).toMatchObject(committed)
+    await alterAccount(undo)
+    expect(await outcome).toMatchObject(committed)
+    expect(await app.deadLetters.list()).toEqual([])
+  })
+
+  it.concurrent.each(['locks', 'sort', 'session', 'account', 'readOnly'] as const)(
+    'a command that its server fails for (%s) is a dead letter, alone',
+    async (fault) => {
+      const { app, remote } = await shop(home === 'a file')
+      const all = await Promise.all(['a', 'b', 'bad', 'c'].map((key) => app.enqueue(remote, key === 'bad' ? { key, fault } : { key })))
+      const outcomes = await Promise.all(all.map((each) => each.outcome()))
+      expect(outcomes.map(({ status }) => status)).toEqual(['committed', 'committed', 'failed', 'committed'])
+      expect(await app.deadLetters.list()).toMatchObject([{ key: 'bad' }])
+    },
+  )
+
+  it.each(['table', 'conflict'] as const)('a command that cannot help its failure (%s) waits, and lets others pass', async (fault) => {
+    const { app, remote, state } = await shop(home === 'a file')
+    const [bad, good] = await Promise.all([app.enqueue(remote, { key: 'bad', fault }), app.enqueue(remote, { key: 'good' })])
+    expect(await good.outcome()).toMatchObject(committed)
+    for (let batches = 0; batches < 3; batches++) await next('headrace:batch')
+    state.isMended = true
+    expect(await bad.outcome()).toMatchObject(committed)
+    expect(await app.deadLetters.list()).toEqual([])
+  })
+})
+
+describe.skipIf(missing !== null)(`a database beside home that is away${skipped}`, { timeout: 60_000 }, () => {
+  it.concurrent.each(['cut', 'hold'] as const)('holds up its own commands and their keys alone (%s)', async (fault) => {
+    const { app, remote, local, proxy, order } = await shop(true, { statementTimeoutMs: 1_000 })
+    proxy[fault]()
+    const kept = await app.enqueue(remote, { key: 'a' })
+    const behind = app.submit(local, { key: 'a' }, { id: 'behind' })
+    const refused = codeOf(app.submit(remote, { key: 'b' }))
+    for (const id of ['one', 'two']) expect(await app.submit(local, { key: 'c' }, { id })).toMatchObject(committed)
+    expect(await refused).toBe('engine-unavailable')
+    proxy.heal()
+    expect([await kept.outcome(), await behind]).toMatchObject([committed, committed])
+    expect(order).toEqual(['one', 'two', 'behind'])
+    expect(await app.deadLetters.list()).toEqual([])
+  })
+
+  it('has its tries once, and not for each batch of a backlog that hides other commands', async () => {
+    const { app, remote, local, proxy } = await shop(true, {
+      batchCommandsMax: 2,
+      memoryCommandsMax: 16,
+      batchRetriesMax: 8,
+      retryMaxMs: 100,
+    })
+    proxy.cut()
+    const retries = heard('headrace:retry')
+    await Promise.all(Array.from({ length: 40 }, (_, key) => app.enqueue(remote, { key: String(key) })))
+    expect(await app.submit(local, { key: 'a' })).toMatchObject(committed)
+    // Twenty batches, as many of what is set aside, and the tries.
+    expect(retries.length).toBeLessThan(80)
+  })
+
+  it('for a moment only delays its commands, while no others wait', async () => {
+    const { app, remote, proxy } = await shop(true, { batchRetriesMax: 100, retryMaxMs: 500 })
+    proxy.cut()
+    const outcome = app.submit(remote, { key: 'a' })
+    await pause(300)
+    proxy.heal()
+    expect(await outcome).toMatchObject(committed)
+  })
+})
+
+describe.skipIf(missing !== null)(`the pause before a batch is tried again${skipped}`, { timeout: 20_000 }, () => {
+  const aMinute = { retryBaseMs: 60_000, retryMaxMs: 60_000 }
+
+  it('ends when home is back', async () => {
+    const { app, remote, proxy } = await shop(false, aMinute)
+    proxy.cut()
+    const outcome = app.submit(remote, { key: 'a' })
+    await next('headrace:retry')
+    await pause(1_500)
+    proxy.heal()
+    expect(await outcome).toMatchObject(committed)
+  })
+
+  it('ends when home came back between the last try and the first question', async () => {
+    const { app, remote, proxy } = await shop(false, { ...aMinute, retryBaseMs: 4_000 })
+    proxy.cut()
+    const outcome = app.submit(remote, { key: 'a' })
+    for (let tries = 0; tries < 2; tries++) await next('headrace:retry')
+    proxy.heal()
+    const healedAt = performance.now()
+    expect(await outcome).toMatchObject(committed)
+    // The second pause is at least as long as retryBaseMs.
+    expect(performance.now() - healedAt).toBeLessThan(4_000)
+  })
+
+  it('lasts while home answers and takes no writes', async () => {
+    const { app, remote, proxy, alterAccount } = await shop(false, aMinute)
+    await alterAccount('set default_transaction_read_only = on')
+    proxy.drop()
+    await pause(200)
+    const retries = heard('headrace:retry')
+    const refused = codeOf(app.submit(remote, { key: 'a' }))
+    await next('headrace:retry')
+    await pause(1_000)
+    expect(retries).toHaveLength(1)
+    await app.stop()
+    await refused
+  })
+})

@@ -1,0 +1,52 @@
+import { expect, test } from 'vitest'
+import type { Finding } from '../../link/finding-contract.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Command } from '../command.ts'
+import { Stalls } from './stalls.ts'
+import { TenantCounts } from '../admission/tenant-counts.ts'
+import { Troubles, type TroubleSources } from './health-checks.ts'
+
+/** The first finding after these stalls. `pass` lets milliseconds go by. */
+async function found(happen: (stalls: Stalls, pass: (ms: number) => void) => void): Promise<Finding | undefined> {
+  let now = 0
+  const stalls = new Stalls(60_000, () => now)
+  happen(stalls, (ms) => {
+    now += ms
+  })
+  const sources = {
+    databases: [],
+    home: {},
+    waiting: { blocked: () => [] },
+    stalls,
+    tenants: new TenantCounts(),
+    impairment: { away: [] },
+    room: { sight: () => [] },
+  }
+  return (await new Troubles(sources as unknown as TroubleSources).sight()[0]?.explain())?.[0]
+}
+
+test.each([
+  [5, 'warn', 'has taken 9 s so far'],
+  [2_000, 'error', 'waited 2 s so far for their commit'],
+])('does not charge a commit of %i ms with the time of the handlers', async (commitMs, level, words) => {
+  const finding = await found((stalls, pass) => {
+    stalls.begins('handlers', 1)
+    pass(9_000)
+    stalls.step('commit')
+    pass(commitMs)
+  })
+  expect(finding).toMatchObject({ level, found: expect.stringContaining(words) })
+})
+
+test('tells the wait and the holder of one key, in the schema that its statement names, and only counts other keys', async () => {
+  const finding = await found((stalls, pass) => {
+    for (const [row, key] of ['hot', 'warm'].entries()) {
+      const details = { database: 'shop', lockedTable: 'counter', lockedRow: `(0,${row})` }
+      stalls.gaveWay(new HeadraceError('row-locked', undefined, { details }), 'archive.counter', [
+        { entry: { key, command: 'add' } } as Command,
+      ])
+      pass(3_000)
+    }
+  })
+  expect(finding?.found).toMatch(/^The key "hot" of 'add' waited 6 s so far for a row of 'archive.counter'.* 1 more key waits/)
+})

@@ -1,0 +1,57 @@
+import { readFileSync } from 'node:fs'
+import { expect, test } from 'vitest'
+import { heard } from '../../../test/support/apps.ts'
+import { finding } from '../../link/finding-contract.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
+import { Stalls } from './stalls.ts'
+import { TroubleLog } from './problem-log.ts'
+
+/** `looks` has a character for each look: x where the trouble is seen, h where another one hides it. */
+async function logged(looks: string, isClosed = false): Promise<string[]> {
+  const notices = heard('headrace:notice')
+  const life = new Lifetime()
+  const log = new TroubleLog('watched', life)
+  const disk = { check: 'disk', explain: () => [finding('disk', 'error', 'It is full.', 'Make room.')] }
+  const hiding = { check: 'database', hides: ['disk'], explain: () => [] }
+  for (const look of looks) await log.look(look === 'x' ? [disk] : look === 'h' ? [hiding] : [])
+  if (isClosed) life.end()
+  return notices.filter(({ app }) => app === 'watched').map(({ message }) => message.replace(/\d+ s/, 'N s'))
+}
+
+const began = 'Trouble began (disk): It is full. Make room.'
+
+test('logs a trouble once when it has lasted, and once when it is over', async () => {
+  expect(await logged(`${'x'.repeat(100)}${'.'.repeat(100)}`)).toEqual([began, 'Trouble ended (disk) after N s.'])
+})
+
+test('logs nothing of troubles that pass, and no end of one that comes and goes', async () => {
+  expect(await logged('xxxx.'.repeat(20), true)).toEqual([])
+  expect(await logged(`xxxxx${'....x'.repeat(20)}`)).toEqual([began])
+})
+
+test('does not call a trouble over that another one hides', async () => {
+  expect(await logged(`xxxxx${'h'.repeat(20)}`)).toEqual([began])
+})
+
+test('an owner that leaves does not say that a trouble is over', async () => {
+  expect(await logged('xxxxx', true)).toEqual([began, 'Trouble is no longer watched here (disk).'])
+})
+
+test('docs/operate/monitoring.md has a line for each trouble that is logged', () => {
+  const read = (path: string): string => readFileSync(new URL(path, import.meta.url), 'utf8')
+  const checks = [...read('health-checks.ts').matchAll(/\bsee\('([\w-]+)'/g)].map(([, check]) => check)
+  expect(checks.length).toBeGreaterThan(5)
+  const page = read('../../../docs/operate/monitoring.md')
+  expect([...checks, 'database', 'owner', 'nodes'].filter((check) => !page.includes(`| \`Trouble began (${check})`))).toEqual([])
+})
+
+test('commits are slow when they have been for seconds in a row, and not for long after', () => {
+  let now = 0
+  const stalls = new Stalls(1_000, () => now)
+  for (const ms of [2_900, 5, 1_000, 1_000]) stalls.commitTook(ms)
+  expect(stalls.slowCommits).toBeNull()
+  stalls.commitTook(1_000)
+  expect(stalls.slowCommits).toMatchObject({ count: 3, ms: 3_000 })
+  now += 11_000
+  expect(stalls.slowCommits).toBeNull()
+})

@@ -1,0 +1,38 @@
+import { expect, test } from 'vitest'
+import type { StoredOutcome } from '../../home/contract.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Command } from '../command.ts'
+import { Stalls } from './stalls.ts'
+
+const commandOf = (key: string) => ({ entry: { key, command: 'order.buy' } }) as Command
+const locked = new HeadraceError('row-locked', undefined, { details: { database: 'shop' } })
+const decided = (command: Command) => ({ outcomes: new Map([[command, {} as StoredOutcome]]), repeated: new Set<Command>() })
+
+test('tells the step of the work in hand, and counts its time over all tries', () => {
+  let now = 0
+  const stalls = new Stalls(5_000, () => now)
+  stalls.begins('begin', 3)
+  stalls.failed(new HeadraceError('engine-unavailable', 'It is away.'))
+  now = 700
+  stalls.step('commit')
+  now = 1_000
+
+  const failure = { code: 'engine-unavailable', message: 'It is away.' }
+  expect(stalls.read().work).toEqual({ step: 'commit', stepMs: 300, ms: 1_000, commands: 3, failure })
+  stalls.ended()
+  expect(stalls.read().work).toBeNull()
+})
+
+test('a key is held from its first conflict until it has an outcome, or is tried no more', () => {
+  let now = 0
+  const stalls = new Stalls(5_000, () => now)
+  const [held, innocent] = [commandOf('held'), commandOf('innocent')]
+  stalls.gaveWay(locked, 'stock', [held, innocent])
+  stalls.committed(decided(innocent))
+  now = 5_000
+  stalls.gaveWay(locked, 'stock', [held])
+
+  expect(stalls.read().held).toEqual([{ key: 'held', command: 'order.buy', database: 'shop', table: 'stock', ms: 5_000 }])
+  now = 21_000
+  expect(stalls.read().held).toEqual([])
+})

@@ -1,0 +1,34 @@
+import { expect, onTestFinished, test, vi } from 'vitest'
+import { cleanUp } from './outcome-expiry.ts'
+
+/** How many outcomes are forgotten in ten seconds, of endless steps, while so many come in a second. */
+async function forgotten(perStep: number, addedPerSecond: number): Promise<number> {
+  vi.useFakeTimers()
+  onTestFinished(() => void vi.useRealTimers())
+  const load = { outcomes: 1e9 }
+  let [isOver, dropped] = [false, 0]
+  const prune = async (): Promise<number> => {
+    dropped += perStep
+    return perStep
+  }
+  const cleaning = cleanUp({ home: { prune }, load, mayForget: () => !isOver, signal: new AbortController().signal })
+  for (let ms = 0; ms < 10_000; ms += 10) {
+    load.outcomes += addedPerSecond / 100
+    await vi.advanceTimersByTimeAsync(10)
+  }
+  isOver = true
+  await vi.runAllTimersAsync()
+  await cleaning
+  expect(load.outcomes).toBe(1e9 + addedPerSecond * 10 - dropped)
+  return dropped
+}
+
+test.each([0, 1_000, 30_000])('a backlog of expired outcomes goes a little faster than %i a second come', async (perSecond) => {
+  const each = (await forgotten(800, perSecond)) / 10
+  expect(each).toBeGreaterThan(perSecond + 7_000)
+  expect(each).toBeLessThan(perSecond * 1.5 + 12_000)
+})
+
+test('a step that forgets a whole table is followed by the next at once', async () => {
+  expect(await forgotten(1_000_000, 0)).toBeGreaterThan(50_000_000)
+})

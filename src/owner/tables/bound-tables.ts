@@ -1,0 +1,179 @@
+/** The tables of one segment. All declarations of a table that have the same key share one `BoundTable`, and so one cache. */
+import type { AnyCommand } from '../../app/command.ts'
+import type { Database, Row } from '../../databases/contract.ts'
+import { type ColumnSchema, type Predicted, type TableCatalog, type TableSchema, unknown } from '../../databases/table-contract.ts'
+import type { Batch } from '../../home/contract.ts'
+import { isDate } from '../../std/date.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { groupBy } from '../../std/collections/group-by.ts'
+import type { Fallback } from '../costs/accounting.ts'
+import type { DeclaredTable, TableSchemas } from './schemas.ts'
+
+export interface BoundTable {
+  readonly database: Database
+  readonly catalog: TableCatalog
+  readonly schema: TableSchema
+  readonly key: readonly string[]
+  /** True if a command of the segment may write to the table. Then reads lock their rows. */
+  readonly isWritable: boolean
+  /** The columns that the database may set in any write. */
+  readonly computed: readonly string[]
+  /** Set if every write may change any row of any table. */
+  anyWriteSpreads: Fallback | null
+  /** Set if a delete, or a change of a related column, may change any row of any table. */
+  relatedWriteSpreads: Fallback | null
+  /** The foreign keys among the segment's tables in which this table is the child, the parent or both. */
+  readonly links: Link[]
+}
+
+export interface Link {
+  readonly child: BoundTable
+  readonly columns: readonly string[]
+  readonly parent: BoundTable
+  readonly parentColumns: readonly string[]
+}
+
+export interface Binding {
+  readonly name: string
+  readonly declared: DeclaredTable
+  readonly table: BoundTable
+}
+
+/** A row in memory. */
+export type PredictedRow = Readonly<Record<string, Predicted>>
+
+export class Layout {
+  readonly #tables: readonly BoundTable[]
+  /** For a command with a misdeclared table, the error that says so. */
+  readonly #bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>
+
+  private constructor(tables: readonly BoundTable[], bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>) {
+    this.#tables = tables
+    this.#bindings = bindings
+  }
+
+  static async of(schemas: TableSchemas, batch: Batch, commands: ReadonlySet<AnyCommand>): Promise<Layout> {
+    const databases = new Map<string, Database>()
+    const described = new Map<DeclaredTable, Described>()
+    const bindings = new Map<AnyCommand, readonly Binding[] | HeadraceError>()
+    for (const command of commands) {
+      try {
+        for (const declared of Object.values(command.options.tables ?? {})) {
+          const database = databases.get(declared.database.name) ?? batch.database(declared.database.name)
+          databases.set(declared.database.name, database)
+          described.set(declared, {
+            declared,
+            database,
+            catalog: schemas.catalogOf(declared),
+            schema: await schemas.of(declared, database),
+          })
+        }
+      } catch (error) {
+        if (!HeadraceError.is(error) || error.code !== 'table-invalid') throw error
+        bindings.set(command, error)
+      }
+    }
+    const bound = bind([...described.values()])
+    for (const command of commands) {
+      const named = Object.entries(command.options.tables ?? {})
+      if (!bindings.has(command))
+        bindings.set(
+          command,
+          named.map(([name, declared]) => ({ name, declared, table: bound.get(declared) as BoundTable })),
+        )
+    }
+    return new Layout([...new Set(bound.values())], bindings)
+  }
+
+  /** Throws 'table-invalid' if the command has a misdeclared table. */
+  bindingsOf(command: AnyCommand): readonly Binding[] {
+    const bindings = this.#bindings.get(command) ?? []
+    if (HeadraceError.is(bindings)) throw bindings
+    return bindings
+  }
+
+  /** Rejects with 'sql-conflict' if a table is no longer as it was described. Call it after the segment's last statement. */
+  verify(): Promise<unknown> {
+    const byDatabase = [...groupBy(this.#tables, ({ database }) => database)]
+    // A fixed order keeps the text of the statement the same, so that the server can reuse its plan.
+    const schemasOf = (tables: readonly BoundTable[]): TableSchema[] =>
+      tables.map(({ schema }) => schema).sort((a, b) => (a.name < b.name ? -1 : 1))
+    return Promise.all(byDatabase.map(([database, tables]) => tables[0].catalog.verify(database, schemasOf(tables))))
+  }
+}
+
+interface Described extends Pick<BoundTable, 'database' | 'catalog' | 'schema'> {
+  readonly declared: DeclaredTable
+}
+
+function bind(described: readonly Described[]): Map<DeclaredTable, BoundTable> {
+  const bound = new Map<DeclaredTable, BoundTable>()
+  for (const ofDatabase of groupBy(described, ({ database }) => database).values()) {
+    const tables: BoundTable[] = []
+    const hasCascadeChild = ofDatabase.some(({ schema }) => schema.cascades === 'child')
+    for (const ofTable of groupBy(ofDatabase, ({ schema }) => schema.identity).values()) {
+      // A declaration without a key only inserts, so it can share the cache of any other declaration.
+      const anyKey = ofTable.find(({ declared }) => declared.keyColumns.length > 0)?.declared.keyColumns ?? []
+      const byKey = groupBy(ofTable, ({ declared: { keyColumns } }) => (keyColumns.length > 0 ? keyColumns : anyKey).join())
+      const isWritable = ofTable.some(({ declared }) => declared.options.readOnly !== true)
+      for (const [key, same] of byKey) {
+        const table = boundTable(same, key === '' ? [] : key.split(','), isWritable)
+        const { name, cascades } = table.schema
+        if (byKey.size > 1) table.anyWriteSpreads ??= { reason: 'two-keys', table: name, detail: null }
+        if (cascades === 'parent' || hasCascadeChild) table.relatedWriteSpreads = { reason: 'cascade', table: name, detail: null }
+        tables.push(table)
+        for (const { declared } of same) bound.set(declared, table)
+      }
+    }
+    link(tables)
+  }
+  return bound
+}
+
+function boundTable(same: readonly [Described, ...Described[]], key: readonly string[], isWritable: boolean): BoundTable {
+  const [{ database, catalog, schema }] = same
+  const writers = same.map(({ declared }) => declared.options).filter(({ readOnly }) => readOnly !== true)
+  const computed = writers.flatMap(({ triggersSet = [] }) => triggersSet)
+  for (const { name, isComputed } of schema.columns.values()) if (isComputed) computed.push(name)
+  const spreads = schema.sideEffects !== null && writers.some(({ triggersSet }) => triggersSet === undefined)
+  const anyWriteSpreads: Fallback | null = spreads ? { reason: 'side-effects', table: schema.name, detail: schema.sideEffects } : null
+  return { database, catalog, schema, key, isWritable, computed, anyWriteSpreads, relatedWriteSpreads: null, links: [] }
+}
+
+/** Tables are matched by name without schema. A link too many only keeps more writes in their order. */
+function link(tables: readonly BoundTable[]): void {
+  for (const child of tables) {
+    for (const { parent: name, columns, parentColumns } of child.schema.foreignKeys) {
+      for (const parent of tables) {
+        if (!`.${parent.schema.name.toLowerCase()}`.endsWith(`.${name}`)) continue
+        const found: Link = { child, columns, parent, parentColumns: parentColumns ?? parent.schema.primaryKey }
+        for (const table of new Set([child, parent])) table.links.push(found)
+      }
+    }
+  }
+}
+
+/** Returns a text that is the same exactly for rows that are equal in these columns, or null if only the database can compare them. */
+export function idOf({ schema }: BoundTable, columns: readonly string[], row: PredictedRow): string | null {
+  let id: string | null = null
+  for (const name of columns) {
+    const part = foldedValue(schema.columns.get(name), row[name])
+    if (part === null) return null
+    // No folded value contains a zero character.
+    id = id === null ? part : `${id}\0${part}`
+  }
+  return id
+}
+
+/** Returns a text that is the same exactly for rows that spell these columns in the same way. It differs from every `idOf`. */
+export function spellingOf(columns: readonly string[], row: Row): string {
+  const parts = columns.map((name) => [name, typeof row[name], isDate(row[name]) ? row[name].toISOString() : String(row[name])])
+  return `${'\0'.repeat(columns.length)}${JSON.stringify(parts)}`
+}
+
+function foldedValue(column: ColumnSchema | undefined, value: Predicted | undefined): string | null {
+  if (column === undefined || value === undefined || value === null || value === unknown) return null
+  // A value that a check refuses gets no id either. Otherwise the cache would hold a row whose key is unknown.
+  const stored = column.store(value)
+  return stored === unknown || stored === null ? null : column.type.fold(stored)
+}

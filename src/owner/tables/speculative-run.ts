@@ -1,0 +1,216 @@
+/**
+ * One run of one handler against the row cache. The run keeps its writes to itself, and records what it has read.
+ * Its result counts only if those reads are still current when its command's turn comes.
+ *
+ * Reads are answered in rounds: all pending reads together, in the order of the calls, once the handler has nothing else
+ * to do. So the handler's steps interleave in the same way whether its rows come from memory or from the database.
+ */
+import type { Submitted } from '../../app/command.ts'
+import type { Row } from '../../databases/contract.ts'
+import { type Predicted, unknown } from '../../databases/table-contract.ts'
+import { isDate } from '../../std/date.ts'
+import type { Command } from '../command.ts'
+import type { Fallback } from '../costs/accounting.ts'
+import { Access } from './access.ts'
+import { sortByKey } from './direct-access.ts'
+import { findRowsMax, tooManyRows } from './table-handle.ts'
+import { type BoundTable, idOf, type PredictedRow } from './bound-tables.ts'
+import { type Found, findLookup, hasUnknown, type Lookup, matchIdOf, mayMove, type RowCache, reservationOf } from './row-cache.ts'
+import { rowAfter, type Write } from './writes.ts'
+
+interface Read {
+  readonly lookup: Lookup
+  /** How many writes the handler had made before this call. */
+  readonly writeCount: number
+  /** Null once the read is answered, so that the handler's copies of the rows can be freed. */
+  resolve: ((value: unknown) => void) | null
+  found: Found | undefined
+}
+
+export class Run extends Access {
+  readonly command: Command
+  readonly entry: Command['entry']
+  /** The command as the handler got it. Null until the run has started. */
+  submitted: Submitted<unknown> | null = null
+  readonly writes: Write[] = []
+  /** Set if the run needs something that only the database knows. Then its result does not count. */
+  fallback: Fallback | null = null
+  /** The run was out of time, or the runs that it started with had used up their budget. */
+  wasInterrupted = false
+  readonly #budget: { work: number }
+  readonly #cache: RowCache
+  readonly #wake: () => void
+  readonly #reads: Read[] = []
+  /** The reads from this place on are pending. */
+  #answered = 0
+  #idCalls = 0
+  #result: unknown
+  #hasFailed = false
+
+  /** `budget` is shared by the runs that start together. `wake` is called when the run ends or makes a read. */
+  constructor(command: Command, cache: RowCache, budget: { work: number }, wake: () => void) {
+    super()
+    this.#budget = budget
+    this.command = command
+    this.entry = command.entry
+    this.#cache = cache
+    this.#wake = wake
+  }
+
+  get hasPendingReads(): boolean {
+    return this.#answered < this.#reads.length
+  }
+
+  get isCurrent(): boolean {
+    for (const { lookup, found } of this.#reads) if (found !== undefined && this.#cache.peek(lookup) !== found) return false
+    return true
+  }
+
+  /** Returns what the handler returned, or throws what it threw. */
+  result(): unknown {
+    if (this.#hasFailed) throw this.#result
+    return this.#result
+  }
+
+  /** Asks the cache for everything that this run has read. Returns whether all of it is cached. */
+  wantAgain(): boolean {
+    let isCached = true
+    for (const { lookup } of this.#reads) isCached = this.#cache.want(lookup) && isCached
+    return isCached
+  }
+
+  /** Answers the pending reads and returns true, or asks the cache for the missing rows and returns false. */
+  answer(): boolean {
+    const reads = this.#reads
+    let isAnswerable = this.hasPendingReads
+    for (let place = this.#answered; place < reads.length; place++) {
+      const { lookup } = reads[place] as Read
+      if (!this.#cache.want(lookup) && this.#cache.guess(lookup) === undefined) isAnswerable = false
+    }
+    if (!isAnswerable) return false
+    while (!this.isOver && this.#answered < reads.length) {
+      const read = reads[this.#answered++] as Read
+      read.found = this.#cache.guess(read.lookup) ?? this.#cache.peek(read.lookup)
+      const value = this.#valueOf(read)
+      if (!this.isOver) this.noteResult(read.lookup, read.writeCount, value)
+      if (!this.isOver) read.resolve?.(value)
+      read.resolve = null
+    }
+    return true
+  }
+
+  interrupt(error: Error | null): void {
+    if (this.isOver) return
+    this.wasInterrupted = true
+    this.fail(error)
+  }
+
+  get(table: BoundTable, where: Row): Promise<unknown> {
+    return this.#read({ kind: 'get', table, where, columns: table.key, id: idOf(table, table.key, where) })
+  }
+
+  find(table: BoundTable, where: Row): Promise<unknown> {
+    return this.#read(findLookup(table, where))
+  }
+
+  nextId(table: BoundTable): Promise<unknown> {
+    return this.#read({ kind: 'id', table, where: {}, columns: [], id: reservationOf(this.entry.position, this.#idCalls++) })
+  }
+
+  protected override spend(work: number): void {
+    this.#budget.work -= work
+    if (this.#budget.work < 0) this.interrupt(null)
+  }
+
+  protected accept(write: Write): void {
+    this.writes.push(write)
+  }
+
+  protected ended(result: unknown, hasFailed: boolean): void {
+    this.#result = result
+    this.#hasFailed = hasFailed
+    if (hasFailed) this.writes.length = 0
+    this.#wake()
+  }
+
+  #read(lookup: Lookup): Promise<unknown> {
+    return new Promise((resolve) => {
+      if (this.isOver) return
+      this.#reads.push({ lookup, writeCount: this.writeCount, resolve, found: undefined })
+      this.#wake()
+    })
+  }
+
+  #valueOf({ lookup, writeCount, found }: Read): unknown {
+    const { kind, table, where } = lookup
+    const own: Write[] = []
+    for (let place = 0; place < writeCount; place++) {
+      const write = this.writes[place] as Write
+      const isOnTable = write.shape.table === table
+      if (write.shape.spreads !== null || (isOnTable && (write.id === null || lookup.id === null)))
+        return this.#giveUp('own-write', write.shape.table)
+      if (isOnTable && (kind !== 'get' || write.id === lookup.id)) own.push(write)
+    }
+    if (kind === 'id')
+      return table.schema.sequences !== null || own.every((write) => this.#isBelow(write, found)) ? found : this.#giveUp('own-write', table)
+    if (kind === 'get') {
+      let row = found as PredictedRow | null
+      for (const write of own) row = rowAfter(write, row)
+      return row === null ? null : this.#copyOf(table, row)
+    }
+    const stored = found as readonly PredictedRow[]
+    const rows = own.length === 0 || stored.length > findRowsMax ? stored : this.#withOwnWrites(lookup, stored, own)
+    if (rows === null) return this.#giveUp('own-write', table)
+    return rows.length > findRowsMax ? this.fail(tooManyRows(table.schema.name, where)) : rows.map((row) => this.#copyOf(table, row))
+  }
+
+  /** Without a sequence, an id is reserved above the stored rows only, which do not include this run's own. */
+  #isBelow({ shape, values }: Write, id: Found | undefined): boolean {
+    return !shape.createsRows || Number(values[shape.table.key[0] as string]) < Number(id)
+  }
+
+  /** Returns null if the result depends on a row that was not read. */
+  #withOwnWrites({ table, columns, id }: Lookup, stored: readonly PredictedRow[], own: readonly Write[]): PredictedRow[] | null {
+    const rows = new Map<string | null, PredictedRow | null>(stored.map((row) => [idOf(table, table.key, row), row]))
+    for (const write of own) {
+      const before = rows.get(write.id)
+      const { verb } = write.shape
+      if (before !== undefined || verb === 'insert' || verb === 'delete') rows.set(write.id, rowAfter(write, before ?? null))
+      else if (mayMove(write, columns)) return null
+    }
+    const matches = [...rows.values()].map((row) => ({ row, id: matchIdOf(table, columns, row) }))
+    if (rows.has(null) || matches.some((match) => match.id === null)) return null
+    return sortByKey(
+      matches.flatMap((match) => (match.id === id ? [match.row as PredictedRow] : [])),
+      table.key,
+    )
+  }
+
+  /** Runs share a row that cannot be changed. In a copy, an unknown column gets a getter, so that only a handler that looks at it pays for it. */
+  #copyOf(table: BoundTable, row: PredictedRow): PredictedRow {
+    let isImmutable = true
+    for (const name in row) isImmutable &&= row[name] === null || (typeof row[name] !== 'object' && row[name] !== unknown)
+    if (isImmutable) return Object.freeze(row)
+    const copy = Object.assign<Record<string, Predicted>, PredictedRow>({}, row)
+    for (const name in copy) {
+      const value = copy[name]
+      if (value === unknown) Object.defineProperty(copy, name, { enumerable: true, get: () => this.#lookedAt(table, name) })
+      else if (typeof value === 'object' && value !== null) copy[name] = isDate(value) ? new Date(value) : value.slice()
+    }
+    return Object.freeze(copy)
+  }
+
+  #lookedAt(table: BoundTable, column: string): never {
+    const isOfOthers = this.#reads.some(
+      ({ lookup, found }) => lookup.kind !== 'id' && [found ?? null].flat().some((row) => hasUnknown(row as PredictedRow)),
+    )
+    throw this.#giveUp(isOfOthers ? 'unknown-value' : 'own-write', table, column)
+  }
+
+  #giveUp(reason: Fallback['reason'], table: BoundTable, column: string | null = null): Error {
+    this.fallback ??= { reason, table: table.schema.name, detail: column }
+    const error = new Error('Headrace stops this run of the handler, and runs it again with rows from the database.')
+    this.fail(error)
+    return error
+  }
+}

@@ -1,0 +1,216 @@
+/** A table as a handler sees it. The handle checks and copies the arguments of each call, and passes the call on to an `Access`. */
+import type { Row, SqlValue } from '../../databases/contract.ts'
+import type { TableSchema } from '../../databases/table-contract.ts'
+import { isDate } from '../../std/date.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Access } from './access.ts'
+import { type Binding, type BoundTable, idOf } from './bound-tables.ts'
+import { type DeclaredTable, noSuchColumn } from './schemas.ts'
+import { shapeOf, type WriteVerb } from './writes.ts'
+
+/** The most rows that one `find` may match. */
+export const findRowsMax = 10_000
+
+export interface Reading<T> {
+  get(table: T, key: Row): Promise<unknown>
+  find(table: T, where: Row): Promise<unknown>
+}
+
+/** The `tables` of one run. */
+export function tablesOf(bindings: readonly Binding[], access: Access): object {
+  const handles: Record<string, TableHandle> = {}
+  for (const { name, declared, table } of bindings) handles[name] = new TableHandle(declared, table, access)
+  return handles
+}
+
+export class ReadHandle<T> {
+  readonly #declared: DeclaredTable
+  readonly #schema: TableSchema | null
+  readonly #table: T
+  readonly #reading: Reading<T>
+
+  /** Without a schema, the database reports unknown columns. */
+  constructor(declared: DeclaredTable, schema: TableSchema | null, table: T, reading: Reading<T>) {
+    this.#declared = declared
+    this.#schema = schema
+    this.#table = table
+    this.#reading = reading
+  }
+
+  get(key: unknown): Promise<unknown> {
+    return this.#reading.get(this.#table, this.keyOf('get', key))
+  }
+
+  find(where: unknown): Promise<unknown> {
+    this.keyColumns('find')
+    const checked: Record<string, SqlValue> = {}
+    if (this.copy('find', where, checked).length === 0)
+      throw this.misuse('find', 'needs at least one column. Use sql to read a whole table.')
+    for (const name in checked) if (checked[name] === null) throw this.misuse('find', `got null for '${name}', which matches no row.`)
+    return this.#reading.find(this.#table, checked)
+  }
+
+  protected keyColumns(call: string): readonly string[] {
+    const { keyColumns } = this.#declared
+    if (keyColumns.length === 0) throw this.misuse(call, "needs a key. Declare it with table(…).key('column').")
+    return keyColumns
+  }
+
+  protected keyOf(call: string, key: unknown): Record<string, SqlValue> {
+    const columns = this.keyColumns(call)
+    const row: Record<string, SqlValue> = {}
+    if (columns.length > 1 && !isObject(key)) throw this.misuse(call, `needs the key as an object: { ${columns.join(', ')} }.`)
+    for (const name of columns) {
+      const value = columns.length === 1 ? key : (key as Row)[name]
+      if (value === null || value === undefined) throw this.misuse(call, `got ${value} for the key column '${name}'.`)
+      row[name] = this.#valueOf(call, name, value)
+    }
+    return row
+  }
+
+  /** Copies the given columns into `row`, and returns their names. */
+  protected copy(call: string, given: unknown, row: Record<string, SqlValue>): string[] {
+    if (!isObject(given)) throw this.misuse(call, 'needs an object with a value for each column.')
+    const names = Object.keys(given)
+    for (const name of names) {
+      if (this.#schema?.columns.has(name) === false)
+        throw this.misuse(call, `failed, because the table ${noSuchColumn(this.#schema, name)}`)
+      row[name] = this.#valueOf(call, name, (given as Row)[name])
+    }
+    return names
+  }
+
+  protected misuse(call: string, problem: string): HeadraceError {
+    return new HeadraceError('table-misused', `${call}() on the table '${this.#declared.name}' ${problem}`)
+  }
+
+  #valueOf(call: string, name: string, value: unknown): SqlValue {
+    const type = typeof value
+    if (type === 'string' || type === 'boolean' || type === 'bigint' || value === null) return value as SqlValue
+    if (type === 'number' && !Number.isNaN(value)) return value as number
+    if (isDate(value) && !Number.isNaN(value.getTime())) return new Date(value)
+    if (value instanceof Uint8Array) return new Uint8Array(value)
+    throw this.misuse(call, `got ${invalidValue(value)} for '${name}'. ${remedyFor(value)}`)
+  }
+}
+
+const isObject = (value: unknown): value is object =>
+  typeof value === 'object' && value !== null && !Array.isArray(value) && !(value instanceof Promise)
+
+function invalidValue(value: unknown): string {
+  if (value === undefined || typeof value === 'number') return String(value)
+  return isDate(value) ? 'an invalid date' : value instanceof Promise ? 'a promise' : `a value of type ${typeof value}`
+}
+
+function remedyFor(value: unknown): string {
+  if (value instanceof Promise) return 'Await it first.'
+  if (typeof value === 'object' && !isDate(value)) return 'Use JSON.stringify() for a JSON column.'
+  return 'Check that every read is awaited. Use null for no value, or omit the column.'
+}
+
+class TableHandle extends ReadHandle<BoundTable> {
+  readonly #declared: DeclaredTable
+  readonly #table: BoundTable
+  readonly #access: Access
+
+  constructor(declared: DeclaredTable, table: BoundTable, access: Access) {
+    super(declared, table.schema, table, access)
+    this.#declared = declared
+    this.#table = table
+    this.#access = access
+  }
+
+  override get(key: unknown): Promise<unknown> {
+    this.#access.count(false)
+    return super.get(key)
+  }
+
+  override find(where: unknown): Promise<unknown> {
+    this.#access.count(false)
+    return super.find(where)
+  }
+
+  nextId(): Promise<unknown> {
+    this.#access.count(false)
+    const [column = '', ...others] = this.keyColumns('nextId')
+    const { columns, sequences } = this.#table.schema
+    if (others.length > 0 || columns.get(column)?.type.store(1) !== 1 || columns.get(column)?.type.arithmetic === undefined)
+      throw this.misuse('nextId', 'needs a key of one integer column.')
+    if (sequences?.has(column) === false) throw this.misuse('nextId', `needs a sequence. Make '${column}' an identity or serial column.`)
+    return this.#access.nextId(this.#table)
+  }
+
+  insert(row: unknown): void {
+    const values: Record<string, SqlValue> = {}
+    this.#write('insert', values, this.#newRow('insert', row, values))
+  }
+
+  upsert(row: unknown, options: { readonly add?: readonly string[]; readonly insertOnly?: readonly string[] } = {}): void {
+    const key = this.keyColumns('upsert')
+    const values: Record<string, SqlValue> = {}
+    const names = this.#newRow('upsert', row, values)
+    const { add = [], insertOnly = [], ...others } = options
+    if (!Array.isArray(add) || !Array.isArray(insertOnly) || Object.keys(others).length > 0)
+      throw this.misuse('upsert', "takes only the options add and insertOnly, each a list of columns such as ['likes'].")
+    const stray = [...add, ...insertOnly].find((name) => !names.includes(name))
+    if (stray !== undefined) throw this.misuse('upsert', `has '${stray}' in its options, but not in its row.`)
+    const clash = add.find((name) => key.includes(name) || insertOnly.includes(name))
+    if (clash !== undefined) throw this.misuse('upsert', `cannot add to '${clash}', which is part of the key or of insertOnly.`)
+    this.#checkAmounts('upsert', values, add)
+    this.#write('upsert', values, names, add, insertOnly)
+  }
+
+  update(key: unknown, changes: unknown): void {
+    this.#change('update', key, changes)
+  }
+
+  add(key: unknown, amounts: unknown): void {
+    this.#change('add', key, amounts)
+  }
+
+  delete(key: unknown): void {
+    this.#write('delete', this.keyOf('delete', key), [])
+  }
+
+  #newRow(call: WriteVerb, row: unknown, values: Record<string, SqlValue>): string[] {
+    const names = this.copy(call, row, values)
+    if (names.length === 0) throw this.misuse(call, 'needs at least one column.')
+    for (const name of this.#declared.keyColumns)
+      if ((values[name] ?? null) === null)
+        throw this.misuse(call, `needs a value for the key column '${name}'. nextId() returns an unused id.`)
+    return names
+  }
+
+  #change(verb: 'update' | 'add', key: unknown, changes: unknown): void {
+    const values = this.keyOf(verb, key)
+    const names = this.copy(verb, changes, values)
+    for (const name of this.#declared.keyColumns)
+      if (names.includes(name))
+        throw this.misuse(verb, `cannot change the key column '${name}'. Omit it, or delete the row and insert a new one.`)
+    if (verb === 'add') this.#checkAmounts(verb, values, names)
+    if (names.length > 0) this.#write(verb, values, names)
+    else this.#access.count(true)
+  }
+
+  #checkAmounts(call: WriteVerb, values: Row, names: readonly string[]): void {
+    for (const name of names) {
+      const amount = values[name]
+      const isNumber = typeof amount === 'string' ? /^-?\d+(\.\d+)?$/.test(amount) : typeof amount === 'bigint' || Number.isFinite(amount)
+      if (!isNumber) throw this.misuse(call, `needs a number to add to '${name}'.`)
+    }
+  }
+
+  #write(verb: WriteVerb, values: Row, names: readonly string[], add?: readonly string[], insertOnly?: readonly string[]): void {
+    this.#access.count(true)
+    if (this.#declared.options.readOnly === true) throw this.misuse(verb, 'is not allowed, because the table is declared readOnly.')
+    const table = this.#table
+    this.#access.write({ shape: shapeOf(table, verb, names, add, insertOnly), values, id: idOf(table, table.key, values) })
+  }
+}
+
+export function tooManyRows(table: string, where: Row): HeadraceError {
+  return new HeadraceError(
+    'table-limit',
+    `find() on the table '${table}' by ${Object.keys(where).join(' and ')} matches more than ${findRowsMax} rows. Narrow the condition, or use sql.`,
+  )
+}

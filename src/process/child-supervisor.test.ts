@@ -1,0 +1,61 @@
+import { type ChildProcess, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { join } from 'node:path'
+import { expect, it, vi } from 'vitest'
+import { afterTest, codeOf, temporaryFolder } from '../../test/support/apps.ts'
+import { Child, type ChildOptions } from './child-supervisor.ts'
+import { SignWriter } from './heartbeat-file.ts'
+
+const nothing = (): void => {}
+const log = { level: 'error', debug: nothing, info: nothing, warn: nothing, error: nothing }
+const childOf = (fork: ChildOptions<null>['fork'], more: Partial<ChildOptions<null>> = {}) =>
+  new Child({ name: 'owner', fork, signs: [], log, order: () => null, failed: nothing, ...more })
+
+it('tells whoever waits for its start that it was stopped before', async () => {
+  const child = childOf(() => spawn(process.execPath, ['-e', 'setTimeout(() => {}, 60_000)']))
+  await child.stop(10_000)
+  expect([await codeOf(child.loaded), await codeOf(child.ready)]).toEqual(['stopping', 'stopping'])
+})
+
+it('tells that it cannot start when no process can be made', async () => {
+  const child = childOf(() => spawn('\0'))
+  expect(await codeOf(child.ready)).toBe('app-failed')
+  await child.stop(10_000)
+})
+
+/** A child whose processes say nothing, under a clock that the test moves. */
+function silentChild(more: Partial<ChildOptions<null>>) {
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'setInterval', 'clearInterval', 'performance'] })
+  const processes: ChildProcess[] = []
+  const child = childOf(() => processes[processes.push(spawn('sleep', ['60'])) - 1] as ChildProcess, more)
+  afterTest(() => {
+    vi.useRealTimers()
+    for (const each of processes) each.kill('SIGKILL')
+    return child.stop(0)
+  })
+  const first = processes[0] as ChildProcess
+  first.emit('message', { kind: 'ready', listening: {} })
+  return { processes, first }
+}
+
+it('ends a later process that never comes to the end of reading the app', async () => {
+  const { processes, first } = silentChild({ readsApp: true })
+  first.kill('SIGKILL')
+  await once(first, 'exit')
+  await vi.advanceTimersByTimeAsync(29_000)
+  expect(processes[1]?.killed).toBe(false)
+  await vi.advanceTimersByTimeAsync(2_000)
+  expect(processes[1]?.killed).toBe(true)
+})
+
+it('wants no sign of work that waits while other work has the thread, and is within its time', () => {
+  const signs = ['batch', 'check'].map((name) => join(temporaryFolder(), name))
+  const { first } = silentChild({ signs })
+  const [batch, check] = signs.map((path) => new SignWriter(path))
+  batch?.begin(500, [], [])
+  check?.begin(5_000, [], [])
+  vi.advanceTimersByTime(4_000)
+  expect(first.killed).toBe(false)
+  vi.advanceTimersByTime(2_000)
+  expect(first.killed).toBe(true)
+})

@@ -1,0 +1,279 @@
+/** An app in the hands of its user: `defineApp`. Started here, its owner runs in this process, and reads on connections of its own. */
+import { randomUUID } from 'node:crypto'
+import type { Command } from '../app/command.ts'
+import type { App, DeadLetterBox, Enqueued, Outcome, StartOptions, SubmitOptions } from '../app/contract.ts'
+import { type Definition, sourceOf } from '../app/definition.ts'
+import { callerText, identified, type IdentifyOptions, identityRule } from '../app/identify.ts'
+import { inputText } from '../app/input-json.ts'
+import type { Query } from '../app/query.ts'
+import type { AppStatus, Gateway, Receipt } from '../deprecated/app/contract.ts'
+import { EnqueuedReceipt, gatewayOf, inPartition, oldOptionsOf, withOldCounts } from '../deprecated/process/app.ts'
+import { noCounts, type OpenHome, type Readers } from '../home/contract.ts'
+import { openReaders } from '../home/readers.ts'
+import { keepDataPrivate } from '../home/file-permissions.ts'
+import type { CommandMessage, Link, NodeAddress, Sender, Settled, Taken } from '../link/contract.ts'
+import { passOn } from '../link/forward.ts'
+import { traced } from '../link/tracing.ts'
+import { abortable } from '../owner/backlog/abortable-wait.ts'
+import { loaderIn } from '../owner/queries/loader.ts'
+import { newLife } from '../cluster/node-identity.ts'
+import { openApp, type RunningApp } from '../cluster/open.ts'
+import { checkNames } from '../std/options/bounds.ts'
+import { warnDeprecated } from '../std/options/deprecation.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { Lifetime } from '../std/async/lifetime.ts'
+import { errorMessage } from '../std/errors/thrown.ts'
+import { within } from '../std/async/timeout.ts'
+import { version } from './package.ts'
+
+/** Longest wait for the connections of queries to close, in milliseconds: a server may be silent. */
+const readersCloseMsMax = 500
+
+interface Running {
+  readonly owner: RunningApp
+  readonly readers: Readers
+}
+
+/** What a test of an app puts in the place of the real thing. */
+export interface AppParts {
+  readonly now?: (() => number) | undefined
+  /** What becomes of home once it is open. */
+  readonly seen?: (open: OpenHome) => OpenHome
+}
+
+export class HeadraceApp implements App {
+  readonly kind = 'headrace-app'
+  readonly definition: Definition
+  readonly deadLetters: DeadLetterBox
+  readonly link: Link
+  readonly gateway: Gateway
+  #dataDir: string
+  #starting: Promise<Running> | null = null
+  #running: Running | null = null
+  readonly #life = new Lifetime(() => new HeadraceError('stopping', `The app '${this.name}' was stopped.`))
+  #failure: unknown = null
+  readonly #addresses = new Set<NodeAddress>()
+  readonly #parts: AppParts
+
+  constructor(definition: Definition, parts: AppParts = {}) {
+    this.definition = definition
+    this.#parts = parts
+    this.#dataDir = definition.options.dataDir
+    const owner = (): RunningApp => this.#owner()
+    const link = passOn(owner)
+    this.link = { ...link, identity: identityRule(this.definition), take: traced(link.take) }
+    this.gateway = gatewayOf(definition, this.link)
+    this.deadLetters = {
+      list: async (options = {}) => {
+        checkNames('deadLetters.list()', options, ['after', 'limit'])
+        const { after = 0, limit = 100 } = options
+        return (await owner().operations.deadLetters({ after, limit })).map((letter) => inPartition(letter, definition))
+      },
+      get: async (position) => inPartition(await owner().operations.deadLetter(position), definition),
+      redrive: async (position) => owner().operations.redrive(position),
+      drop: async (position) => owner().operations.drop(position),
+      blockedKeys: async () => (await owner().operations.blockedKeys()).map((key) => inPartition(key, definition)),
+    }
+  }
+
+  get name(): string {
+    return this.definition.name
+  }
+
+  get options(): App['options'] {
+    return oldOptionsOf({ ...this.definition.options, dataDir: this.#dataDir })
+  }
+
+  async start(options: StartOptions = {}): Promise<void> {
+    checkNames('start()', options, ['dataDir', 'queue'])
+    const before = this.#life.isOver ? 'stopped' : this.#starting !== null ? 'started' : null
+    if (before !== null) throw new HeadraceError('app-invalid', `The app '${this.name}' was already ${before}. Define a new app.`)
+    this.definition.deprecations.forEach(warnDeprecated)
+    this.#starting = this.#start(options)
+    try {
+      this.#running = await this.#starting
+    } catch (error) {
+      this.#failure = error
+      throw error
+    }
+    this.#tellAddress()
+  }
+
+  listens(address: NodeAddress): () => void {
+    this.#addresses.add(address)
+    this.#tellAddress()
+    return () => void (this.#addresses.delete(address) && this.#tellAddress())
+  }
+
+  /** Of several servers, one of our own comes first, then a plugin with a port for operators. */
+  #tellAddress(): void {
+    const all = [...this.#addresses]
+    const address =
+      all.find(([, operationsUrl, own]) => operationsUrl === undefined || own) ??
+      all.find(([, operationsUrl]) => operationsUrl !== null) ??
+      all[0]
+    if (address !== undefined) this.#running?.owner.operations.reached(...address).catch(() => undefined)
+  }
+
+  async #start({ dataDir: named, queue }: StartOptions): Promise<Running> {
+    const dataDir = named ?? this.definition.options.dataDir
+    const definition = queue === undefined ? this.definition : { ...this.definition, ...sourceOf(queue) }
+    const { databases, options } = definition
+    const { now, seen } = this.#parts
+    this.#dataDir = dataDir
+    keepDataPrivate({ ...definition, dataDir }, named === undefined && options.isDataDirDefault)
+    let readers: Readers | null = null
+    try {
+      const owner = await openApp({
+        definition,
+        dataDir,
+        seen,
+        now,
+        life: newLife(),
+        version,
+        leaveQueue: queue === 'none',
+        stopping: this.#life.signal,
+        past: null,
+        services: {},
+        watch: null,
+        identify: (headers, request) => identified(definition.identify as IdentifyOptions, options.queryTimeoutMs, headers, request),
+        openLoader: async () => {
+          readers = await openReaders({ dataDir, databases, statementTimeoutMs: options.statementTimeoutMs })
+          return loaderIn(definition, readers)
+        },
+      })
+      return { owner, readers: readers as unknown as Readers }
+    } catch (error) {
+      // Why it did not start must not be hidden by how this ends.
+      await closeReaders(readers).catch(() => undefined)
+      throw error
+    }
+  }
+
+  stop(): Promise<void> {
+    return this.#life.close(() => this.#stop())
+  }
+
+  async #stop(): Promise<void> {
+    // At once where it runs: what is sent from here on is refused.
+    const running = this.#running ?? (await this.#starting?.catch(() => null)) ?? null
+    try {
+      await running?.owner.stop()
+    } finally {
+      await closeReaders(running?.readers ?? null)
+    }
+  }
+
+  async status(): Promise<AppStatus> {
+    if (this.#running !== null) return withOldCounts(await this.#running.owner.status())
+    const isStopped = this.#life.isOver
+    const state = this.#failure !== null ? 'failed' : isStopped ? 'stopped' : 'starting'
+    const reason: unknown = this.#failure ?? (isStopped ? this.#life.signal.reason : this.#notStarted())
+    return withOldCounts({
+      state,
+      reason: errorMessage(reason),
+      inFlight: 0,
+      expectedWaitMs: 0,
+      counts: noCounts,
+      cache: null,
+    })
+  }
+
+  async submit<Name extends string, Input, Output, Result, Code extends string>(
+    command: Command<Name, Input, Output, Result, Code>,
+    input: NoInfer<Input>,
+    options: SubmitOptions = {},
+  ): Promise<Outcome<Result, Code>> {
+    checkCall('submit()', 'command', command, options)
+    const settled = await this.#send(this.#message(command.name, input, options), false, options.signal)
+    return JSON.parse((settled as Settled).body) as Outcome<Result, Code>
+  }
+
+  async enqueue<Name extends string, Input, Output, Result, Code extends string>(
+    command: Command<Name, Input, Output, Result, Code>,
+    input: NoInfer<Input>,
+    options: SubmitOptions = {},
+  ): Promise<Enqueued<Result, Code> & Receipt> {
+    checkCall('enqueue()', 'command', command, options)
+    const message = this.#message(command.name, input, options)
+    const known = await this.#send(message, true, options.signal)
+    const address = { command: message.command, tenant: message.tenant, id: message.id }
+    const settled = async (signal = new AbortController().signal): Promise<Settled> => known ?? this.link.awaitOutcome(address, signal)
+    const enqueued: Enqueued<Result, Code> = {
+      id: message.id,
+      outcome: async (waiting = {}) => {
+        checkNames('outcome()', waiting, ['signal'])
+        return JSON.parse((await settled(waiting.signal)).body) as Outcome<Result, Code>
+      },
+    }
+    return new EnqueuedReceipt(enqueued, settled, message, this.definition)
+  }
+
+  async query<Name extends string, Input, Output, Result>(
+    query: Query<Name, Input, Output, Result>,
+    input: NoInfer<Input>,
+    options: Omit<SubmitOptions, 'id'> = {},
+  ): Promise<Result> {
+    checkCall('query()', 'query', query, options)
+    const { name } = query
+    const text = inputText(`query '${name}'`, input, this.definition.options)
+    return JSON.parse(await this.link.ask({ query: name, ...senderOf(options), input: text }, options.signal)) as Result
+  }
+
+  #message(command: string, input: unknown, { id = randomUUID(), tenant = 'default', caller }: SubmitOptions): CommandMessage {
+    return {
+      command,
+      tenant,
+      id,
+      caller: callerText(caller),
+      input: inputText(`command '${command}'`, input, this.definition.options),
+      patient: false,
+      prompt: false,
+      again: false,
+      suspect: false,
+    }
+  }
+
+  /** Resolves with the outcome, or with null when the command is kept and nothing else was asked for. */
+  #send(message: CommandMessage, keep: boolean, signal: AbortSignal | undefined): Promise<Settled | null> {
+    let taken: Taken | undefined
+    const told = new Promise<Settled | null>((resolve, reject) => {
+      taken = this.link.take(message, { settled: resolve, kept: () => resolve(null), refused: reject })
+      if (keep) taken.keep()
+    })
+    if (signal === undefined) return told
+    return abortable(told, signal).catch((error: unknown) => {
+      // Else it counts as a caller for as long as its command waits.
+      if (signal.aborted && !keep) taken?.keep()
+      throw error
+    })
+  }
+
+  #owner(): RunningApp {
+    if (this.#running === null) throw this.#notStarted()
+    return this.#running.owner
+  }
+
+  #notStarted(): HeadraceError {
+    return new HeadraceError('app-not-started', `The app '${this.name}' is not started: await app.start() first.`)
+  }
+}
+
+const callNames = { command: ['id', 'tenant', 'caller', 'signal'], query: ['tenant', 'caller', 'signal'] }
+
+/** Checks what only the compiler would otherwise check. Throws 'command-unknown', 'query-unknown' and 'option-unknown'. */
+function checkCall(method: string, kind: 'command' | 'query', called: { readonly name: string }, options: object): void {
+  if (typeof called?.name !== 'string') {
+    const given = typeof called === 'string' ? 'its name' : called === null ? 'null' : `a value of type ${typeof called}`
+    throw new HeadraceError(`${kind}-unknown`, `${method} takes the ${kind} that ${kind}('…', { … }) returned, not ${given}.`)
+  }
+  checkNames(method, options, callNames[kind])
+}
+
+async function closeReaders(readers: Readers | null): Promise<void> {
+  if (readers !== null) await within(readers.close(), readersCloseMsMax)
+}
+
+function senderOf({ tenant = 'default', caller }: Omit<SubmitOptions, 'id'>): Sender {
+  return { tenant, caller: callerText(caller) }
+}

@@ -1,0 +1,122 @@
+/** An app object against its `stop()`, a caller who leaves, and a home that is cut off or silent. */
+import { describe, expect, test } from 'vitest'
+import { z } from 'zod'
+import { temporaryFolder } from '../../test/support/apps.ts'
+import { sampled } from '../../test/support/sample.ts'
+import { newDatabase } from '../../test/support/shared-servers.ts'
+import type { DatabaseHandle } from '../databases/contract.ts'
+import { postgres } from '../entries/postgres.ts'
+import { sqlite, sqliteQueue } from '../entries/sqlite.ts'
+import { accept, command, defineApp, query } from '../index.ts'
+import { atEveryStep, type Ending, impatient, type Scene, type Strike } from '../../test/support/every-step.ts'
+import { serverMissing } from '../dev-servers/test-support/servers.ts'
+
+const schema = 'create table if not exists tally (id text primary key not null, n integer not null)'
+
+/** Where an app keeps its data. `database` reaches the server by a port, or directly. */
+interface Place {
+  readonly port?: number
+  readonly hasQueue?: boolean
+  database(port?: number): DatabaseHandle
+}
+
+const places: Record<string, () => Promise<Place>> = {
+  'SQLite': async () => ({ database: () => sqlite('book', { schema }) }),
+  'SQLite behind a queue': async () => ({ hasQueue: true, database: () => sqlite('book', { schema }) }),
+  async PostgreSQL() {
+    const url = new URL(await newDatabase('postgres'))
+    const own = Number(url.port)
+    const database = (port = own) => postgres('book', { url: url.href.replace(`:${own}`, `:${port}`), schema, connectTimeoutMs: 500 })
+    const direct = await database().connect()
+    await direct.migrate()
+    await direct.close()
+    return { port: own, database }
+  },
+}
+
+function appOf(place: Place, dataDir: string, port?: number) {
+  const databases = { book: place.database(port) }
+  const input = z.object({ id: z.string() })
+  const add = command('add', {
+    input,
+    key: ({ id }) => id,
+    databases,
+    invalidates: ({ id }) => [id],
+    async run({ input: { id }, databases: { book } }) {
+      await book.upsertMany('tally', 'id', [{ id, n: 1 }], { add: ['n'] })
+      return accept()
+    },
+  })
+  const tally = query('tally', {
+    input,
+    key: ({ id }) => id,
+    databases,
+    load: async ({ id }, { book }) => Number((await book.selectIn<{ n: number }>('tally', 'id', [id]))[0]?.n ?? 0),
+  })
+  const limits = { retryBaseMs: 5, retryMaxMs: 50, batchRetriesMax: 1, handlerTimeoutMs: 10_000, queuePartitions: 1 }
+  const short =
+    port === undefined || port === 0 ? {} : { statementTimeoutMs: 500, stopTimeoutMs: 500, databaseWaitMs: 500, queryTimeoutMs: 2_000 }
+  const queue = place.hasQueue === true ? { queue: sqliteQueue({ file: `${dataDir}/queue.sqlite` }) } : {}
+  return { add, tally, app: defineApp({ name: 'tally', commands: [add], queries: [tally], dataDir, ...limits, ...short, ...queue }) }
+}
+
+type Call = (made: ReturnType<typeof appOf>, id: string, signal: AbortSignal) => Promise<unknown>
+
+const calls = {
+  start: ({ app }) => app.start(),
+  submit: ({ app, add }, id, signal) => app.submit(add, { id }, { id, signal }),
+  outcome: async ({ app, add }, id, signal) => (await app.enqueue(add, { id }, { id, signal })).outcome({ signal }),
+  query: ({ app, tally }, id, signal) => app.query(tally, { id }, { signal }),
+} satisfies Record<string, Call>
+
+function sceneOf(place: Place, name: keyof typeof calls): Scene {
+  const dataDir = temporaryFolder()
+  let runs = 0
+  /** The next app starts on what is left, and has the command once: before it is sent again if it was answered. */
+  const check = async (id: string, ending: Ending): Promise<void> => {
+    const { app, add, tally } = appOf(place, dataDir)
+    await app.start()
+    try {
+      if (ending.status === 'fulfilled' && (name === 'submit' || name === 'outcome')) expect(await app.query(tally, { id })).toBe(1)
+      expect(await app.submit(add, { id }, { id })).toMatchObject({ status: 'committed' })
+      expect(await app.query(tally, { id })).toBe(1)
+    } finally {
+      await app.stop()
+    }
+  }
+  return {
+    ...(place.port === undefined ? {} : { port: place.port }),
+    async open(port) {
+      const made = appOf(place, dataDir, port)
+      const id = `run-${++runs}`
+      if (name !== 'start') await made.app.start()
+      return {
+        call: (signal) => calls[name](made, id, signal),
+        close: () => made.app.stop(),
+        // An app starts once: `check` shows that the next one does.
+        ...(name === 'start' && { again: async () => {} }),
+        check: (ending) => check(id, ending),
+      }
+    },
+  }
+}
+
+const names = Object.keys(calls) as (keyof typeof calls)[]
+const casesOf = (...strikes: Strike[]) =>
+  names.flatMap((name) => strikes.flatMap((strike) => (name === 'start' && strike === 'abort' ? [] : [[name, strike] as const])))
+const missing = serverMissing('postgres')
+
+for (const [where, cases, count] of [
+  ['SQLite', casesOf('close', 'abort'), 2],
+  ['SQLite behind a queue', casesOf('close'), 1],
+  ['PostgreSQL', casesOf('close', 'abort', 'cut', 'silence', 'silence-and-close'), 1],
+] as const) {
+  const skipped = where === 'PostgreSQL' ? missing : null
+  describe.skipIf(skipped !== null)(`an app on ${where}${skipped === null ? '' : ` (${skipped})`}`, { timeout: 1_800_000 }, () => {
+    test.each(sampled(cases, count))('bears at every step of %s: %s', async (name, strike) => {
+      const place = await (places[where] as () => Promise<Place>)()
+      const scene = sceneOf(place, name)
+      await atEveryStep(strike, strike === 'silence' ? { ...scene, open: async (port) => impatient(await scene.open(port)) } : scene)
+    })
+  })
+}

@@ -1,0 +1,27 @@
+import { expect, it } from 'vitest'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { MessagePosition, QueueLease } from '../contract.ts'
+import { LeaseCalls } from './lease-calls.ts'
+import type { ConsumerLimits } from '../options.ts'
+
+it('gives each acknowledgement of a drain its tries, and those that came meanwhile none of their own', async () => {
+  const done = [{} as MessagePosition]
+  let tries = 0
+  const acknowledge = async (): Promise<void> => {
+    if (++tries === 1) calls.acknowledge(done)
+    throw new HeadraceError('engine-unavailable')
+  }
+  const calls = new LeaseCalls({
+    lease: { acknowledge } as unknown as QueueLease,
+    limits: { retryBaseMs: 1, retryMaxMs: 1, leaseTtlMs: 1 } as ConsumerLimits,
+    random: () => 0,
+    stop: AbortSignal.abort(),
+    lost: new AbortController().signal,
+    lose: () => {},
+  })
+  for (const expected of [4, 8]) {
+    calls.acknowledge(done)
+    await calls.settled()
+    expect(tries).toBe(expected)
+  }
+})

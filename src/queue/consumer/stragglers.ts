@@ -1,0 +1,34 @@
+/**
+ * The keys whose handlers still run in this consumer although their partition was
+ * lost. The consumer may get that partition again: then such a key waits for its
+ * old handler, and the other keys go on.
+ */
+import { detach } from '../../std/async/detach.ts'
+import type { QueueMessage } from '../contract.ts'
+import { itemsOf, type Taken } from './key-lanes.ts'
+
+const placedKey = ({ partition, key }: QueueMessage): string => `${partition} ${key}`
+
+export class Stragglers {
+  readonly #calls = new Map<string, Promise<void>>()
+
+  get isEmpty(): boolean {
+    return this.#calls.size === 0
+  }
+
+  add(call: Promise<void>, taken: readonly Taken[]): void {
+    const keys = itemsOf(taken).flatMap(({ message }) => (message.partition < 0 ? [] : [placedKey(message)]))
+    const ended = call.finally(() => {
+      for (const key of keys) this.#calls.delete(key)
+    })
+    for (const key of keys) this.#calls.set(key, ended)
+    detach(ended)
+  }
+
+  /** True when these messages must wait; `resume` is then called when they need not any more. */
+  holdsBack({ items }: Taken, resume: () => void): boolean {
+    const call = items[0] === undefined ? undefined : this.#calls.get(placedKey(items[0].message))
+    detach(call?.then(resume))
+    return call !== undefined
+  }
+}

@@ -1,0 +1,149 @@
+/**
+ * The table of an outbox as a feed.
+ *
+ * Numbers are given when a row is written and become visible at commit. So a page never
+ * goes on *after* a number: it has what is there, and a number that commits late is not
+ * missed. Only the relay that has the lease gets rows, and a delayed row only when it is due.
+ *
+ * A row that is set aside has its refusal as JSON in the column `refused`. A bare code
+ * there is of a release that gave rows up for reasons that pass: such a row waits.
+ */
+import { asciiEncoding } from '../../connections/postgres/encoding.ts'
+import { closedSql } from '../../connections/postgres/row-security.ts'
+import { refuseRowSecurity } from '../../connections/postgres/schema.ts'
+import type { Database, Row, SqlValue } from '../../databases/contract.ts'
+import type { DeadItem, Feed, FeedItem, Page, Refusal, Refused } from './feed-contract.ts'
+import { template, type Transact } from './inbox.ts'
+import { isPostgres, RelayLease } from './relay-lease.ts'
+
+export const outboxTable = 'message_outbox'
+
+/** How long a relay that finds no rows trusts that none are hidden from it, in milliseconds. */
+const trustMs = 60_000
+
+const isDead = "refused like '{%'"
+const selectDue = `select n, topic, id, key_text, headers, body, published_at from ${outboxTable} where (refused is null or not (${isDead})) and (available_at is null or available_at <= `
+
+interface OutboxRow extends Row {
+  readonly n: SqlValue
+  readonly topic: string
+  readonly id: string
+  readonly key_text: string
+  readonly headers: string
+  readonly body: string
+  readonly published_at: SqlValue
+  readonly refused: string
+}
+
+export interface OutboxItem extends FeedItem {
+  readonly n: SqlValue
+}
+
+interface OutboxLimits {
+  readonly batch: number
+  readonly pollMs: number
+  readonly leaseTtlMs: number
+}
+
+export class OutboxFeed implements Feed<OutboxItem> {
+  readonly #transact: Transact
+  readonly #limits: OutboxLimits
+  readonly #lease: RelayLease
+  /** By `performance.now()`. */
+  #trustedUntil = 0
+  /** Rows that were published. */
+  forgotten = 0
+
+  constructor(transact: Transact, limits: OutboxLimits) {
+    this.#transact = transact
+    this.#limits = limits
+    this.#lease = new RelayLease(limits.leaseTtlMs)
+  }
+
+  async page(passedOver: readonly string[]): Promise<Page<OutboxItem>> {
+    const between = passedOver.map((_, index) => (index === 0 ? ') and topic not in (' : ', '))
+    const statement = template(selectDue, ...between, `) order by n limit ${this.#limits.batch}`)
+    const until = performance.now() + this.#lease.heldMsMin
+    const rows = await this.#transact(async (database) => {
+      if (!(await this.#lease.hold(database))) return []
+      const due = await database.sql<OutboxRow>(statement, Date.now(), ...passedOver)
+      if (due.length === 0 && performance.now() >= this.#trustedUntil) await this.#refuseHidden(database)
+      return due
+    })
+    return { items: rows.map(itemOf), more: rows.length === this.#limits.batch, until }
+  }
+
+  async forget(items: readonly OutboxItem[]): Promise<void> {
+    const numbers = items.map(({ n }) => n)
+    await this.#transact((database) => database.deleteIn(outboxTable, 'n', numbers))
+    this.forgotten += items.length
+  }
+
+  async setAside(refused: readonly Refused<OutboxItem>[]): Promise<void> {
+    const rows = refused.map(({ item, refusal }) => ({ n: item.n, refused: asciiEncoding.json(JSON.stringify(refusal)) }))
+    await this.#transact((database) => database.updateMany(outboxTable, 'n', rows))
+  }
+
+  /** What is on its way must not meet another relay: each page extends the lease. */
+  pollMs(isBusy: boolean): number {
+    const { pollMs, leaseTtlMs } = this.#limits
+    return isBusy ? Math.min(pollMs, leaseTtlMs / 4) : pollMs
+  }
+
+  /** Lets another relay work at once. Never rejects. */
+  async release(): Promise<void> {
+    try {
+      await this.#transact((database) => this.#lease.release(database))
+    } catch {
+      // The lease runs out.
+    }
+  }
+
+  async dead(after: number, limit: number): Promise<DeadItem[]> {
+    const statement = template(
+      `select n, topic, id, key_text, refused from ${outboxTable} where ${isDead} and n > `,
+      ` order by n limit ${limit}`,
+    )
+    const rows = await this.#transact((database) => database.sql<OutboxRow>(statement, after))
+    return rows.map(({ n, topic, key_text, id, refused }) => ({
+      position: Number(n),
+      topic,
+      key: key_text,
+      id,
+      ...(JSON.parse(refused) as Refusal),
+    }))
+  }
+
+  redrive(n: number): Promise<boolean> {
+    return this.#ifDead(n, (database) => database.updateMany(outboxTable, 'n', [{ n, refused: null }]))
+  }
+
+  drop(n: number): Promise<boolean> {
+    return this.#ifDead(n, (database) => database.deleteIn(outboxTable, 'n', [n]))
+  }
+
+  async #refuseHidden(database: Database): Promise<void> {
+    if (await isPostgres(database)) refuseRowSecurity('PostgreSQL', (await database.sql(template(closedSql([outboxTable]))))[0]?.['hidden'])
+    this.#trustedUntil = performance.now() + trustMs
+  }
+
+  #ifDead(n: number, change: (database: Database) => Promise<unknown>): Promise<boolean> {
+    return this.#transact(async (database) => {
+      const [row] = await database.selectIn<{ readonly refused: string | null }>(outboxTable, 'n', [n], { lock: true })
+      if (row?.refused?.startsWith('{') !== true) return false
+      await change(database)
+      return true
+    })
+  }
+}
+
+const itemOf = ({ n, topic, key_text, id, headers, body, published_at }: OutboxRow): OutboxItem => ({
+  n,
+  topic,
+  key: key_text,
+  id,
+  headers,
+  body,
+  at: Number(published_at),
+  serial: String(n),
+})

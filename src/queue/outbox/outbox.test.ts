@@ -1,0 +1,245 @@
+/** What every engine promises of an outbox is in `queue/test-support/outbox-conformance.ts`; here are engines that answer as a test needs it. */
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, it, vi } from 'vitest'
+import { afterTest, temporaryFolder } from '../../../test/support/apps.ts'
+import { sqliteTransactions } from '../../databases/sqlite/transactions.ts'
+import { pause } from '../../std/async/backoff.ts'
+import { deferred } from '../../std/async/deferred.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Appended, NewMessage, QueueEngine } from '../contract.ts'
+import type { Transact } from './inbox.ts'
+import { addToOutbox, type OutboxRelay, outboxSchema, startOutboxRelay } from './outbox.ts'
+import { partitionOf } from '../partition.ts'
+
+/** An outbox with a message for each of these topics. */
+async function outboxOf(topics: readonly string[]): Promise<Transact> {
+  const { transact, close } = sqliteTransactions({ file: join(temporaryFolder(), 'shop.sqlite'), schema: outboxSchema.sqlite })
+  afterTest(close)
+  await transact((database) =>
+    addToOutbox(
+      database,
+      topics.map((topic, message) => ({ topic, message })),
+    ),
+  )
+  return transact
+}
+
+function relayOf(transact: Transact, append: (topic: string, bodies: string[]) => Promise<Appended[]>, batch = 500): OutboxRelay {
+  const open = async (name: string): Promise<unknown> => ({
+    partitions: 1,
+    append: (messages: readonly NewMessage[]) =>
+      append(
+        name,
+        messages.map(({ body }) => body),
+      ),
+  })
+  const relay = startOutboxRelay({ engine: { open } as QueueEngine, transact, batch, onError: () => {} })
+  afterTest(() => relay.close())
+  return relay
+}
+
+const quickly = { interval: 5, timeout: 20_000 }
+
+it('sets aside what no engine can take: a name that no topic can have, and headers that are none', async () => {
+  const transact = await outboxOf(['Not Valid', 't', 't', 't'])
+  await transact((database) =>
+    database.updateMany(
+      'message_outbox',
+      'n',
+      ['{', 'null'].map((headers, index) => ({ n: index + 2, headers })),
+    ),
+  )
+  const relay = relayOf(transact, async () => ['kept'])
+  await expect
+    .poll(async () => (await relay.deadLetters()).map(({ code }) => code), quickly)
+    .toEqual(['topic-invalid', 'message-invalid', 'message-invalid'])
+  expect(relay.published).toBe(1)
+  expect(await relay.deadLetters({ after: 1, limit: 1 })).toMatchObject([{ position: 2 }])
+  await expect(relay.deadLetters({ limit: 0 })).rejects.toMatchObject({ code: 'option-invalid' })
+})
+
+it('publishes nothing again when its rows cannot be deleted at first', async () => {
+  const transact = await outboxOf(['t'])
+  let [appends, failures] = [0, 0]
+  const failing: Transact = (run) => (appends > 0 && failures++ < 2 ? Promise.reject(new Error('away')) : transact(run))
+  const relay = relayOf(failing, async () => {
+    appends += 1
+    return ['kept']
+  })
+  await expect.poll(() => relay.published, quickly).toBe(1)
+  expect(appends).toBe(1)
+})
+
+it('goes on with other topics while the rows of one cannot be deleted', async () => {
+  const transact = await outboxOf(['locked', 'free'])
+  const unlocked = deferred<void>()
+  let isLocked = false
+  const locking: Transact = (run) => {
+    if (!isLocked) return transact(run)
+    isLocked = false
+    return unlocked.promise.then(() => transact(run))
+  }
+  const append = async (topic: string): Promise<Appended[]> => {
+    isLocked = topic === 'locked'
+    return ['kept']
+  }
+  const relay = relayOf(locking, append, 1)
+  await expect
+    .poll(() => relay.published, quickly)
+    .toBe(1)
+    .finally(() => unlocked.resolve())
+  await expect.poll(() => relay.published, quickly).toBe(2)
+})
+
+it('appends messages together of which each is larger than the last', async () => {
+  const transact = await outboxOf([])
+  const messages = [2_000, 3_000, 9_000].map((length) => ({ topic: 't', message: 'x'.repeat(length) }))
+  await transact((database) => addToOutbox(database, messages))
+  const calls: number[] = []
+  relayOf(transact, async (_topic, bodies) => {
+    calls.push(bodies.length)
+    return bodies.map(() => 'kept')
+  })
+  await expect.poll(() => calls, quickly).toEqual([3])
+})
+
+it('goes on with the other partitions behind an append that found one full, and with no later message of that one', async () => {
+  const transact = await outboxOf([])
+  const [full, free] = [0, 1].map((partition) => [...'abcdefgh'].find((key) => partitionOf(key, 2) === partition) ?? '')
+  const messages = [...Array.from({ length: 1_001 }, () => full), free].map((key = '', message) => ({ topic: 't', key, message }))
+  await transact((database) => addToOutbox(database, messages))
+  const tried = new Set<string>()
+  const append = async (call: readonly NewMessage[]): Promise<Appended[]> => {
+    for (const { body } of call) tried.add(body)
+    return call.map(({ partition }) => (partition === 0 ? 'full' : 'kept'))
+  }
+  const engine = { open: async () => ({ partitions: 2, append }) } as unknown as QueueEngine
+  await using relay = startOutboxRelay({ engine, transact, batch: 2_000 })
+  await expect.poll(() => relay.published, quickly).toBe(1)
+  expect(tried.has('1000')).toBe(false)
+})
+
+it('begins no further append of a page when its lease may be over', async () => {
+  const transact = await outboxOf(['t', 't'])
+  let aheadMs = 0
+  const now = performance.now.bind(performance)
+  const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + aheadMs)
+  afterTest(() => clock.mockRestore())
+  const calls: string[][] = []
+  const relay = relayOf(transact, async (_topic, bodies) => {
+    if (calls.push(bodies) > 1) return ['kept']
+    aheadMs = 10_000
+    await transact((database) => database.updateMany('message_outbox_owner', 'scope', [{ scope: 'relay', owner: 'another' }]))
+    const [row] = await transact((database) => database.selectIn('message_outbox', 'n', [1]))
+    throw new HeadraceError('message-too-large', 'It is too large.', { details: { id: String(row?.['id']) } })
+  })
+  await expect.poll(() => relay.deadLetters(), quickly).toHaveLength(1)
+  expect(calls).toEqual([['0', '1']])
+})
+
+it('rests after each read past a topic that waits, also while other messages trickle in', async () => {
+  const transact = await outboxOf(['full', 'free'])
+  let [aheadMs, appendedAt] = [0, 0]
+  const now = performance.now.bind(performance)
+  const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + aheadMs)
+  afterTest(() => clock.mockRestore())
+  // By this clock each transaction is slow.
+  const slow: Transact = (run) => {
+    aheadMs += 25
+    return transact(run)
+  }
+  let hasRested = false
+  relayOf(slow, async (topic) => {
+    if (topic === 'full') return ['full']
+    hasRested ||= appendedAt > 0 && now() - appendedAt > 90
+    appendedAt = now()
+    await transact((database) => addToOutbox(database, [{ topic, message: 1 }]))
+    return ['kept']
+  })
+  await expect.poll(() => hasRested, quickly).toBe(true)
+})
+
+it('repeats no neighbours without end beside a message that makes each append fail', async () => {
+  const calls: string[][] = []
+  relayOf(await outboxOf(['t', 't', 't']), async (_topic, bodies) => {
+    calls.push(bodies)
+    if (bodies.includes('1')) throw new HeadraceError('topic-unknown')
+    return bodies.map(() => 'kept')
+  })
+  await expect.poll(() => calls.slice(0, 4), quickly).toEqual([['0', '1', '2'], ['0'], ['1', '2'], ['1']])
+})
+
+it('reaches a topic behind so many full ones that the pause of one is always over', async () => {
+  const transact = await outboxOf([...Array.from({ length: 20 }, (_, n) => `full${n}`), 'free'])
+  // Each append lasts longer than any pause.
+  let aheadMs = 0
+  const now = performance.now.bind(performance)
+  const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + aheadMs)
+  afterTest(() => clock.mockRestore())
+  const append = async (topic: string): Promise<Appended[]> => {
+    aheadMs += 2_000
+    await pause(1)
+    return [topic === 'free' ? 'kept' : 'full']
+  }
+  const relay = relayOf(transact, append, 1)
+  await expect.poll(() => relay.published, quickly).toBe(1)
+})
+
+it('tries a topic again whose pause ends while the relay reads', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'headrace-test-held-'))
+  const shop = sqliteTransactions({ file: join(directory, 'shop.sqlite'), schema: outboxSchema.sqlite })
+  const answers: Appended[] = ['full', 'kept']
+  const engine = { open: async () => ({ partitions: 1, append: async () => answers.splice(0, 1) }) } as unknown as QueueEngine
+  // Slower than the first pause of a topic.
+  const transact: Transact = (run) => pause(30).then(() => shop.transact(run))
+  await shop.transact((database) => addToOutbox(database, [{ topic: 't', message: 1 }]))
+  const relay = startOutboxRelay({ engine, transact, pollMs: 60_000 })
+  try {
+    await expect.poll(() => relay.published, { interval: 5, timeout: 20_000 }).toBe(1)
+  } finally {
+    await relay.close()
+    shop.close()
+    rmSync(directory, { recursive: true })
+  }
+})
+
+it('takes over from a relay that died while its clock was far ahead', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'headrace-test-ahead-'))
+  const { transact, close } = sqliteTransactions({ file: join(directory, 'shop.sqlite'), schema: outboxSchema.sqlite })
+  const engine = { open: async () => ({ partitions: 1, append: async () => ['kept'] }) } as unknown as QueueEngine
+  await transact(async (database) => {
+    await database.insertMany('message_outbox_owner', [{ scope: 'relay', owner: 'dead', until_ms: Date.now() + 3_600_000 }])
+    await addToOutbox(database, [{ topic: 't', message: 1 }])
+  })
+  const relay = startOutboxRelay({ engine, transact, leaseTtlMs: 100 })
+  try {
+    await expect.poll(() => relay.published, { interval: 5, timeout: 20_000 }).toBe(1)
+  } finally {
+    await relay.close()
+    close()
+    rmSync(directory, { recursive: true })
+  }
+})
+
+it('goes on with other topics while one refuses every append, and tells of that once', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'headrace-test-broken-'))
+  const { transact, close } = sqliteTransactions({ file: join(directory, 'shop.sqlite'), schema: outboxSchema.sqlite })
+  const open = async (name: string): Promise<unknown> => ({
+    partitions: 1,
+    append: async () => (name === 'deleted' ? Promise.reject(new HeadraceError('topic-unknown')) : ['kept']),
+  })
+  const messages = ['deleted', 'deleted', 'payments'].map((topic) => ({ topic, message: 1 }))
+  await transact((database) => addToOutbox(database, messages))
+  const told: string[] = []
+  const relay = startOutboxRelay({ engine: { open } as QueueEngine, transact, batch: 1, onError: ({ code }) => told.push(code) })
+  try {
+    await expect.poll(() => relay.published, { interval: 5 }).toBe(1)
+    expect(told).toEqual(['topic-unknown'])
+  } finally {
+    await relay.close()
+    close()
+    rmSync(directory, { recursive: true })
+  }
+})

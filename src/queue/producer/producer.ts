@@ -1,0 +1,174 @@
+/**
+ * Publishing: natural batches, in order, within bounds.
+ *
+ * A topic has a few lanes (`append-lane.ts`), and each partition belongs to one of
+ * them. Messages that find no room on the lanes wait in one line. They get room in
+ * their order, as many as fit, in the very turn in which it comes: nobody is woken,
+ * so no wake-up can be lost, and no message passes another.
+ *
+ * One timer, set for the oldest message, refuses those whose time is up, wherever
+ * they are. The time of those in the line begins anew with the progress of any lane.
+ */
+import { answerLimit } from '../../std/async/io-timeout.ts'
+import { Deque } from '../../std/collections/deque.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
+import { AppendLane, type OnFull, type Target } from './append-lane.ts'
+import { fullRetryAfterMs, type NewMessage, queueClosed } from '../contract.ts'
+import type { QueueLimits } from '../options.ts'
+import { lowestPartition } from '../partition.ts'
+import { notDurableInTime, Pending } from './pending-message.ts'
+
+/** What became of a message that is durable. */
+export interface Published {
+  readonly id: string
+  /** True when a message with this id was waiting already. */
+  readonly duplicate: boolean
+}
+
+export class TopicProducer {
+  readonly #topic: Target
+  readonly #limits: QueueLimits
+  readonly #onFull: OnFull
+  readonly #lanes: AppendLane[]
+  readonly #life = new Lifetime(queueClosed)
+  /** Messages that wait for room, and among them some whose publishers have left. */
+  #line = new Deque<Pending>()
+  /** One listener for each signal: adding a listener takes time by the number of those that a signal has. */
+  readonly #bySignal = new Map<AbortSignal, Set<Pending>>()
+  #waiting = 0
+  #waitingBytes = 0
+  #inFlight = 0
+  #bytes = 0
+  #endLimit: (() => void) | null = null
+
+  constructor(topic: Target, limits: QueueLimits, onFull: OnFull) {
+    this.#topic = topic
+    this.#limits = limits
+    this.#onFull = onFull
+    this.#lanes = Array.from({ length: Math.min(limits.appendLanes, topic.partitions) }, () => new AppendLane(topic, limits, onFull))
+  }
+
+  get inFlight(): number {
+    return this.#inFlight
+  }
+
+  /** Resolves when the message is durable. */
+  publish(message: NewMessage, signal?: AbortSignal): Promise<Published> {
+    if (this.#life.isOver) return Promise.reject(queueClosed())
+    if (signal?.aborted === true) return Promise.reject(signal.reason)
+    const pending = new Pending(message, this.#limits.publishTimeoutMs, this.#answered)
+    if (this.#waiting === 0 && this.#fits(pending)) this.#admit(pending)
+    else {
+      const bound = this.#boundAgainst(pending)
+      if (bound !== null) return Promise.reject(overloaded(this.#topic.name, bound, this.#limits[bound], this.#onFull))
+      this.#line.push(pending)
+      this.#countWaiting(pending, 1)
+    }
+    this.#endLimit ??= answerLimit(this.#limits.publishTimeoutMs, this.#expire)
+    return signal === undefined ? pending.answer : this.#answerUnless(signal, pending)
+  }
+
+  /** Resolves when nothing is on its way any more; refuses what waits for room, and what comes after. */
+  close(): Promise<void> {
+    return this.#life.close(() => {
+      for (const pending of [...this.#line]) pending.refuse(queueClosed())
+      return Promise.all(this.#lanes.map((lane) => lane.close()))
+    })
+  }
+
+  async #answerUnless(signal: AbortSignal, pending: Pending): Promise<Published> {
+    const all = this.#bySignal.get(signal) ?? new Set()
+    if (all.size === 0) signal.addEventListener('abort', this.#aborted)
+    this.#bySignal.set(signal, all.add(pending))
+    try {
+      return await pending.answer
+    } finally {
+      all.delete(pending)
+      if (all.size === 0) {
+        this.#bySignal.delete(signal)
+        signal.removeEventListener('abort', this.#aborted)
+      }
+    }
+  }
+
+  readonly #aborted = ({ target }: Event): void => {
+    const signal = target as AbortSignal
+    for (const pending of this.#bySignal.get(signal) ?? []) pending.refuse(signal.reason)
+    for (const lane of this.#lanes) lane.dropped()
+  }
+
+  /** The option that refuses a message which has no room; null when the message may wait. */
+  #boundAgainst({ bytes }: Pending): keyof QueueLimits | null {
+    if (this.#onFull === 'refuse') return this.#inFlight >= this.#limits.inFlightMax ? 'inFlightMax' : 'inFlightBytesMax'
+    if (this.#waiting >= this.#limits.publishersMax) return 'publishersMax'
+    return this.#waitingBytes + bytes > this.#limits.publishersBytesMax ? 'publishersBytesMax' : null
+  }
+
+  #countWaiting({ bytes }: Pending, change: 1 | -1): void {
+    this.#waiting += change
+    this.#waitingBytes += change * bytes
+  }
+
+  #deadlineInLine(pending: Pending | undefined): number {
+    return this.#lanes.reduce((latest, lane) => Math.max(latest, lane.extendedTo), pending?.deadline ?? Number.POSITIVE_INFINITY)
+  }
+
+  #fits({ bytes }: Pending): boolean {
+    return this.#inFlight === 0 || (this.#inFlight < this.#limits.inFlightMax && this.#bytes + bytes <= this.#limits.inFlightBytesMax)
+  }
+
+  #admit(pending: Pending): void {
+    pending.isAdmitted = true
+    this.#inFlight += 1
+    this.#bytes += pending.bytes
+    this.#laneOf(pending).push(pending)
+  }
+
+  #laneOf({ message }: Pending): AppendLane {
+    return this.#lanes[(message.partition - lowestPartition) % this.#lanes.length] as AppendLane
+  }
+
+  readonly #answered = (pending: Pending): void => {
+    if (pending.isAdmitted) {
+      this.#inFlight -= 1
+      this.#bytes -= pending.bytes
+    } else this.#countWaiting(pending, -1)
+    if (this.#line.length > 0) this.#moveUp()
+    if (this.#inFlight + this.#waiting > 0) return
+    this.#endLimit?.()
+    this.#endLimit = null
+  }
+
+  #moveUp(): void {
+    for (let first = this.#line.peek(); first !== undefined; first = this.#line.peek()) {
+      if (!first.isOver && (this.#life.isOver || !this.#fits(first))) break
+      this.#line.shift()
+      if (first.isOver) continue
+      this.#countWaiting(first, -1)
+      if (!this.#laneOf(first).isFull(first.message.partition)) first.deadline = this.#deadlineInLine(first)
+      this.#admit(first)
+    }
+    // Publishers may come and leave without end behind one that stays.
+    if (this.#line.length - this.#waiting <= this.#waiting) return
+    const line = new Deque<Pending>()
+    for (const pending of this.#line) if (!pending.isOver) line.push(pending)
+    this.#line = line
+  }
+
+  /** Refuses the messages whose time was up at that moment, and sets the timer for the next one. */
+  readonly #expire = (now: number): void => {
+    // The line first: room that the lanes make is not for these.
+    for (let first = this.#line.peek(); first !== undefined && this.#deadlineInLine(first) <= now; first = this.#line.peek())
+      first.refuse(notDurableInTime(this.#topic.name, this.#limits.publishTimeoutMs))
+    for (const lane of this.#lanes) lane.expire(now)
+    const next = Math.min(this.#deadlineInLine(this.#line.peek()), ...this.#lanes.map((lane) => lane.nextDeadline))
+    this.#endLimit = next === Number.POSITIVE_INFINITY ? null : answerLimit(Math.max(1, next - performance.now()), this.#expire)
+  }
+}
+
+function overloaded(topic: string, option: string, bound: number, onFull: OnFull): HeadraceError {
+  const remedy = onFull === 'wait' ? 'or raise that option' : "raise that option, or set onFull: 'wait'"
+  const message = `Too many messages are in flight to '${topic}': ${option} (${bound}) is reached. Publish the message again later, ${remedy}.`
+  return new HeadraceError('overloaded', message, { retryAfterMs: fullRetryAfterMs })
+}

@@ -1,0 +1,106 @@
+/** Whoever looks into queues of a real RabbitMQ leaves them as they were. */
+import { beforeAll, describe, it } from 'vitest'
+import { newVirtualHost } from '../../../../test/support/shared-servers.ts'
+import { rabbitmqQueue } from '../../../entries/rabbitmq.ts'
+import { pause } from '../../../std/async/backoff.ts'
+import { serverMissing } from '../../../dev-servers/test-support/servers.ts'
+import type { NewMessage, QueueLease, QueueTopic } from '../../contract.ts'
+import { browse } from './browse.ts'
+import { withChannel } from '../channel-calls.ts'
+import type { DeadLettersHost } from '../dead-letters.ts'
+import { intakeName, waitName } from '../topology.ts'
+import { idOf } from '../message-format.ts'
+
+const missing = serverMissing('rabbitmq')
+const idsUpTo = (count: number): string[] => Array.from({ length: count }, (_, index) => String(index))
+const message = (id: string, availableAt: number | null = null): NewMessage => ({
+  partition: 0,
+  key: 'k',
+  id,
+  headers: {},
+  body: '1',
+  publishedAt: 1,
+  availableAt,
+})
+
+describe.skipIf(missing !== null)(`a look into RabbitMQ${missing === null ? '' : ` (${missing})`}`, () => {
+  let url: string
+  beforeAll(async () => {
+    url = await newVirtualHost()
+  })
+
+  const withTopic = async (name: string, run: (topic: QueueTopic & DeadLettersHost) => Promise<void>): Promise<void> => {
+    const engine = rabbitmqQueue({ url, prefetch: 50 })
+    try {
+      const topic = await engine.declare({ name, partitions: 1, groups: ['g'], messagesMax: 10_000 })
+      await run(topic as QueueTopic & DeadLettersHost)
+    } finally {
+      await engine.close()
+    }
+  }
+
+  /** Null while the broker still counts the last one. */
+  async function leased(topic: QueueTopic): Promise<QueueLease> {
+    for (;;) {
+      const lease = await topic.lease({ group: 'g', partition: 0, ttlMs: 60_000 })
+      if (lease !== null) return lease
+      await pause(20)
+    }
+  }
+
+  async function taken(topic: QueueTopic, count: number): Promise<string[]> {
+    const lease = await leased(topic)
+    const ids: string[] = []
+    while (ids.length < count) {
+      const messages = await lease.take({ messagesMax: 1_000, bytesMax: 1_000_000, waitMs: 5_000 })
+      if (messages.length === 0) break
+      ids.push(...messages.map(({ id }) => id))
+      await lease.acknowledge(messages)
+    }
+    return ids
+  }
+
+  it('leaves the order to consumers that end, though more waits than they hold', ({ expect }) =>
+    withTopic('partition', async (topic) => {
+      const ids = idsUpTo(120)
+      await topic.append(ids.map((id) => message(id)))
+      await expect(topic.peek('g', 0, 10)).rejects.toMatchObject({ details: { depth: 120 } })
+      const first = await leased(topic)
+      await first.take({ messagesMax: 1, bytesMax: 1_000_000, waitMs: 5_000 })
+      await first.release()
+      expect(await taken(topic, ids.length)).toEqual(ids)
+    }))
+
+  it('leaves the order of the intake, also to one that moved nothing before it ended', ({ expect }) =>
+    withTopic('intake', async (topic) => {
+      const ids = idsUpTo(1_100)
+      await topic.keep(
+        ids.map((messageId) => ({
+          exchange: '',
+          routingKey: intakeName('intake'),
+          content: Buffer.from('1'),
+          properties: { persistent: true, mandatory: true, messageId, headers: { 'headrace:key': 'k' } },
+        })),
+      )
+      await topic.append([message('later', Date.now() + 3_600_000)])
+      expect(await topic.cancel(['later'])).toBe(1)
+      await withChannel(topic.consuming, topic.options, async (channel) => {
+        await channel.prefetch(1_000)
+        await new Promise<unknown>((resolve) => void channel.consume(intakeName('intake'), resolve))
+      })
+      expect(await taken(topic, ids.length)).toEqual(ids)
+    }))
+
+  it('takes out delayed messages for good, and leaves the order of the others: the broker ends their wait one after the other', ({
+    expect,
+  }) =>
+    withTopic('delayed', async (topic) => {
+      const ids = idsUpTo(600)
+      const isGone = (id: string): boolean => Number(id) % 3 === 1
+      const dueAt = Date.now() + 60_000
+      await topic.append(ids.map((id) => message(id, dueAt)))
+      expect(await topic.cancel(ids.filter(isGone))).toBe(200)
+      const waiting = await browse(topic, waitName('delayed', 10_000), async (messages) => messages.map((raw) => idOf(raw)))
+      expect(waiting).toEqual(ids.filter((id) => !isGone(id)))
+    }))
+})

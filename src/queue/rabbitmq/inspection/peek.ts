@@ -1,0 +1,45 @@
+/**
+ * What comes next in a partition. RabbitMQ shows a message only by delivering it, and no
+ * delivery can be undone: it counts towards a `delivery-limit` that no client can see, makes
+ * the message look as if its process had died, and may turn the order (`browse.ts`).
+ *
+ * So a peek shows what the consumers of this process have anyway. Else it answers that
+ * nothing waits, where that is known, or refuses with the numbers that the broker tells.
+ */
+import { HeadraceError } from '../../../std/errors/errors.ts'
+import { partitionName, type QueueMessage, sharedPartition } from '../../contract.ts'
+import { stateOf, withChannel } from '../channel-calls.ts'
+import type { RabbitLease } from '../leases/lease.ts'
+import { countIntake, type LookHost } from './inspection-lock.ts'
+import { againName, messagesName } from '../topology.ts'
+
+/** `leases` answers those that this process has of the partition. */
+export async function peek(
+  host: LookHost,
+  group: string,
+  partition: number,
+  limit: number,
+  leases: () => readonly RabbitLease[],
+): Promise<QueueMessage[]> {
+  const { name, consuming, options } = host
+  const held = (): QueueMessage[] =>
+    leases()
+      .flatMap((lease) => lease.peek(partition, limit))
+      .slice(0, limit)
+  const first = held()
+  if (first.length > 0) return first
+  return withChannel(consuming, options, async (channel) => {
+    const intake = await countIntake(host, channel)
+    const own = await stateOf(channel, options, messagesName(name, group, partition))
+    const again = await stateOf(channel, options, againName(name, group))
+    const depth = own.ready + (partition === sharedPartition ? again.ready : 0)
+    const consumers = Math.max(0, Math.max(own.consumers, partition < 0 ? again.consumers : 0) - leases().length)
+    const come = held()
+    if (come.length > 0 || depth + consumers + intake === 0) return come
+    throw new HeadraceError(
+      'queue-unsupported',
+      `RabbitMQ cannot show messages without taking them. Partition ${partitionName(partition)} of '${name}' has ${depth} waiting for '${group}', in addition to the messages that its consumers in other processes (${consumers}) hold${intake === 0 ? '' : `, and the intake of the topic has ${intake}`}. Use counts, or peek in the process that consumes the partition.`,
+      { details: { topic: name, group, partition, depth, consumers, intake } },
+    )
+  })
+}

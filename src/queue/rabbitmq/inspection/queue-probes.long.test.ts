@@ -1,0 +1,219 @@
+/** What operators are told of a real RabbitMQ is true, and asking changes nothing: also beside other looks and a busy queue. */
+import { connect } from 'amqplib'
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { pause } from '../../../std/async/backoff.ts'
+import { deferred } from '../../../std/async/deferred.ts'
+import { within } from '../../../std/async/timeout.ts'
+import { type RabbitmqServer, serverMissing, startRabbitmq } from '../../../dev-servers/test-support/servers.ts'
+import { type QueueTopic, sharedPartition } from '../../contract.ts'
+import { trackHeader } from '../../partition.ts'
+import { meddled } from '../../test-support/protocol-proxy.ts'
+import {
+  closeClients,
+  declare,
+  granted,
+  group,
+  home,
+  newClient,
+  newTopic,
+  numbered,
+  refusal,
+  takenUpTo,
+  upTo,
+} from '../../test-support/rabbitmq-fixture.ts'
+import { statusOf } from '../../status/status.ts'
+import { browse, browseMax } from './browse.ts'
+import { stateOf, withChannel } from '../channel-calls.ts'
+import type { RabbitmqQueueOptions } from '../options.ts'
+import type { RabbitTopic } from '../topic.ts'
+import { againName, deadName, intakeName, messagesName, statusesName } from '../topology.ts'
+
+const missing = serverMissing('rabbitmq')
+const keyless = { key: '', partition: sharedPartition }
+
+describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` (${missing})`}`, () => {
+  let server: RabbitmqServer
+  beforeAll(async () => {
+    server = await startRabbitmq()
+  })
+  afterAll(() => server.stop())
+  afterEach(closeClients)
+
+  const opened = async (name = newTopic(), options: RabbitmqQueueOptions = {}) =>
+    (await declare((await newClient(server, options)).engine, name)) as RabbitTopic
+  const put = (topic: RabbitTopic, routingKey: string, count: number) =>
+    topic.keep(upTo(count).map((n) => ({ exchange: '', routingKey, content: Buffer.from(String(n)), properties: { messageId: `m-${n}` } })))
+  const total = async (topic: QueueTopic, what: 'dead' | 'delayed') =>
+    (await topic.counts(group)).reduce((sum, each) => sum + each[what], 0)
+  const dead = async (topic: QueueTopic) => (await topic.deadLetters({ group, limit: 1_000 })).map(({ message }) => Number(message.body))
+
+  async function rawChannel() {
+    const connection = await connect(server.url)
+    onTestFinished(() => connection.close())
+    return connection.createChannel()
+  }
+
+  it('has no message delivered for a peek or a count, nor one of the intake for a list of the delayed', async () => {
+    const topic = await opened(newTopic(), { prefetch: 2 })
+    const { name } = topic
+    const queues = [messagesName(name, group, home), messagesName(name, group, sharedPartition), deadName(name, group), intakeName(name)]
+    for (const queue of queues) await put(topic, queue, 3)
+    await Promise.allSettled([
+      topic.peek(group, home, 1),
+      topic.peek(group, sharedPartition, 1),
+      topic.counts(group),
+      topic.delayed(group, 1),
+    ])
+    const raw = await rawChannel()
+    for (const queue of queues) {
+      const first = await new Promise((resolve) => void raw.consume(queue, resolve))
+      expect.soft(first, queue).toMatchObject({ fields: { redelivered: false }, properties: { messageId: 'm-0' } })
+    }
+  })
+
+  const tracked = (id: string, availableAt: number | null = null) => ({
+    ...keyless,
+    id,
+    headers: { [trackHeader]: 'true' },
+    body: '1',
+    publishedAt: Date.now(),
+    availableAt,
+  })
+
+  it('finds a delayed message that another process moves at that moment', async () => {
+    const one = await opened()
+    const other = await opened(one.name)
+    for (const id of upTo(10).map(String)) {
+      await one.append([tracked(id, Date.now() + 50_000)])
+      expect((await Promise.all([one.reschedule(id, Date.now() + 86_400_000), other.cancel([id])]))[1]).toBe(1)
+    }
+  })
+
+  it('keeps a tracked message once, whatever has become of the stream of statuses', async () => {
+    const [topic, raw] = [await opened(), await rawChannel()]
+    await raw.assertQueue(statusesName(topic.name))
+    expect(await topic.append([tracked('a')])).toEqual(['kept'])
+    for (const id of ['b', 'c']) {
+      await raw.deleteQueue(statusesName(topic.name))
+      expect(await topic.append([tracked(id)])).toEqual(['kept'])
+    }
+    expect(await statusOf(topic, group, 'c', {})).toMatchObject({ state: 'open' })
+    expect(await topic.purge(group)).toBe(3)
+  })
+
+  it('ends the status of a message that the broker has made a dead letter when that is dropped', async () => {
+    const [topic, raw] = [await opened(), await rawChannel()]
+    await topic.append([tracked('a')])
+    await raw.consume(messagesName(topic.name, group, sharedPartition), (message) => message && raw.reject(message, false))
+    await expect.poll(() => total(topic, 'dead')).toBe(1)
+    await topic.drop({ group, letters: (await topic.deadLetters({ group, limit: 1 })).map(({ letter }) => letter) })
+    expect(await statusOf(topic, group, 'a', {})).toMatchObject({ state: 'cancelled' })
+  })
+
+  it('tells how many wait where it cannot show them', async () => {
+    const topic = await opened()
+    expect([await topic.peek(group, home, 1), await topic.delayed(group, 1)]).toEqual([[], []])
+    await put(topic, againName(topic.name, group), 2)
+    await expect(topic.peek(group, sharedPartition, 1)).rejects.toMatchObject({
+      code: 'queue-unsupported',
+      details: { depth: 2, consumers: 0 },
+    })
+    await put(topic, intakeName(topic.name), 3)
+    await expect(topic.peek(group, home, 1)).rejects.toMatchObject({ details: { depth: 0, intake: 3 } })
+    await expect(topic.delayed(group, 1)).rejects.toMatchObject({ code: 'queue-unsupported', details: { intake: 3 } })
+    expect(await total(topic, 'delayed')).toBe(3)
+  })
+
+  it('shows what any consumer of its process has, and takes an idle one for no proof that nothing waits', async () => {
+    const topic = await opened()
+    const other = await opened(topic.name)
+    const shared = async (of: QueueTopic) => (await of.lease({ group, partition: sharedPartition, ttlMs: 60_000 }))!
+    await shared(topic)
+    expect(await topic.peek(group, sharedPartition, 1)).toEqual([])
+    await shared(other)
+    await topic.append(numbered(0, 2, keyless))
+    await takenUpTo(await shared(topic), 2)
+    expect(await topic.peek(group, sharedPartition, 1)).toMatchObject([{ id: 'm-0' }])
+    await expect(other.peek(group, sharedPartition, 1)).rejects.toMatchObject({ details: { depth: 0, consumers: 2 } })
+  })
+
+  it('shows all, in order, to processes that look at the same time', async () => {
+    const topic = await opened()
+    await put(topic, deadName(topic.name, group), 200)
+    await topic.append(numbered(0, 200, { availableAt: Date.now() + 3_600_000 }))
+    const look = async (by: QueueTopic): Promise<void> => {
+      for (const _ of upTo(2)) {
+        expect(await dead(by)).toEqual(upTo(200))
+        expect(await by.delayed(group, 1_000)).toHaveLength(200)
+        expect([await total(by, 'dead'), await total(by, 'delayed')]).toEqual([200, 200])
+      }
+    }
+    await Promise.all([topic, await opened(topic.name), await opened(topic.name)].map(look))
+  })
+
+  it('counts on while a process stands still in its look, and shows all when that is killed', async () => {
+    const topic = await opened(newTopic(), { timeoutMs: 3_000 })
+    await put(topic, deadName(topic.name, group), 100)
+    expect(await total(topic, 'dead')).toBe(100)
+    const holds = deferred<void>()
+    const url = await meddled(server.url, (piece) => (piece.includes('m-0') ? new Promise(() => holds.resolve()) : piece))
+    const { engine, proxy } = await newClient({ ...server, port: Number(new URL(url).port) }, { timeoutMs: 600_000 })
+    const killed = refusal(dead(await declare(engine, topic.name)))
+    await holds.promise
+    await expect(dead(topic)).rejects.toMatchObject({ code: 'engine-timeout' })
+    expect(await total(topic, 'dead')).toBe(100)
+    proxy.drop()
+    await killed
+    expect(await dead(topic)).toEqual(upTo(100))
+  })
+
+  it('does not say that nothing waits while a cancel holds the intake', async () => {
+    const topic = await opened()
+    await put(topic, intakeName(topic.name), 1)
+    let answers: Promise<unknown> | undefined
+    await browse(topic, intakeName(topic.name), async () => {
+      answers = Promise.allSettled([topic.peek(group, home, 1), topic.delayed(group, 1)])
+      await within(answers, 1_000)
+    })
+    expect(await answers).toMatchObject([{ reason: { details: { intake: 1 } } }, { reason: { details: { intake: 1 } } }])
+  })
+
+  it('refuses to show dead letters that another program consumes, and counts the rest', async () => {
+    const topic = await opened()
+    await put(topic, deadName(topic.name, group), 3)
+    const raw = await rawChannel()
+    await raw.prefetch(1)
+    await raw.consume(deadName(topic.name, group), () => {})
+    await expect(dead(topic)).rejects.toMatchObject({ code: 'engine-unavailable', details: { depth: 2, consumers: 1 } })
+    expect(await total(topic, 'dead')).toBe(2)
+  })
+
+  it('does not hold so many delayed messages for a list that they would come late', async () => {
+    const topic = await opened(newTopic(), { timeoutMs: 60_000 })
+    await topic.append(numbered(0, browseMax + 1, { availableAt: Date.now() + 3_600_000 }))
+    await expect(topic.delayed(group, 1)).rejects.toMatchObject({ code: 'queue-unsupported', details: { delayed: browseMax + 1 } })
+  })
+
+  it('does not take a busy queue for an empty one', async () => {
+    const topic = await opened(newTopic(), { timeoutMs: 2_000 })
+    await topic.append(numbered(0, 1))
+    const queueProcess = `'%2F_${messagesName(topic.name, group, home)}'`
+    await server.ctl('eval', `sys:suspend(${queueProcess}).`)
+    const answers = await Promise.allSettled([topic.peek(group, home, 1), topic.counts(group)])
+    await server.ctl('eval', `sys:resume(${queueProcess}).`)
+    expect(answers).toMatchObject([{ reason: { code: 'engine-timeout' } }, { reason: { code: 'engine-timeout' } }])
+    await takenUpTo(await granted(topic), 1)
+  })
+
+  it('does not take an empty queue that is far away for a busy one', async () => {
+    let wayMs = 0
+    const url = await meddled(server.url, (piece) => pause(wayMs).then(() => piece))
+    const { consuming, options, name } = await opened(newTopic(), { url })
+    wayMs = 150
+    expect(await withChannel(consuming, options, (channel) => stateOf(channel, options, intakeName(name)))).toEqual({
+      ready: 0,
+      consumers: 0,
+    })
+    wayMs = 0
+  })
+})

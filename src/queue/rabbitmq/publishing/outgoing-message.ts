@@ -1,0 +1,32 @@
+/** A message on its way to the broker. */
+import { type NewMessage, partitionName } from '../../contract.ts'
+import type { Outgoing } from './publisher.ts'
+import { exchangeName } from '../topology.ts'
+import { type Properties, propertiesOf } from '../message-format.ts'
+
+/** A message of an append. Its bytes are made when it is published: until then it waits as it is. */
+export class Appending implements Outgoing {
+  readonly exchange: string
+  readonly #message: NewMessage
+
+  constructor(topic: string, message: NewMessage) {
+    this.exchange = exchangeName(topic)
+    this.#message = message
+  }
+
+  get routingKey(): string {
+    return partitionName(this.#message.partition)
+  }
+
+  get content(): Buffer {
+    return Buffer.from(this.#message.body)
+  }
+
+  get bytes(): number {
+    return this.#message.body.length
+  }
+
+  get properties(): Properties {
+    return propertiesOf(this.#message)
+  }
+}

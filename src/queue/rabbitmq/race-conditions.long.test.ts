@@ -1,0 +1,395 @@
+/** Two things at one moment, on a real RabbitMQ: answers that come too late, connections that end in the middle, calls side by side. */
+import { once } from 'node:events'
+import { type AddressInfo, createServer, type Socket } from 'node:net'
+import { beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { newVirtualHost } from '../../../test/support/shared-servers.ts'
+import { pause } from '../../std/async/backoff.ts'
+import { deferred } from '../../std/async/deferred.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { insist, isPassing } from '../../std/async/retry.ts'
+import { within } from '../../std/async/timeout.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { type NewMessage, type QueueLease, type QueueMessage, sharedPartition } from '../contract.ts'
+import { type Meddle, meddled } from '../test-support/protocol-proxy.ts'
+import { stateOf, withChannel } from './channel-calls.ts'
+import { statusOf } from '../status/status.ts'
+import { rabbitmqQueue } from './engine.ts'
+import { OrderedLease } from './leases/ordered-lease.ts'
+import type { RabbitmqQueueOptions } from './options.ts'
+import { LeaseToken } from './leases/lease-token.ts'
+import type { RabbitTopic } from './topic.ts'
+import { againName, declareLease, leaseName, messagesName } from './topology.ts'
+
+const missing = serverMissing('rabbitmq')
+/** Far below the time limit that must not be waited for. */
+const patienceMs = 20_000
+const never = new Promise<never>(() => {})
+const patiently = <T>(call: () => Promise<T>): Promise<T> => insist(call, { passes: isPassing, signal: undefined, baseMs: 10, maxMs: 100 })
+
+/** Methods of AMQP, by the numbers of their class and their own. */
+const methods = {
+  connectionOpenOk: [10, 41],
+  channelOpen: [20, 10],
+  channelOpenOk: [20, 11],
+  channelClose: [20, 40],
+  queueDeclare: [50, 10],
+  deliver: [60, 60],
+  consumeOk: [60, 21],
+  publish: [60, 40],
+  confirmSelectOk: [85, 11],
+} as const
+
+/** How many frames of this method a piece has. */
+function count(piece: Buffer, method: keyof typeof methods): number {
+  const [classId, methodId] = methods[method]
+  let found = 0
+  for (let at = 0; at + 11 <= piece.length; at += piece.readUInt32BE(at + 3) + 8)
+    if (piece[at] === 1 && piece.readUInt16BE(at + 7) === classId && piece.readUInt16BE(at + 9) === methodId) found += 1
+  return found
+}
+
+/** Connection.Close with 320, as a broker says it that shuts down. */
+const shutdown = Buffer.from([1, 0, 0, 0, 0, 0, 11, 0, 10, 0, 50, 1, 64, 0, 0, 0, 0, 0, 0xce])
+
+const message = (id: string, partition = 0, availableAt: number | null = null): NewMessage => ({
+  partition,
+  key: '',
+  id,
+  headers: {},
+  body: '1',
+  publishedAt: 1,
+  availableAt,
+})
+
+/** From `begin()` on, holds back the first piece with this method, and all behind it, until `end()`. */
+function holding(method: keyof typeof methods) {
+  const over = deferred<void>()
+  let isArmed = false
+  const meddle: Meddle = (piece) => {
+    if (!isArmed || count(piece, method) === 0) return piece
+    isArmed = false
+    return over.promise.then(() => piece)
+  }
+  const begin = (): void => {
+    isArmed = true
+  }
+  return { meddle, begin, end: over.resolve }
+}
+
+const stateIn = ({ consuming, options }: RabbitTopic, queue: string) =>
+  withChannel(consuming, options, (channel) => stateOf(channel, options, queue))
+
+async function granted(topic: RabbitTopic, partition: number): Promise<QueueLease> {
+  for (;;) {
+    const lease = await topic.lease({ group: 'g', partition, ttlMs: 60_000 })
+    if (lease !== null) return lease
+  }
+}
+
+const take = (lease: QueueLease, messagesMax = 10): Promise<QueueMessage[]> =>
+  lease.take({ messagesMax, bytesMax: 1_000, waitMs: patienceMs })
+
+describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing === null ? '' : ` (${missing})`}`, () => {
+  let url: string
+  beforeAll(async () => {
+    url = await newVirtualHost()
+  })
+
+  /** All tests have one topic, since its queues take time to make: each finds it empty, and without a consumer. */
+  async function opened({ meddle, messagesMax = 100, ...options }: RabbitmqQueueOptions & { meddle?: Meddle; messagesMax?: number } = {}) {
+    const engine = rabbitmqQueue({ url: meddle === undefined ? url : await meddled(url, meddle), timeoutMs: 600_000, ...options })
+    onTestFinished(() => engine.close())
+    const topic = (await patiently(() => engine.declare({ name: 't', partitions: 1, groups: ['g'], messagesMax }))) as RabbitTopic
+    return { engine, topic }
+  }
+
+  async function emptied() {
+    const { engine, topic } = await opened()
+    await expect.poll(async () => (await topic.counts('g')).every(({ leases }) => leases === 0)).toBe(true)
+    await topic.purge('g')
+    return { engine, topic }
+  }
+
+  it('leaves no consumer behind whose beginning was answered too late', async () => {
+    const { topic: direct } = await emptied()
+    const hold = holding('consumeOk')
+    const { topic } = await opened({ meddle: hold.meddle, timeoutMs: 500 })
+    hold.begin()
+    await expect(granted(topic, sharedPartition)).rejects.toMatchObject({ code: 'engine-timeout' })
+    hold.end()
+    await expect.poll(() => direct.consumers('g'), { timeout: patienceMs }).toBe(0)
+  })
+
+  it('leaves no consumer behind whose token was lost while it began', async () => {
+    const { topic } = await emptied()
+    await withChannel(topic.consuming, topic.options, (channel) => declareLease(channel, topic.options, leaseName('t', 'g', 0)))
+    let token: LeaseToken | null = null
+    while (token === null) token = await LeaseToken.claim(topic, leaseName('t', 'g', 0))
+    await Promise.allSettled([OrderedLease.open(topic, { group: 'g', partition: 0, ttlMs: 60_000 }, token), token.close()])
+    await expect.poll(() => stateIn(topic, messagesName('t', 'g', 0)), { timeout: patienceMs }).toMatchObject({ consumers: 0 })
+  })
+
+  it('keeps a partition whose acknowledgements are settled too late for fetching anew, and fetches later', async () => {
+    await (await emptied()).topic.append([message('done'), message('slow-one')])
+    const hold = holding('consumeOk')
+    let deliveries = 0
+    let isArmed = false
+    const meddle: Meddle = (piece, way) => {
+      if (way === 'down' && piece.includes('slow-one')) deliveries += 1
+      // It has given up, and closes the channel on which it wanted to fetch.
+      if (isArmed && count(piece, 'channelClose') > 0) hold.end()
+      return hold.meddle(piece, way)
+    }
+    const { topic } = await opened({ meddle, timeoutMs: 1_500, consumerTimeoutMs: 3_000 })
+    // Its token has another connection, which goes on.
+    const { topic: direct } = await opened()
+    await withChannel(direct.consuming, direct.options, (channel) => declareLease(channel, direct.options, leaseName('t', 'g', 0)))
+    let token: LeaseToken | null = null
+    while (token === null) token = await LeaseToken.claim(direct, leaseName('t', 'g', 0))
+    const lease = await OrderedLease.open(topic, { group: 'g', partition: 0, ttlMs: 60_000 }, token)
+    await lease.acknowledge(await take(lease, 1))
+    hold.begin()
+    isArmed = true
+    await expect.poll(() => deliveries > 1 || lease.lost.aborted).toBe(true)
+    expect(lease.lost.aborted).toBe(false)
+    await lease.acknowledge(await take(lease))
+    await lease.release()
+  })
+
+  it('closes a channel that opens too late', async () => {
+    const hold = holding('channelOpenOk')
+    let open = 0
+    const meddle: Meddle = (piece, way) => {
+      if (way === 'up') open += count(piece, 'channelOpen') - count(piece, 'channelClose')
+      return hold.meddle(piece, way)
+    }
+    const { topic } = await opened({ meddle, timeoutMs: 500 })
+    open = 0
+    hold.begin()
+    await expect(topic.consumers('g')).rejects.toMatchObject({ code: 'engine-timeout' })
+    hold.end()
+    await expect.poll(() => open, { timeout: patienceMs }).toBe(0)
+  })
+
+  it('gives messages back as new, though its consumers were answered too late', async () => {
+    const { topic: direct } = await emptied()
+    await direct.append([message('a', sharedPartition)])
+    let isArmed = false
+    const over = deferred<void>()
+    const meddle: Meddle = (piece) => (isArmed && piece.includes(messagesName('t', 'g', -1)) ? over.promise.then(() => piece) : piece)
+    const { topic } = await opened({ meddle, timeoutMs: 1_500 })
+    const lease = await patiently(() => granted(topic, sharedPartition))
+    isArmed = true
+    await expect(take(lease)).rejects.toMatchObject({ code: 'engine-timeout' })
+    over.resolve()
+    expect(await take(lease)).toMatchObject([{ id: 'a' }])
+    await lease.release()
+    expect(await take(await granted(direct, sharedPartition))).toMatchObject([{ id: 'a', interrupted: false }])
+  })
+
+  it('gives messages back once when a lease is released twice at once', async () => {
+    const { topic } = await emptied()
+    await topic.append([message('a', sharedPartition)])
+    const lease = await granted(topic, sharedPartition)
+    await take(lease)
+    await Promise.all([lease.release(), lease.release()])
+    expect(await stateIn(topic, messagesName('t', 'g', sharedPartition))).toMatchObject({ ready: 1 })
+  })
+
+  it('makes the queue of a lease again that somebody has deleted', async () => {
+    const { topic } = await emptied()
+    await (await granted(topic, 0)).release()
+    await withChannel(topic.consuming, topic.options, (channel) => channel.deleteQueue(leaseName('t', 'g', 0)))
+    await expect(granted(topic, 0)).rejects.toMatchObject({ code: 'topic-unknown' })
+    await (await granted(topic, 0)).release()
+  })
+
+  it('does not take a refusal for a lease that somebody else has', async () => {
+    const { topic } = await opened()
+    vi.spyOn(topic.publisher, 'send').mockRejectedValue(new HeadraceError('engine-refused'))
+    await expect(topic.lease({ group: 'g', partition: 0, ttlMs: 60_000 })).rejects.toMatchObject({ code: 'engine-refused' })
+  })
+
+  it('keeps a lease whose record cannot be renewed while the broker takes no messages', async () => {
+    await emptied()
+    const intervals = vi.spyOn(globalThis, 'setInterval')
+    onTestFinished(() => intervals.mockRestore())
+    const hold = holding('publish')
+    const { topic } = await opened({ meddle: hold.meddle, timeoutMs: 1_500 })
+    const lease = await patiently(() => granted(topic, 0))
+    const [renew] = intervals.mock.calls.findLast(([, ms]) => ms === 4 * 60_000) as [() => void]
+    hold.begin()
+    renew()
+    await expect(
+      topic.publisher.send([{ exchange: '', routingKey: 'none', content: Buffer.alloc(0), properties: { messageId: 'a' } }], 1_600),
+    ).rejects.toThrow()
+    hold.end()
+    expect(lease.lost.aborted).toBe(false)
+  })
+
+  it.each(['connectionOpenOk', 'confirmSelectOk'] as const)(
+    'publishes again after the broker shut down in one piece with %s',
+    async (method) => {
+      let isArmed = false
+      const meddle: Meddle = (piece) => {
+        if (!isArmed || count(piece, method) === 0) return piece
+        isArmed = false
+        return Buffer.concat([piece, shutdown])
+      }
+      const { topic } = await opened({ meddle })
+      isArmed = true
+      expect(await within(topic.append([message('a')]), patienceMs)).toEqual(['kept'])
+      expect(isArmed).toBe(false)
+    },
+  )
+
+  it('does not count what nobody waits for any more against waitingMax', async () => {
+    const { topic } = await opened({ meddle: (piece) => (count(piece, 'publish') > 0 ? never : piece), confirmWindow: 1, waitingMax: 2 })
+    const one = { exchange: '', routingKey: 'none', content: Buffer.alloc(0), properties: { messageId: 'a' } }
+    await expect(topic.publisher.send([one, one, one], 100)).rejects.toMatchObject({ code: 'engine-timeout' })
+    await expect(topic.publisher.send([one], 100)).rejects.toMatchObject({ code: 'engine-timeout' })
+  })
+
+  it('does not wait for the end of a channel whose connection is lost', async () => {
+    let isArmed = false
+    const { topic } = await opened({ meddle: (piece) => (isArmed && count(piece, 'channelClose') > 0 ? null : piece) })
+    isArmed = true
+    expect(await within(topic.consumers('g'), patienceMs)).toBeTypeOf('number')
+  })
+
+  it('ends the calls on their way when it is closed beside a silent broker', async () => {
+    const hold = holding('channelOpen')
+    const { engine, topic } = await opened({ meddle: hold.meddle })
+    hold.begin()
+    const call = topic.consumers('g').catch((error: unknown) => error)
+    await new Promise(setImmediate)
+    await engine.close()
+    expect(await within(call, patienceMs)).toBeInstanceOf(HeadraceError)
+  })
+
+  it('leaves no socket that still connects when it is closed', async () => {
+    const silent = createServer().listen(0, '127.0.0.1')
+    await once(silent, 'listening')
+    onTestFinished(() => void silent.close())
+    const engine = rabbitmqQueue({ url: `amqp://127.0.0.1:${(silent.address() as AddressInfo).port}`, connectTimeoutMs: 600_000 })
+    const call = engine.declare({ name: 't', partitions: 1, groups: ['g'], messagesMax: 1 }).catch((error: unknown) => error)
+    const [socket] = (await once(silent, 'connection')) as [Socket]
+    const ended = new Promise((resolve) =>
+      socket
+        .on('error', () => {})
+        .on('close', () => resolve('ended'))
+        .resume(),
+    )
+    await engine.close()
+    expect(await call).toMatchObject({ code: 'queue-closed' })
+    expect(await within(ended, patienceMs)).toBe('ended')
+  })
+
+  it('gives no append the answer to the question of another for room', async () => {
+    const { topic: direct } = await emptied()
+    const three = [-1, -2, -3].map((partition) => message('a', partition))
+    await direct.append(three)
+    const { topic } = await opened({ messagesMax: 1 })
+    expect(await Promise.all(three.map((each) => topic.append([each])))).toEqual([['full'], ['full'], ['full']])
+  })
+
+  it('cancels a delayed message while another call of its process holds the delayed ones', async () => {
+    const { topic } = await emptied()
+    const dueAt = Date.now() + 3_600_000
+    await topic.append([message('a', 0, dueAt), message('b', 0, dueAt)])
+    const keep = topic.keep.bind(topic)
+    let cancelled: Promise<number> | undefined
+    vi.spyOn(topic, 'keep').mockImplementation(async (messages) => {
+      if (messages.length > 0) {
+        cancelled ??= topic.cancel(['b'])
+        await within(cancelled, 500)
+      }
+      return keep(messages)
+    })
+    await topic.reschedule('a', dueAt)
+    expect(await cancelled).toBe(1)
+  })
+
+  it('does not take a connection that is lost in a look for the end of the queue', async () => {
+    const { topic: direct } = await emptied()
+    await direct.append([message('lost-on-its-way', 0, Date.now() + 3_600_000)])
+    let cut = false
+    let consumers = 0
+    const meddle: Meddle = (piece) => {
+      if (cut) return null
+      // The first one is for the turn.
+      consumers += count(piece, 'consumeOk')
+      if (consumers < 2) return piece
+      cut = true
+      return piece.subarray(0, piece.readUInt32BE(3) + 8)
+    }
+    const { topic } = await opened({ meddle })
+    await expect(topic.delayed('g', 1)).rejects.toMatchObject({ code: 'engine-unavailable' })
+  })
+
+  it('declares the stream of statuses once, however many come first', async () => {
+    let declared = 0
+    const meddle: Meddle = (piece, way) => {
+      if (way === 'up') declared += count(piece, 'queueDeclare')
+      return piece
+    }
+    const { topic } = await opened({ meddle })
+    declared = 0
+    await Promise.all(['a', 'b', 'c'].map((id) => topic.keepStatus('g', id, 'done')))
+    expect(declared).toBe(1)
+  })
+
+  it('knows a tracked message as soon as it is appended, though the stream comes late', async () => {
+    const meddle: Meddle = async (piece, way) => {
+      if (way === 'down' && piece.includes('"queued"')) await pause(300)
+      return piece
+    }
+    const { topic } = await opened({ meddle })
+    expect(await patiently(() => statusOf(topic, 'g', 'noted', {}))).toMatchObject({ state: 'unknown' })
+    await topic.append([{ ...message('noted'), headers: { 'headrace:track': 'true' } }])
+    expect(await statusOf(topic, 'g', 'noted', {})).toMatchObject({ state: 'open' })
+    await topic.purge('g')
+  })
+
+  it('reads statuses for longer than timeoutMs, as long as they come', async () => {
+    const { topic: direct } = await opened()
+    await Promise.all(Array.from({ length: 8 }, (_, n) => direct.keepStatus('g', `slow-${n}`, 'x'.repeat(64_000))))
+    let isSlow = false
+    const meddle: Meddle = async (piece, way) => {
+      isSlow ||= way === 'down' && count(piece, 'deliver') > 0
+      if (isSlow && way === 'down') await pause(piece.length / 256)
+      return piece
+    }
+    const { topic } = await opened({ meddle, timeoutMs: 1_500 })
+    await patiently(() => topic.keepStatus('g', 'last', 'done'))
+    expect(await topic.status('g', 'last')).toBe('done')
+  })
+
+  it('counts the tries of a redriven message anew, though the consumer that buried it was killed', async () => {
+    const { engine, topic } = await emptied()
+    await topic.append([{ ...message('a'), key: 'k' }])
+    const lease = await granted(topic, 0)
+    const [first] = (await take(lease)) as [QueueMessage]
+    await lease.record([{ message: first, attempts: 5, crashes: 1 }])
+    await lease.bury(first, { code: 'handler-failed', message: 'no', attempts: 6 })
+    await engine.close()
+    const { topic: next } = await emptied()
+    await next.redrive({ group: 'g', limit: 1 })
+    expect(await take(await granted(next, 0))).toMatchObject([{ id: 'a', redriven: 1, attempts: 0, crashes: 0 }])
+  })
+
+  it('counts and purges messages that died with their process twice, and those of every consumer of its process', async () => {
+    const { topic } = await emptied()
+    const depth = async (): Promise<number> => (await topic.counts('g')).reduce((sum, each) => sum + each.depth, 0)
+    const crashed = (messageId: string) => ({
+      exchange: '',
+      routingKey: againName('t', 'g'),
+      content: Buffer.from('1'),
+      properties: { messageId },
+    })
+    await topic.keep(['a', 'b', 'c'].map(crashed))
+    for (let consumers = 0; consumers < 2; consumers++) await take(await granted(topic, sharedPartition))
+    expect([await depth(), await topic.purge('g')]).toEqual([3, 3])
+    await expect.poll(depth).toBe(0)
+  })
+})

@@ -1,0 +1,340 @@
+/**
+ * What consumers promise on every engine, as tests: they share the work, and one
+ * that dies costs the others a few repetitions. `queueConformance` runs them.
+ */
+import assert from 'node:assert/strict'
+import { inspect } from 'node:util'
+import { pause } from '../../std/async/backoff.ts'
+import { deferred } from '../../std/async/deferred.ts'
+import { standStill } from '../../../test/support/process-pause.ts'
+import type { Delivery } from '../message.ts'
+import { type ConsumerHarness, type Member, type QueueRunner, staging } from './fixture.ts'
+import { waitMs, until } from '../../testing/assertions.ts'
+
+export function consumerConformance({ describe, it, itAlone = it }: QueueRunner, name: string, harness: ConsumerHarness): void {
+  const staged = staging(harness)
+
+  describe(`consumers on ${name}`, () => {
+    // The two longest waits come first, so that a concurrent runner runs the other tests meanwhile.
+    it(
+      'keep the lease of a message for as long as its handler works',
+      staged(async ({ member, publish, depth }) => {
+        const [one, two] = [await member(), await member()]
+        const begun: number[] = []
+        const leaseTtlMs = 3_000
+        const work = async ({ value }: Delivery<number>): Promise<void> => {
+          begun.push(value)
+          await pause(leaseTtlMs * 1.5)
+        }
+        await one.run(work, { leaseTtlMs })
+        await two.run(work, { leaseTtlMs })
+        await publish(2, (index) => (index === 0 ? 'k' : undefined))
+        await until('both are done', async () => (await depth()) === 0)
+        assert.deepEqual(begun.sort(), [0, 1])
+      }),
+    )
+
+    it(
+      'get the message of a schedule once for each time, from however many processes, and after it was changed back',
+      staged(async ({ topic, member }) => {
+        const members = [await member(), await member(), await member()]
+        const seen: string[] = []
+        await (members[0] as Member).run(({ id, value }) => void seen.push(`${id} ${value}`))
+        const every = (cron: string) => ({ topic, cron, message: 7 })
+        const name = `${topic}.tick`
+        await Promise.all(members.map(({ queue }) => queue.schedule(name, every('* * * * * *'))))
+        await until('three are there', () => seen.length >= 3)
+        await Promise.all(members.slice(1).map(({ queue }) => queue.close()))
+        await (members[0] as Member).queue.schedule(name, every('0 0 1 1 *'))
+        await pause(1_500)
+        const before = seen.length
+        assert.equal(new Set(seen).size, before)
+        await (await member()).queue.schedule(name, every('* * * * * *'))
+        await until('the next one is there', () => seen.length > before)
+      }),
+    )
+
+    it(
+      'give one that comes later its share of the partitions, and take over what one leaves, or has when it dies',
+      staged(async ({ member }) => {
+        const members = [await member(), await member(), await member()] as const
+        const first = await members[0].run(() => {})
+        const has = (consumption: typeof first): number => consumption.stats().partitions.filter(({ partition }) => partition >= 0).length
+        await until('the first has all', () => has(first) === 4)
+        const second = await members[1].run(() => {})
+        await until('two have two each', () => has(first) === 2 && has(second) === 2)
+        const third = await members[2].run(() => {})
+        const all = [first, second, third]
+        await until(
+          'three have one or two',
+          () => all.every((each) => has(each) >= 1 && has(each) <= 2) && has(first) + has(second) + has(third) === 4,
+        )
+        await second.close()
+        await until('those of one that left are taken', () => has(first) === 2 && has(third) === 2)
+        await harness.crash(members[2].engine)
+        await until('those of one that died are taken', () => has(first) === 4)
+      }),
+    )
+
+    it(
+      'handle messages without a key side by side, in whichever process is free',
+      staged(async ({ member, publish }) => {
+        const [one, two] = [await member(), await member()]
+        const gate = deferred<void>()
+        const running = [0, 0]
+        const work = (who: number) => async (): Promise<void> => {
+          running[who] = (running[who] ?? 0) + 1
+          await gate.promise
+        }
+        await one.run(work(0), { concurrency: 5 })
+        await two.run(work(1), { concurrency: 5 })
+        await publish(20, () => undefined)
+        await until('both work on five at once', () => running[0] === 5 && running[1] === 5)
+        gate.resolve()
+        await until('all are done', () => (running[0] ?? 0) + (running[1] ?? 0) === 20)
+      }),
+    )
+
+    it(
+      'leave messages without a key that they cannot begin with to one that comes later',
+      staged(async ({ member, publish }) => {
+        const [one, two] = [await member(), await member()]
+        const gate = deferred<void>()
+        const running = [0, 0]
+        const work = (who: number) => async (): Promise<void> => {
+          running[who] = (running[who] ?? 0) + 1
+          await gate.promise
+        }
+        await one.run(work(0), { concurrency: 5 })
+        await publish(10, () => undefined)
+        await until('the first works on five', () => running[0] === 5)
+        await two.run(work(1), { concurrency: 5 })
+        await until('the second works on the others', () => running[1] === 5)
+        gate.resolve()
+      }),
+    )
+
+    it(
+      'get what was published without a key, whatever its priority',
+      staged(async ({ topic, queue, member }) => {
+        const priorities = ['high', 'normal', 'low'] as const
+        await Promise.all(priorities.map((priority, index) => queue.producer.publish(topic, index, { priority })))
+        const seen = new Set<number>()
+        await (await member()).run(({ value }) => void seen.add(value))
+        await until('all three are there', () => seen.size === 3)
+      }),
+    )
+
+    it(
+      'use every handler that is free for messages without a key, however long the others take',
+      staged(async ({ member, publish }) => {
+        const { run } = await member()
+        const gate = deferred<void>()
+        const done = new Set<number>()
+        await run(
+          async ({ value }) => {
+            if (value < 3) await gate.promise
+            // So that a rate is known.
+            else await pause(5)
+            done.add(value)
+          },
+          { concurrency: 4 },
+        )
+        await publish(30, () => undefined)
+        await until('all but those that take long are done', () => done.size === 27)
+        gate.resolve()
+      }),
+    )
+
+    it(
+      'do not let a message without a key that fails hold up any other',
+      staged(async ({ member, publish }) => {
+        const { run } = await member()
+        const done = new Set<number>()
+        const fail = ({ value }: Delivery<number>): void => {
+          if (value < 30) throw new Error('no')
+          done.add(value)
+        }
+        // Nobody waits that long.
+        await run(fail, { concurrency: 2, retries: 2, retryBaseMs: 10 * waitMs, retryMaxMs: 10 * waitMs })
+        await publish(100, () => undefined)
+        await until('the others are done', () => done.size === 70)
+      }),
+    )
+
+    for (const [kind, keyOf] of [
+      ['with keys', (index: number) => `k${index}`],
+      ['without keys', () => undefined],
+    ] as const) {
+      it(
+        `make a dead letter of a message that kills its process, after its tries, and of no other (${kind})`,
+        staged(async ({ member, publish, dead, depth }) => {
+          await publish(12, keyOf)
+          const done = new Set<number>()
+          let tries = 0
+          const start = async (): Promise<void> => {
+            const one = await member()
+            await one.run(
+              async ({ value }) => {
+                if (value === 3) {
+                  tries += 1
+                  await harness.crash(one.engine)
+                  await start()
+                  return new Promise(() => {})
+                }
+                // So that some are always in the middle when it dies.
+                await pause(20)
+                done.add(value)
+              },
+              { retries: 3, concurrency: 4 },
+            )
+          }
+          await start()
+          await until('it is a dead letter', async () => (await dead()).length > 0)
+          await until('the others are done', async () => done.size === 11 && (await depth()) === 0)
+          assert.deepEqual(await dead(), [3])
+          assert.equal(tries, 4)
+        }),
+      )
+
+      it(
+        `repeat a handful after a crash, not all that was done before it (${kind})`,
+        staged(async ({ member, publish, depth }) => {
+          await publish(200, keyOf)
+          const times = new Map<number, number>()
+          const doomed = await member()
+          const dying = deferred<void>()
+          await doomed.run(
+            async ({ value }) => {
+              // One takes long: those behind it are done all the same.
+              if (value === 5) return new Promise(() => {})
+              await pause(1)
+              if (times.size >= 100) {
+                dying.resolve()
+                return new Promise(() => {})
+              }
+              times.set(value, (times.get(value) ?? 0) + 1)
+            },
+            { concurrency: 10 },
+          )
+          await dying.promise
+          // What was done a moment ago may be on its way.
+          await until('what is done is acknowledged', async () => (await depth()) <= 200 - times.size)
+          await harness.crash(doomed.engine)
+          await (await member()).run(({ value }) => void times.set(value, (times.get(value) ?? 0) + 1), { concurrency: 10 })
+          await until('all are done', async () => times.size === 200 && (await depth()) === 0)
+          const again = [...times.values()].filter((count) => count > 1).length
+          assert.ok(again <= 20, `${again} of 100 were repeated`)
+        }),
+      )
+    }
+
+    it(
+      'run a query that a handler returns, once for each try, before its message is done',
+      staged(async ({ member, publish, depth }) => {
+        const runs = new Map<number, number>()
+        // As query builders answer: nothing happens until somebody awaits it.
+        const query = (value: number): PromiseLike<void> => ({
+          // biome-ignore lint/suspicious/noThenProperty: that is what makes it one.
+          then: (resolve, reject) => {
+            const count = (runs.get(value) ?? 0) + 1
+            runs.set(value, count)
+            return (count === 1 ? Promise.reject(new Error('deadlock')) : Promise.resolve()).then(resolve, reject)
+          },
+        })
+        await (await member()).run(({ value }) => query(value))
+        await publish(2, (index) => (index === 0 ? 'k' : undefined))
+        const tries = (): number => [...runs.values()].reduce((sum, count) => sum + count, 0)
+        // Between its tries a message without a key may count as delayed.
+        await until('both are done', async () => tries() >= 4 && (await depth()) === 0)
+        assert.deepEqual([...runs.values()], [2, 2])
+      }),
+    )
+
+    it(
+      'get a delayed message although somebody wanted to move it to a date that is none',
+      staged(async ({ topic, queue, member, depth }) => {
+        await queue.producer.publish(topic, 1, { id: 'later', delay: 300 })
+        const admin = await queue.topic(topic)
+        for (const date of [new Date('31.12.2026 10:00'), '2026-12-31', undefined])
+          await assert.rejects(
+            async () => admin.reschedule('later', date as Date),
+            (error: { readonly code?: string }) => error.code === 'message-invalid',
+          )
+        const seen: number[] = []
+        await (await member()).run(({ value }) => void seen.push(value))
+        await until('it is done', async () => seen.length === 1 && (await depth()) === 0)
+      }),
+    )
+
+    it(
+      'call their handlers no more often than allowed, all of them together',
+      staged(async ({ member, publish }) => {
+        const members = [await member(), await member()]
+        const times: number[] = []
+        const all: Awaited<ReturnType<Member['run']>>[] = []
+        for (const { run } of members) all.push(await run(() => void times.push(performance.now()), { callsPerSecondMax: 40 }))
+        // Each gives up what belongs to the other when it knows of it.
+        const has = (each: (typeof all)[number]): number => each.stats().partitions.filter(({ partition }) => partition >= 0).length
+        await until('they know of each other', () => all.every((each) => has(each) === 2))
+        await publish(60, (index) => (index % 2 === 0 ? `k${index}` : undefined))
+        await until('all are done', () => times.length === 60)
+        const ms = Math.max(...times) - Math.min(...times)
+        assert.ok(ms > 1_000, `60 calls took ${Math.round(ms)} ms`)
+      }),
+    )
+
+    it(
+      'make a dead letter of a message whatever its handler throws or has reported',
+      staged(async ({ topic, queue, member, dead }) => {
+        const fails = (): never => {
+          throw new Error('cannot be read')
+        }
+        const thrown: unknown[] = [
+          Object.assign(new Error('refused'), { message: ['name must be a string'] }),
+          new Error('<html>'.repeat(12_000)),
+          Object.create(null),
+          undefined,
+          Object.defineProperty(new Error('hidden'), 'message', { get: fails }),
+          { toString: fails, [inspect.custom]: fails },
+        ]
+        const { run } = await member()
+        await run(
+          ({ value, progress }) => {
+            progress('x'.repeat(65_400))
+            throw thrown[value]
+          },
+          { retries: 0 },
+        )
+        for (const value of thrown.keys()) await queue.producer.publish(topic, value, { key: 'k', track: true })
+        await until('all are dead letters', async () => (await dead()).length === thrown.length)
+      }),
+    )
+
+    itAlone(
+      'keep what they have when their process stood still and nobody else wanted it',
+      staged(async ({ member, publish, depth }) => {
+        const gate = deferred<void>()
+        const calls = { begun: 0, done: 0 }
+        const leaseTtlMs = 800
+        const work = async (): Promise<void> => {
+          calls.begun += 1
+          if (calls.begun <= 2) await gate.promise
+          calls.done += 1
+        }
+        const consumption = await (await member()).run(work, { leaseTtlMs })
+        await publish(2, (index) => (index === 0 ? 'long' : undefined))
+        await until('both that take long have begun', () => calls.begun === 2)
+        standStill(leaseTtlMs * 1.5)
+        // Long enough to take again what was given up.
+        await pause(leaseTtlMs)
+        await publish(40, (index) => `k${index}`)
+        await until('the others are done', () => calls.done === 40)
+        gate.resolve()
+        await until('all are done', async () => (await depth()) === 0)
+        assert.deepEqual(calls, { begun: 42, done: 42 })
+        assert.equal(consumption.stats().lost, 0)
+      }),
+    )
+  })
+}

@@ -1,0 +1,78 @@
+/** What the suites of consumers and statuses share: a topic of their own for each test, and processes that use it. */
+import type { QueueEngine } from '../contract.ts'
+import type { Delivery } from '../message.ts'
+import { type Consumer, createQueue, type Queue, type RunOptions } from '../queue.ts'
+
+/** A lease outlasts a pause of the whole process; what dead consumers had is free at once (`crash`). */
+const fast = { retryBaseMs: 1, retryMaxMs: 20, leaseTtlMs: 4_000, shareEveryMs: 50, drainTimeoutMs: 50 } as const
+
+/** What a test runner gives: `describe` and `it`. */
+export interface QueueRunner {
+  readonly describe: (name: string, define: () => void) => void
+  readonly it: { (name: string, run: () => Promise<void>): void; skip(name: string, run: () => Promise<void>): void }
+  /** If `it` runs tests concurrently, this runs a test alone, such as a test that changes the clock or freezes the process. Default: `it`. */
+  readonly itAlone?: ((name: string, run: () => Promise<void>) => void) | undefined
+}
+
+export interface ConsumerHarness {
+  /** Opens one more client, as another process would, on the same store. The suite closes it. */
+  open(): Promise<QueueEngine>
+  /** Ends a client without a word, as kill -9 ends a process: nothing is released. Its leases have run out when this resolves, or end with its connection. */
+  crash(engine: QueueEngine): Promise<void>
+}
+
+let names = 0
+
+export interface Member {
+  readonly engine: QueueEngine
+  readonly queue: Queue
+  run(handler: (delivery: Delivery<number>) => unknown, options?: RunOptions): ReturnType<Consumer['run']>
+}
+
+interface Stage {
+  readonly topic: string
+  readonly queue: Queue
+  /** One more process that may consume. */
+  member(): Promise<Member>
+  publish(count: number, keyOf: (index: number) => string | undefined): Promise<void>
+  /** Ends a member as kill -9 ends a process. */
+  kill(member: Member): Promise<void>
+  dead(): Promise<number[]>
+  depth(): Promise<number>
+}
+
+export const staging =
+  (harness: ConsumerHarness) =>
+  (run: (stage: Stage) => Promise<void>, partitions = 4) =>
+  async (): Promise<void> => {
+    const topic = `c${process.pid}-${Date.now().toString(36)}-${names++}`
+    const open: Queue[] = []
+    const member = async (): Promise<Member> => {
+      const engine = await harness.open()
+      const queue = createQueue({ engine, onError: () => {} })
+      open.push(queue)
+      await queue.declare(topic, { partitions })
+      return { engine, queue, run: (handler, options) => queue.consumer.run(topic, handler, { ...fast, ...options }) }
+    }
+    try {
+      const { queue } = await member()
+      const admin = await queue.topic(topic)
+      await run({
+        topic,
+        queue,
+        member,
+        publish: async (count, keyOf) => {
+          const publish = (index: number): Promise<unknown> => {
+            const key = keyOf(index)
+            return queue.producer.publish(topic, index, key === undefined ? {} : { key })
+          }
+          await Promise.all(Array.from({ length: count }, (_, index) => publish(index)))
+        },
+        kill: ({ engine }) => harness.crash(engine),
+        dead: async () => (await admin.deadLetters()).map(({ message }) => Number(message.body)).sort((a, b) => a - b),
+        depth: async () => (await admin.counts()).reduce((sum, { depth }) => sum + depth, 0),
+      })
+    } finally {
+      await Promise.all(open.map((queue) => queue.close()))
+    }
+  }

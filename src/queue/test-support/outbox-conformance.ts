@@ -1,0 +1,208 @@
+/**
+ * What inbox and outbox promise on every engine, as tests. Both are in a SQLite
+ * file; `testing/inbox-conformance.ts` has what differs by database.
+ * `queueConformance` runs them.
+ */
+import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { sqliteTransactions } from '../../databases/sqlite/transactions.ts'
+import type { ConsumerHarness, QueueRunner } from './fixture.ts'
+import { until } from '../../testing/assertions.ts'
+import type { QueueEngine } from '../contract.ts'
+import { Unprocessable } from '../consumer/handler-failure.ts'
+import { createInbox, inboxSchema, type Transact } from '../outbox/inbox.ts'
+import { addToOutbox, type OutboxRelay, outboxSchema, type RelayOptions, startOutboxRelay } from '../outbox/outbox.ts'
+import { createQueue } from '../queue.ts'
+
+let names = 0
+
+interface Stage {
+  /** A name of a topic that nobody has declared. */
+  readonly name: (what: string) => string
+  readonly transact: Transact
+  /** One more process. */
+  process(): Promise<{
+    readonly engine: QueueEngine
+    /** The codes of the errors that its relay told. */
+    readonly told: string[]
+    relay(options?: Partial<RelayOptions>): OutboxRelay
+  }>
+}
+
+async function declared(engine: QueueEngine, name: string, messagesMax = 1_000): Promise<() => Promise<number>> {
+  const topic = await engine.declare({ name, partitions: 1, groups: ['g'], messagesMax })
+  return async () => (await topic.counts('g')).reduce((sum, { depth }) => sum + depth, 0)
+}
+
+export function outboxConformance({ describe, it }: QueueRunner, name: string, harness: ConsumerHarness): void {
+  const staged = (run: (stage: Stage) => Promise<void>) => async (): Promise<void> => {
+    const directory = mkdtempSync(join(tmpdir(), 'headrace-test-outbox-'))
+    const { transact, close } = sqliteTransactions({
+      file: join(directory, 'shop.sqlite'),
+      schema: inboxSchema.sqlite + outboxSchema.sqlite,
+    })
+    const relays: OutboxRelay[] = []
+    const engines: QueueEngine[] = []
+    const stamp = `o${process.pid}-${Date.now().toString(36)}-${names++}`
+    try {
+      await run({
+        name: (what) => `${stamp}.${what}`,
+        transact,
+        async process() {
+          const engine = await harness.open()
+          engines.push(engine)
+          const told: string[] = []
+          const relay = (options: Partial<RelayOptions> = {}): OutboxRelay => {
+            const started = startOutboxRelay({ engine, transact, onError: ({ code }) => told.push(code), ...options })
+            relays.push(started)
+            return started
+          }
+          return { engine, told, relay }
+        },
+      })
+    } finally {
+      await Promise.all(relays.map((relay) => relay.close()))
+      await Promise.all(engines.map((engine) => engine.close()))
+      close()
+      rmSync(directory, { recursive: true })
+    }
+  }
+
+  describe(`inbox and outbox with ${name}`, () => {
+    for (const reusesIds of [false, true])
+      it(
+        reusesIds ? 'handle each job of an id where the topic reuses ids' : 'handle an id once, however often it is published',
+        staged(async ({ name: topicName, transact, process: another }) => {
+          const topic = topicName('assets')
+          const queue = createQueue({ engine: (await another()).engine })
+          try {
+            const admin = await queue.declare(topic, { partitions: 1, reusesIds })
+            const relay = (await another()).relay()
+            const handled: unknown[] = []
+            const consumption = await queue.consumer.run(
+              topic,
+              createInbox({ engine: 'sqlite', transact }).once(({ value }) => handled.push(value)),
+            )
+            for (const message of [1, 2, 3, 4]) {
+              if (message <= 2) await queue.producer.publish(topic, message, { id: 'asset-7' })
+              else await transact((database) => addToOutbox(database, [{ topic, message, id: 'asset-7' }]))
+              await until('it is delivered', () => consumption.stats().handled === message && relay.published >= message - 2)
+              await until('it has left', async () => (await admin.counts()).every(({ depth }) => depth === 0))
+            }
+            assert.deepEqual(handled, reusesIds ? [1, 2, 3, 4] : [1])
+          } finally {
+            await queue.close()
+          }
+        }),
+      )
+
+    it(
+      'publishes a message whose topic is declared later, also one that an older version has set aside, and no other waits for it',
+      staged(async ({ name: topicName, transact, process: another }) => {
+        const [late, known] = [topicName('late'), topicName('known')]
+        await transact(async (database) => {
+          await addToOutbox(database, [{ topic: late, message: 1 }])
+          await database.updateMany('message_outbox', 'n', [{ n: 1, refused: 'topic-unknown' }])
+          await addToOutbox(database, [
+            { topic: late, message: 2 },
+            { topic: known, message: 3 },
+          ])
+        })
+        const { engine, told, relay } = await another()
+        const depth = await declared(engine, known)
+        const started = relay()
+        await until('the other topic has its message', async () => (await depth()) === 1 && told.length > 0)
+        assert.deepEqual(told, ['topic-unknown'])
+        const lateDepth = await declared(engine, late)
+        await until('both are published', async () => started.published === 3 && (await lateDepth()) === 2)
+      }),
+    )
+
+    it(
+      'publishes a message from whichever process knows its topic',
+      staged(async ({ name: topicName, transact, process: another }) => {
+        const [one, two] = [await another(), await another()]
+        const topic = topicName('theirs')
+        const first = one.relay()
+        await until('the first one works', async () => {
+          const [row] = await transact((database) => database.selectIn('message_outbox_owner', 'scope', ['relay']))
+          return Number(row?.['until_ms'] ?? 0) > 0
+        })
+        const depth = await declared(two.engine, topic)
+        const second = two.relay()
+        await transact((database) => addToOutbox(database, [{ topic, message: 1 }]))
+        await until('it is published', async () => first.published + second.published === 1 && (await depth()) === 1)
+      }),
+    )
+
+    it(
+      'publishes at once after a commit, also while a message waits whose topic nobody knows',
+      staged(async ({ name: topicName, transact, process: another }) => {
+        const { engine, told, relay } = await another()
+        const topic = topicName('known')
+        await declared(engine, topic)
+        // Longer than the test: whatever waits for the next look comes too late.
+        const started = relay({ pollMs: 60_000 })
+        const add = async (to: string): Promise<void> => {
+          await transact((database) => addToOutbox(database, [{ topic: to, message: 1, key: 'k' }]))
+          started.wake()
+        }
+        await add(topicName('mistyped'))
+        await until('the other one waits', () => told.length > 0)
+        for (let count = 1; count <= 3; count++) {
+          await add(topic)
+          await until('it is published', () => started.published === count)
+        }
+      }),
+    )
+
+    it(
+      'does the work of a dead letter once that is published again, handled, and then redriven',
+      staged(async ({ name: topicName, transact, process: another }) => {
+        const queue = createQueue({ engine: (await another()).engine })
+        const name = topicName('again')
+        const topic = await queue.declare(name, { partitions: 1 })
+        let calls = 0
+        const inbox = createInbox({ engine: 'sqlite', transact })
+        const handler = inbox.once(() => {
+          calls += 1
+          if (calls === 1) throw new Unprocessable('not yet')
+        })
+        const consumption = await queue.consumer.run(name, handler)
+        const publish = (): Promise<unknown> => queue.producer.publish(name, 1, { id: 'a', key: 'k' })
+        await publish()
+        await until('it is a dead letter', async () => (await topic.deadLetters()).length === 1)
+        await publish()
+        await until('it is done', () => consumption.stats().handled === 1)
+        assert.equal(await topic.redrive(), 1)
+        await until('it came again', () => consumption.stats().handled === 2)
+        assert.equal(calls, 2)
+      }),
+    )
+
+    it(
+      'lets no topic wait for one that is full, however much waits for that',
+      staged(async ({ name: topicName, transact, process: another }) => {
+        const { engine, relay } = await another()
+        const [full, open] = [topicName('full'), topicName('open')]
+        const fullDepth = await declared(engine, full, 1)
+        const depth = await declared(engine, open)
+        await transact(async (database) => {
+          await addToOutbox(
+            database,
+            Array.from({ length: 40 }, (_, message) => ({ topic: full, message, key: 'k' })),
+          )
+          await addToOutbox(database, [{ topic: open, message: 1, key: 'k' }])
+        })
+        const started = relay({ batch: 10 })
+        await until('the other topic has its message', async () => (await depth()) === 1)
+        await started.close()
+        const left = await transact((database) => database.selectIn('message_outbox', 'topic', [full]))
+        assert.ok(left.length > 0)
+        assert.equal(left.length + (await fullDepth()), 40)
+      }),
+    )
+  })
+}

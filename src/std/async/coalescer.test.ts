@@ -1,0 +1,55 @@
+import { expect, it } from 'vitest'
+import { type Deferred, deferred } from './deferred.ts'
+import { endOfTurn, Rounds } from './coalescer.ts'
+
+/** Rounds that end when the test says so. */
+function byHand(gather?: () => Promise<unknown>) {
+  const begun: Deferred<string>[] = []
+  const rounds = new Rounds(() => {
+    const round = deferred<string>()
+    begun.push(round)
+    return round.promise
+  }, gather)
+  return { rounds, begun }
+}
+
+it('serves all who ask while a round is under way with the next one, also when that one fails', async () => {
+  const { rounds, begun } = byHand()
+  const first = rounds.next()
+  await endOfTurn()
+  const later = Promise.all([rounds.next(), rounds.next(), rounds.next()])
+  await endOfTurn()
+  expect(begun).toHaveLength(1)
+  begun[0]?.reject(new Error('away'))
+  await expect(first).rejects.toThrow('away')
+  await endOfTurn()
+  begun[1]?.resolve('second')
+  expect(await later).toEqual(['second', 'second', 'second'])
+  expect(begun).toHaveLength(2)
+})
+
+it('takes in who asks while it gathers', async () => {
+  const gathered = deferred<void>()
+  const { rounds, begun } = byHand(() => gathered.promise)
+  const first = rounds.next()
+  await endOfTurn()
+  expect(rounds.next()).toBe(first)
+  expect(begun).toHaveLength(0)
+  gathered.resolve()
+  await endOfTurn()
+  expect(begun).toHaveLength(1)
+})
+
+it('is settled only after the rounds that a round has asked for', async () => {
+  const waiting = [1, 2, 3]
+  const rounds: Rounds = new Rounds(async () => {
+    await endOfTurn()
+    waiting.shift()
+    if (waiting.length > 0) rounds.ask()
+  })
+  expect(rounds.isBusy).toBe(false)
+  rounds.ask()
+  expect(rounds.isBusy).toBe(true)
+  await rounds.settled()
+  expect({ waiting, isBusy: rounds.isBusy }).toEqual({ waiting: [], isBusy: false })
+})

@@ -1,0 +1,56 @@
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import { Permits } from './semaphore.ts'
+
+describe('a semaphore with one permit', () => {
+  it('lets one in at a time, in the order they came, however long each stays', async () => {
+    await fc.assert(
+      fc.asyncProperty(fc.array(fc.nat(5), { maxLength: 30 }), async (stays) => {
+        const mutex = new Permits(1)
+        const order: number[] = []
+        let inside = 0
+        await Promise.all(
+          stays.map(async (stay, index) => {
+            await mutex.take()
+            inside += 1
+            expect(inside).toBe(1)
+            order.push(index)
+            for (let turn = 0; turn < stay; turn++) await Promise.resolve()
+            inside -= 1
+            mutex.give()
+          }),
+        )
+        expect(order).toEqual(stays.map((_, index) => index))
+      }),
+    )
+  })
+
+  it('is free again when nobody waits any more', async () => {
+    const mutex = new Permits(1)
+    await mutex.take()
+    mutex.give()
+    await mutex.take()
+    let entered = false
+    const waiting = mutex.take().then(() => {
+      entered = true
+    })
+    await Promise.resolve()
+    expect(entered).toBe(false)
+    mutex.give()
+    await waiting
+    expect(entered).toBe(true)
+  })
+
+  it('goes straight to the one who waits: a newcomer does not slip in between', async () => {
+    const mutex = new Permits(1)
+    await mutex.take()
+    const order: string[] = []
+    const waiter = mutex.take().then(() => order.push('waiter'))
+    mutex.give()
+    const newcomer = mutex.take().then(() => order.push('newcomer'))
+    await waiter
+    mutex.give()
+    await newcomer
+    expect(order).toEqual(['waiter', 'newcomer'])
+  })
+})

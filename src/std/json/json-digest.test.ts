@@ -1,0 +1,79 @@
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import { rounds } from '../../../test/support/sample.ts'
+import { digestOfJson } from './json-digest.ts'
+
+/** The same value with the members of all its objects in another order. */
+function shuffled(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(shuffled)
+  if (typeof value !== 'object' || value === null) return value
+  const members = Object.entries(value).map(([name, member]) => [name, shuffled(member)] as const)
+  return Object.fromEntries([...members.slice(1), ...members.slice(0, 1)].reverse())
+}
+
+/** The value as text, members in the order of their names. */
+function canonical(value: unknown): string {
+  if (Array.isArray(value)) return `[${value.map(canonical).join()}]`
+  if (typeof value !== 'object' || value === null) return JSON.stringify(value)
+  const members = Object.entries(value).map(([name, member]) => `${JSON.stringify(name)}:${canonical(member)}`)
+  return `{${members.sort().join()}}`
+}
+
+describe('the digest of a JSON value', () => {
+  it('is the same in whatever order members stand', () => {
+    fc.assert(fc.property(fc.jsonValue({ maxDepth: 5 }), (value) => void expect(digestOfJson(shuffled(value))).toBe(digestOfJson(value))))
+  })
+
+  it('is another one for another value', () => {
+    const small = fc.jsonValue({ maxDepth: 3, stringUnit: fc.constantFrom('a', 'b', '1') })
+    fc.assert(
+      fc.property(small, small, (one, other) => {
+        const [a, b] = [JSON.parse(JSON.stringify(one)), JSON.parse(JSON.stringify(other))] as unknown[]
+        expect(digestOfJson(a) === digestOfJson(b)).toBe(canonical(a) === canonical(b))
+      }),
+      { numRuns: rounds({ some: 500, all: 5_000 }) },
+    )
+  })
+
+  it('tells apart what is written with the same characters', () => {
+    const alike = [
+      '{"from":"a","to":"b"}',
+      '{"from":"b","to":"a"}',
+      '{"a":{"from":"b"},"to":1}',
+      '{"a":{"to":1},"from":"b"}',
+      '[1,2]',
+      '[2,1]',
+      '[[1],2]',
+      '[1,[2]]',
+      '[]',
+      '[[]]',
+      '{}',
+      '[{}]',
+      'null',
+      '"null"',
+      '"1"',
+      '1',
+      '["a","b"]',
+      '["ab"]',
+      '{"a":1,"b":1}',
+      '{"a":1}',
+      '{"":0}',
+    ]
+    expect(new Set(alike.map((text) => digestOfJson(JSON.parse(text)))).size).toBe(alike.length)
+  })
+
+  it('does not repeat among many similar orders', () => {
+    const orders = rounds({ some: 200_000, all: 1_000_000 })
+    const seen = new Set<string>()
+    for (let n = 0; n < orders; n++) seen.add(digestOfJson({ sku: `sku-${n % 1_000}`, buyer: `b-${Math.floor(n / 1_000)}`, quantity: 1 }))
+    expect(seen.size).toBe(orders)
+  })
+
+  it('keeps to these texts for ever: another one would make a retry of existing data another command', () => {
+    expect([{ sku: 'a', quantity: 1 }, [1.5, '日本', null, true], 'x'].map(digestOfJson)).toEqual([
+      '702044428.811568028',
+      '-1015546204.-1383489133',
+      '404801269.899778991',
+    ])
+  })
+})

@@ -1,0 +1,60 @@
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import { shown, shownLines } from './escape.ts'
+
+/** By number, so that the test does not repeat the pattern of the code. */
+const ranges = [
+  [0, 0x1f],
+  [0x7f, 0x9f],
+  [0x61c, 0x61c],
+  [0x200e, 0x200f],
+  [0x2028, 0x202e],
+  [0x2066, 0x2069],
+  [0xd800, 0xdfff],
+] as const
+const isUnseen = (code: number): boolean => ranges.some(([min, max]) => min <= code && code <= max)
+const unseenIn = (text: string): string[] => [...text].filter((character) => isUnseen(character.codePointAt(0) ?? 0))
+
+const unit = fc.oneof(
+  fc.constantFrom(0x0a, 0x0d, 0x22, 0x5c),
+  fc.integer({ min: 0, max: 0xffff }),
+  ...ranges.map(([min, max]) => fc.integer({ min, max })),
+)
+const anyText = fc.array(unit, { maxLength: 30 }).map((units) => String.fromCharCode(...units))
+const seeded = { seed: 24, numRuns: 500 }
+
+describe('text of others', () => {
+  it('is shown without anything that begins a line or gives orders, and a second time changes nothing', () => {
+    fc.assert(
+      fc.property(anyText, (text) => {
+        expect(unseenIn(shown(text))).toEqual([])
+        expect(shown(shown(text))).toBe(shown(text))
+      }),
+      seeded,
+    )
+  })
+
+  it('keeps every other character, in any script and in emoji', () => {
+    const changed: number[] = []
+    for (let code = 0; code <= 0x1ffff; code += 1) {
+      const character = String.fromCodePoint(code)
+      if ((shown(character) !== character) !== isUnseen(code)) changed.push(code)
+    }
+    expect(changed).toEqual([])
+    const ordinary = 'Köln 東京 می\u200cخواهم שלום हिन्दी 👩\u200d👩\u200d👧 ❤\ufe0f C:\\temp'
+    expect(shown(ordinary)).toBe(ordinary)
+  })
+
+  it('parses to the same value where it is JSON', () => {
+    fc.assert(
+      fc.property(anyText, anyText, (name, text) => {
+        expect(JSON.parse(shown(JSON.stringify({ [name]: [text] })))).toEqual({ [name]: [text] })
+      }),
+      seeded,
+    )
+  })
+
+  it('stands behind a bar in each further line, where lines are kept', () => {
+    expect(shownLines('Error: a\r\nb\rc\n    at d')).toEqual(['Error: a', '  | b\\rc', '  |     at d'])
+  })
+})

@@ -1,0 +1,22 @@
+/** Assertions that the released conformance suites share with Headrace's own tests. They need no test runner. */
+import assert from 'node:assert/strict'
+import { pause } from '../std/async/backoff.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { errorMessage } from '../std/errors/thrown.ts'
+
+/** How long a test waits for an expected event, in milliseconds. This limit only ends a failing test. */
+export const waitMs = 60_000
+
+export async function until(what: string, holds: () => boolean | Promise<boolean>): Promise<void> {
+  for (const deadline = performance.now() + waitMs; !(await holds()); await pause(10))
+    assert.ok(performance.now() < deadline, `not within ${waitMs} ms: ${what}`)
+}
+
+export async function codeOf(running: Promise<unknown>): Promise<string> {
+  try {
+    await running
+    return 'nothing'
+  } catch (error) {
+    return HeadraceError.is(error) ? error.code : `not of the table: ${errorMessage(error)}`
+  }
+}

@@ -1,0 +1,315 @@
+/** A coordinator beside databases that hang, code of the user that hangs or throws, and its own close. On a clock of its own. */
+import { AsyncResource } from 'node:async_hooks'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { VirtualClock } from '../../../test/support/virtual-clock.ts'
+import type { DecisionLog } from '../../databases/participant-contract.ts'
+import { MemoryParticipant, MemoryStore } from '../../entries/memory.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { createCoordinator } from './coordinator.ts'
+import type { Coordinator, CoordinatorOptions } from '../coordinator-contract.ts'
+import { homeTag } from './gid.ts'
+
+const never = (): Promise<never> => new Promise(() => undefined)
+const code = (expected: string): unknown => expect.objectContaining({ code: expected })
+const ending = (work: Promise<unknown>): Promise<unknown> => work.catch((error: unknown) => error)
+
+class World {
+  readonly clock = new VirtualClock(3_600_000)
+  readonly orders = this.#database('orders')
+  readonly wallet = this.#database('wallet')
+  readonly mail = this.#database('mail')
+  readonly ledger: DecisionLog = this.#database('ledger')
+  #id = 0
+
+  open(options: Partial<CoordinatorOptions> = {}): Promise<Coordinator> {
+    const databases = [this.orders, this.wallet, this.mail]
+    return createCoordinator({ deployment: 'shop', databases, home: 'orders', recovery: false, clock: this.clock, ...options })
+  }
+
+  write(coordinator: Coordinator, ...names: string[]): Promise<void> {
+    return coordinator.transaction({ databases: names }, async (tx) => {
+      for (const name of names) await tx.database(name).insertMany('item', [{ id: ++this.#id }])
+    })
+  }
+
+  /** A call to a server that is silent. */
+  readonly hang = async (): Promise<never> => {
+    await this.clock.pause(5_000)
+    throw new HeadraceError('engine-timeout')
+  }
+
+  async timed(work: Promise<unknown>): Promise<number> {
+    const from = this.clock.now()
+    await work
+    return this.clock.now() - from
+  }
+
+  /** What a coordinator that died has left prepared in wallet. */
+  async leavePrepared(gid: string): Promise<void> {
+    const branch = await this.wallet.begin({ gid, statementTimeoutMs: 1_000 })
+    await branch.database.insertMany('item', [{ id: gid }])
+    await branch.prepare()
+  }
+
+  leaveDecision(gid: string, verdict: 'commit' | 'abort', participants: string[] = []): void {
+    this.orders.store.decisions.set(gid, { gid, verdict, participants, decidedAt: 0 })
+  }
+
+  #database(name: string): MemoryParticipant {
+    const store = new MemoryStore(name, { item: { key: 'id' } })
+    return new MemoryParticipant(name, store, { tables: {}, pause: (ms, signal) => this.clock.pause(ms, signal) })
+  }
+}
+
+const gidOf = (life: number, number: number): string => `shop_n_${String(life).padStart(8, '0')}_${homeTag('orders')}_${number}`
+
+function history(name: string, play: (world: World) => Promise<void>): void {
+  it(name, () => {
+    const world = new World()
+    return world.clock.run(play(world))
+  })
+}
+
+describe('close()', () => {
+  history('does not wait for a decide() that hangs, and leaves its branches to recovery', async (world) => {
+    const coordinator = await world.open({ logs: [world.ledger], home: 'ledger', closeTimeoutMs: 200, settleWaitMs: 600_000 })
+    const tx = await coordinator.begin({ timeoutMs: 600_000 })
+    await tx.database('wallet').insertMany('item', [{ id: 1 }])
+    const end = ending(tx.commit({ decide: never }))
+    expect(await world.timed(coordinator.close().then(() => end))).toBeLessThanOrEqual(2_200)
+    expect(await end).toEqual(code('transaction-unknown'))
+    expect(world.wallet.store.prepared.size).toBe(1)
+  })
+
+  history('does not wait for each call that stands in line for a silent database', async (world) => {
+    world.mail.commitPrepared = world.hang
+    const coordinator = await world.open({ closeTimeoutMs: 200, finishCallsMax: 1, phase2WaitMs: 0 })
+    for (let count = 0; count < 5; count += 1) await world.write(coordinator, 'orders', 'mail')
+    expect(await world.timed(coordinator.close())).toBeLessThanOrEqual(2_200)
+  })
+
+  history('ends the pause before a retry, and refuses what is asked afterwards', async (world) => {
+    const coordinator = await world.open({ retryBaseMs: 4_000, retryMaxMs: 4_000 })
+    const end = ending(coordinator.transaction({}, () => Promise.reject(new HeadraceError('sql-conflict'))))
+    await world.clock.pause(10)
+    expect(await world.timed(coordinator.close().then(() => end))).toBe(0)
+    await expect(coordinator.recover()).rejects.toEqual(code('stopping'))
+    await expect(coordinator.doubts()).rejects.toEqual(code('stopping'))
+  })
+})
+
+describe('a transaction', () => {
+  history('whose decide() hangs gives its place and its locks back', async (world) => {
+    const coordinator = await world.open({ logs: [world.ledger], home: 'ledger' })
+    const tx = await coordinator.begin()
+    await tx.database('wallet').insertMany('item', [{ id: 1 }])
+    await expect(tx.commit({ decide: never })).rejects.toEqual(code('engine-unavailable'))
+    await coordinator.close()
+    expect(world.wallet.store.prepared.size).toBe(0)
+    expect(await world.ledger.decision(tx.gid)).toMatchObject({ verdict: 'abort' })
+  })
+
+  history('whose time runs out in the pause before a retry fails with its last error', async (world) => {
+    const oversleeps = { now: () => world.clock.now(), pause: (ms: number, signal?: AbortSignal) => world.clock.pause(ms + 100, signal) }
+    const coordinator = await world.open({ clock: oversleeps })
+    const conflict = new HeadraceError('sql-conflict')
+    await expect(coordinator.transaction({ timeoutMs: 60 }, () => Promise.reject(conflict))).rejects.toBe(conflict)
+  })
+
+  history('whose time runs out while its commit waits for a statement says so', async (world) => {
+    const coordinator = await world.open()
+    const [holder, waiter] = [await coordinator.begin(), await coordinator.begin({ timeoutMs: 50 })]
+    await holder.database('wallet').insertMany('item', [{ id: 1 }])
+    const insert = ending(waiter.database('wallet').insertMany('item', [{ id: 1 }]))
+    await expect(waiter.commit()).rejects.toEqual(code('transaction-timeout'))
+    await insert
+  })
+
+  history('tells what failed in a savepoint, though the savepoint is lost with it', async (world) => {
+    const coordinator = await world.open({ retriesMax: 0 })
+    const why = new Error('first')
+    const end = coordinator.transaction({}, (tx) =>
+      tx.savepoint(async () => {
+        await tx.database('wallet').insertMany('item', [{ id: 1 }])
+        world.wallet.store.crash()
+        throw why
+      }),
+    )
+    await expect(end).rejects.toBe(why)
+  })
+
+  history('that is given up just as it gets its turn does not keep its place', async (world) => {
+    const coordinator = await world.open({ transactionsMax: 1 })
+    for (let turns = 0; turns < 30; turns += 1) {
+      const first = await coordinator.begin()
+      const caller = new AbortController()
+      const second = ending(coordinator.begin({ signal: caller.signal }))
+      const undone = first.abort()
+      for (let turn = 0; turn < turns; turn += 1) await Promise.resolve()
+      caller.abort()
+      await Promise.all([undone, second, world.clock.pause(1)])
+      expect(coordinator.counts.running).toBe(0)
+    }
+  })
+})
+
+describe('a database that hangs', () => {
+  history('holds up phase 2 in no other', async (world) => {
+    world.mail.commitPrepared = world.hang
+    const coordinator = await world.open({ finishCallsMax: 2 })
+    await Promise.all([world.write(coordinator, 'orders', 'mail'), world.write(coordinator, 'orders', 'mail')])
+    expect(await world.timed(world.write(coordinator, 'orders', 'wallet'))).toBe(0)
+  })
+
+  history('holds up a pass of recovery once, not for each transaction', async (world) => {
+    Object.assign(world.mail, { prepared: world.hang, marker: world.hang, commitPrepared: world.hang })
+    for (let number = 1; number <= 5; number += 1) {
+      world.leaveDecision(gidOf(1, number), 'commit', ['mail'])
+      await world.leavePrepared(gidOf(2, number))
+    }
+    const coordinator = await world.open({ graceMs: 0, recoveryCallsMax: 1 })
+    expect(await world.timed(coordinator.recover())).toBe(5_000)
+    expect(world.wallet.store.prepared.size).toBe(0)
+  })
+
+  history('holds up a round of forgetting once, not for each batch', async (world) => {
+    world.mail.forget = world.hang
+    const coordinator = await world.open({ forgetBatchMax: 1 })
+    for (let count = 0; count < 5; count += 1) await world.write(coordinator, 'mail')
+    await world.write(coordinator, 'wallet')
+    await world.clock.pause(6_000)
+    expect(world.wallet.store.markers.size).toBe(0)
+  })
+})
+
+describe('recovery', () => {
+  history('sees behind more rows that stay than a page has', async (world) => {
+    for (let life = 1; life <= 9; life += 1) {
+      world.leaveDecision(gidOf(life, 0), 'abort')
+      world.leaveDecision(gidOf(life, 1), 'abort')
+      world.leaveDecision(gidOf(life, 2), 'commit', ['elsewhere'])
+    }
+    world.leaveDecision(gidOf(10, 1), 'commit')
+    const coordinator = await world.open({ graceMs: 0, decisionsPageMax: 2 })
+    expect(await coordinator.recover()).toMatchObject({ forgotten: 1 })
+  })
+
+  history('lists doubts behind any number of rows that stay', async (world) => {
+    for (let life = 1; life <= 10_000; life += 1) world.leaveDecision(gidOf(life, 0), 'abort')
+    world.leaveDecision(gidOf(0, 1), 'commit', ['wallet'])
+    expect(await (await world.open()).doubts()).toMatchObject([{ state: 'heuristic' }])
+  })
+
+  history('ends a branch in a database that answers only now and then', async (world) => {
+    await world.leavePrepared(gidOf(1, 1))
+    const coordinator = await world.open({ graceMs: 2_000 })
+    for (let pass = 0; pass < 5; pass += 1) {
+      if (pass % 2 === 0) world.wallet.store.restart()
+      else world.wallet.store.crash()
+      await coordinator.recover()
+      await world.clock.pause(1_000)
+    }
+    expect(world.wallet.store.prepared.size).toBe(0)
+  })
+
+  history('goes on when isRetired throws', async (world) => {
+    await world.leavePrepared(gidOf(1, 1))
+    const isRetired = (): boolean => {
+      throw new Error('not now')
+    }
+    expect(await (await world.open({ isRetired })).recover()).toMatchObject({ waiting: [gidOf(1, 1)] })
+  })
+})
+
+describe('a statement beside a savepoint', () => {
+  async function beside(world: World, end: () => void): Promise<unknown> {
+    const coordinator = await world.open()
+    return ending(
+      coordinator.transaction({}, async (tx) => {
+        const saved = tx.savepoint(async () => {
+          await tx.database('orders').insertMany('item', [{ id: 1 }])
+          await world.clock.pause(50)
+          end()
+        })
+        await world.clock.pause(10)
+        await tx.database('wallet').insertMany('item', [{ id: 2 }])
+        await ending(saved)
+      }),
+    )
+  }
+
+  const refuse = (): never => {
+    throw new Error('no')
+  }
+
+  function warnings(): unknown[][] {
+    const warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
+    onTestFinished(() => warn.mockRestore())
+    return warn.mock.calls
+  }
+
+  /** Undoes a savepoint whose `run` is made of an insert, and commits another row. */
+  async function undone(runOf: (insert: () => Promise<unknown>) => () => Promise<unknown>): Promise<unknown> {
+    const world = new World()
+    const play = async () =>
+      (await world.open()).transaction({}, async (tx) => {
+        const insert = (id: number) => tx.database('orders').insertMany('item', [{ id }])
+        await ending(tx.savepoint(runOf(() => insert(1).then(refuse))))
+        await insert(2)
+      })
+    await world.clock.run(play())
+    return world.orders.store.rows('item')
+  }
+
+  it('is not lost in silence when the savepoint is undone', async () => {
+    const [world, warned] = [new World(), warnings()]
+    await world.clock.run(beside(world, refuse))
+    expect(warned).toEqual([[expect.stringContaining("'wallet'"), { code: 'transaction-nested' }]])
+  })
+
+  it('is not the lazy query that run returns', async () => {
+    const warned = warnings()
+    const lazy = (insert: () => Promise<unknown>) =>
+      new Proxy(Promise.resolve(), {
+        get: (_, name) => (name === 'then' ? (yes: () => void, no: () => void) => insert().then(yes, no) : undefined),
+      })
+    expect(await undone((insert) => () => lazy(insert))).toEqual([{ id: 2 }])
+    expect(warned).toEqual([])
+  })
+
+  it('fails no transaction, since it may be of a callback of run that has lost its async context', async () => {
+    warnings()
+    const outside = new AsyncResource('outside')
+    expect(await undone((insert) => () => outside.runInAsyncScope(insert))).toEqual([{ id: 2 }])
+  })
+
+  it('commits when the savepoint is kept', async () => {
+    const world = new World()
+    expect(await world.clock.run(beside(world, () => undefined))).toBeUndefined()
+    expect(world.wallet.store.rows('item')).toEqual([{ id: 2 }])
+  })
+})
+
+it('recovery does not take home for away when the database of a branch falls silent', async () => {
+  const world = new World()
+  const gid = gidOf(1, 1)
+  const prepared = world.wallet.prepared.bind(world.wallet)
+  world.wallet.prepared = (prefix) => (prefix === gid ? world.hang() : prepared(prefix))
+  const play = async () => {
+    await world.leavePrepared(gid)
+    return (await world.open({ graceMs: 0 })).recover()
+  }
+  const { away, waiting } = await world.clock.run(play())
+  expect([Object.keys(away), waiting]).toEqual([['wallet'], [gid]])
+})
+
+it('the end of a lost decide() without prepared branches is unknown to the coordinator', async () => {
+  const world = new World()
+  const play = async () => {
+    const coordinator = await world.open({ logs: [world.ledger] })
+    const tx = await coordinator.begin({ home: 'ledger' })
+    await ending(tx.commit({ decide: () => Promise.reject(new HeadraceError('transaction-unknown')) }))
+    return coordinator.ended(tx.gid)
+  }
+  expect(await world.clock.run(play())).toBe('unknown')
+})

@@ -1,0 +1,57 @@
+/**
+ * Commits whose answer was lost: the coordinator asks home how its transaction
+ * ended, and keeps the answer for `coordinator.ended(gid)`.
+ */
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { BranchEnd, DecisionLog } from '../../databases/participant-contract.ts'
+import { parseGid, retirementGid } from './gid.ts'
+import type { PhaseTwo } from './phase-two.ts'
+
+/** Answers that are kept. */
+const answersMax = 10_000
+
+/**
+ * 'lost': another process has declared this incarnation of the coordinator over,
+ * and may have dropped the decision since. A missing decision proves nothing then.
+ */
+export type Verdict = 'commit' | 'abort' | 'lost'
+
+/**
+ * Decides 'abort' unless there is a decision, and returns what holds. Whoever
+ * inserts the decision first decides, be it the coordinator or recovery.
+ */
+export async function decideOwn(log: DecisionLog, gid: string, participants: readonly string[]): Promise<Verdict> {
+  const parts = parseGid(gid)
+  if (parts === null) throw new HeadraceError('internal', `'${gid}' is not a gid.`)
+  const decision = await log.decideAbort(gid, participants)
+  if (decision.verdict === 'commit') return 'commit'
+  // Asked after the decision: an incarnation is declared over before any of its decisions is dropped.
+  return (await log.decision(retirementGid(parts))) === null ? 'abort' : 'lost'
+}
+
+export class LostCommits {
+  readonly #phaseTwo: PhaseTwo
+  readonly #answers = new Map<string, Promise<BranchEnd | 'unknown'>>()
+
+  constructor(phaseTwo: PhaseTwo) {
+    this.#phaseTwo = phaseTwo
+  }
+
+  /** Asks by `ask`, and keeps its answer. The transaction counts as unfinished until then. */
+  start(gid: string, ask: () => Promise<BranchEnd | 'unknown'>): Promise<BranchEnd | 'unknown'> {
+    const answer = this.#phaseTwo.keep(ask())
+    const [oldest] = this.#answers.keys()
+    if (this.#answers.size >= answersMax && oldest !== undefined) this.#answers.delete(oldest)
+    this.#answers.set(gid, answer)
+    return answer
+  }
+
+  /** How a transaction ended that was 'transaction-unknown'; waits until it is known. 'unknown': this process cannot find out any more. */
+  end(gid: string): Promise<BranchEnd | 'unknown'> {
+    const answer = this.#answers.get(gid)
+    if (answer !== undefined) return answer
+    return Promise.reject(
+      new HeadraceError('option-invalid', `'${gid}' is not a transaction of this coordinator whose result was unknown.`),
+    )
+  }
+}

@@ -1,0 +1,66 @@
+/** What the answer of a service means: its JSON, a refusal, or a failure after which the call may have been done. */
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { jsonDepth } from '../../std/json/json-limits.ts'
+
+export interface HttpAnswer {
+  readonly status: number
+  /** The JSON of the answer; null when it was empty. */
+  readonly body: unknown
+}
+
+const answerDepthMax = 32
+/** Statuses of failures that may pass. */
+const passing: ReadonlySet<number> = new Set([408, 425, 429])
+
+type AnswerHeaders = Readonly<Record<string, string | readonly string[] | undefined>>
+
+export function answerOf(url: URL, status: number, headers: AnswerHeaders, text: string): HttpAnswer {
+  if (status >= 300 && status < 400)
+    throw new HeadraceError(
+      'service-answer',
+      `${url.origin} redirects (${status}), and redirects are refused. Specify the final address.`,
+      {
+        details: { status },
+      },
+    )
+  if (status >= 500 || passing.has(status)) {
+    const retryAfterMs = retryAfterOf(headers['retry-after'])
+    throw new HeadraceError('service-failed', `${url.origin} responded with ${status}. The call may have taken effect.`, {
+      details: { status },
+      ...(retryAfterMs === null ? {} : { retryAfterMs }),
+    })
+  }
+  const body = text === '' ? null : parse(url, headers, text, status)
+  if (status < 300) return { status, body }
+  const code = typeof body === 'object' && body !== null && 'code' in body && typeof body.code === 'string' ? body.code : undefined
+  throw new HeadraceError('service-refused', `${url.origin} refused: ${status}${code === undefined ? '' : ` ${code.slice(0, 64)}`}.`, {
+    details: { status, ...(code === undefined ? {} : { code }) },
+  })
+}
+
+function parse(url: URL, headers: AnswerHeaders, text: string, status: number): unknown {
+  const type = String(headers['content-type'] ?? '')
+  const encoding = headers['content-encoding'] ?? 'identity'
+  // What a refusal says is for people; that it is one is enough.
+  const refused = status >= 400
+  if (encoding !== 'identity' || !/^application\/([a-z.-]+\+)?json\b/i.test(type)) {
+    if (refused) return null
+    throw new HeadraceError('service-answer', `The response from ${url.origin} is not plain JSON: ${type.slice(0, 80) || 'no type'}.`)
+  }
+  try {
+    const body = JSON.parse(text) as unknown
+    if (jsonDepth(body, answerDepthMax) <= answerDepthMax) return body
+  } catch (error) {
+    if (refused) return null
+    throw new HeadraceError('service-answer', `The response from ${url.origin} is not JSON.`, { cause: error })
+  }
+  if (refused) return null
+  throw new HeadraceError('service-answer', `The response from ${url.origin} is nested deeper than ${answerDepthMax}.`)
+}
+
+/** RFC 9110, section 10.2.3: seconds or a date. */
+function retryAfterOf(value: string | readonly string[] | undefined): number | null {
+  if (typeof value !== 'string') return null
+  const seconds = /^\d{1,9}$/.test(value) ? Number(value) * 1_000 : Date.parse(value) - Date.now()
+  return Number.isFinite(seconds) ? Math.max(0, seconds) : null
+}

@@ -1,0 +1,183 @@
+/** Real nodes under a little load, and a real Prometheus with the rules of docs/alerts.yml, whose clock runs faster. */
+import { randomUUID } from 'node:crypto'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import pg from 'pg'
+import { expect } from 'vitest'
+import { pause } from '../../src/std/async/backoff.ts'
+import { freePort, type Server, startPostgres, startPrometheus } from '../../src/dev-servers/test-support/servers.ts'
+import { headrace, type Node, startNode } from '../cli/headrace.ts'
+import { partsOf } from '../process/processes.ts'
+import { root } from '../structure/tree.ts'
+import { afterTest, temporaryFolder } from '../support/apps.ts'
+
+const app = fileURLToPath(new URL('app.mjs', import.meta.url))
+
+/** Durations, and ages above a second that metrics are compared with. */
+const rules = (times: number): string =>
+  readFileSync(join(root, 'docs/alerts.yml'), 'utf8')
+    .replace(/\b(\d+)s\b/g, (_, seconds) => `${(Number(seconds) * 1_000) / times}ms`)
+    .replace(/(_seconds\b[^>]*> )([2-9]|\d\d+)\b/g, (_, before, seconds) => `${before}${Number(seconds) / times}`)
+
+export interface Setting {
+  /** So many nodes on PostgreSQL. Default: one, on SQLite. */
+  readonly nodes?: number
+  readonly dataDir?: string
+  readonly flags?: readonly string[]
+  readonly hasEvents?: boolean
+  /** How many times as fast the clock of Prometheus runs. Default: 5, which leaves no time for a restart. */
+  readonly times?: number
+}
+
+export interface Member {
+  readonly name: string
+  readonly operationsPort: number
+  /** While this file is there, the app throws when it is read. */
+  readonly brokenBy: string
+  node: Node
+}
+
+export function processesOf({ node }: Member): number[] {
+  const pid = node.child.pid as number
+  return [pid, ...partsOf(pid, 'owner'), ...partsOf(pid, 'reader')]
+}
+
+export class Stage {
+  readonly members: Member[] = []
+  readonly folder = temporaryFolder()
+  readonly eventsFile = join(this.folder, 'events.sqlite')
+  postgres: Server | null = null
+  readonly #setting: Setting
+  readonly #times: number
+  #prometheus = ''
+
+  private constructor(setting: Setting) {
+    this.#setting = setting
+    this.#times = setting.times ?? 5
+  }
+
+  scaledMs(seconds: number): number {
+    return (seconds * 1_000) / this.#times
+  }
+
+  /** Resolves when Prometheus knows all nodes. The first of them is the owner. */
+  static async open(setting: Setting): Promise<Stage> {
+    const stage = new Stage(setting)
+    const { members, folder } = stage
+    const ports = await Promise.all(Array.from({ length: setting.nodes ?? 1 }, () => freePort()))
+    const targets = ports.map((port) => `127.0.0.1:${port}`)
+    if (setting.nodes !== undefined) await stage.#startPostgres()
+    for (const [place, operationsPort] of ports.entries()) {
+      const member = { name: `node-${place + 1}`, operationsPort, brokenBy: join(folder, `broken-${place}`) }
+      members.push({ ...member, node: await stage.#startNode(member) })
+    }
+    const scrapeMs = stage.scaledMs(15)
+    const prometheus = await startPrometheus({ rules: rules(stage.#times), targets, scrapeMs, scrapeTimeoutMs: scrapeMs })
+    afterTest(() => prometheus.stop())
+    stage.#prometheus = prometheus.url
+    await expect.poll(() => stage.#ask('headrace:node'), { timeout: 60_000 }).toHaveLength(members.length)
+    stage.keepSending('counter.add', { name: 'hot' }, 250)
+    return stage
+  }
+
+  get first(): Member {
+    return this.members[0] as Member
+  }
+
+  get last(): Member {
+    return this.members.at(-1) as Member
+  }
+
+  async #startPostgres(): Promise<void> {
+    const postgres = await startPostgres({ maxConnections: 40 })
+    afterTest(() => postgres.stop())
+    this.postgres = postgres
+    // Not a superuser: those have connections of their own, and see more.
+    await (await this.session('postgres')).query('create role app login; alter database postgres owner to app')
+    expect(await headrace(['migrate', app], { environment: { COUNTERS_URL: this.#urlOf('app') } })).toMatchObject({ code: 0 })
+  }
+
+  #urlOf(role: string): string {
+    return (this.postgres as Server).url.replace('//postgres@', `//${role}@`)
+  }
+
+  async session(role = 'app'): Promise<pg.Client> {
+    const client = new pg.Client(this.#urlOf(role)).on('error', () => {})
+    await client.connect()
+    afterTest(() => client.end())
+    return client
+  }
+
+  async #startNode({ name, operationsPort, brokenBy }: Omit<Member, 'node'>): Promise<Node> {
+    const { dataDir = join(this.folder, 'data'), flags = [], hasEvents } = this.#setting
+    const environment = {
+      HEADRACE_NODE_NAME: name,
+      BROKEN_BY: brokenBy,
+      ...(this.postgres === null ? {} : { COUNTERS_URL: this.#urlOf('app') }),
+      ...(hasEvents ? { EVENTS_FILE: this.eventsFile } : {}),
+    }
+    const node = await startNode(app, dataDir, ['--operations-port', String(operationsPort), ...flags], { environment, timeoutMs: 600_000 })
+    afterTest(() => node.stop('SIGKILL'))
+    return node
+  }
+
+  /** Starts a node again that has ended, on its port for operators. */
+  async restart(member: Member, name = member.name): Promise<void> {
+    member.node = await this.#startNode({ ...member, name })
+  }
+
+  /** Through the first node. Nobody looks at the answer. */
+  async send(command: string, input: unknown, tenant = 'modest'): Promise<void> {
+    const headers = { 'content-type': 'application/json', 'idempotency-key': randomUUID(), 'x-tenant': tenant, 'prefer': 'wait=1' }
+    const options = { method: 'POST', headers, body: JSON.stringify(input), signal: AbortSignal.timeout(3_000) }
+    await fetch(`${this.first.node.url}/commands/${command}`, options)
+      .then((answer) => answer.text())
+      .catch(() => undefined)
+  }
+
+  /** Returns what ends it. */
+  keepSending(command: string, input: unknown, pauseMs: number, tenant?: string): () => Promise<void> {
+    let goes = true
+    const sending = (async () => {
+      for (; goes; await pause(pauseMs)) await this.send(command, input, tenant)
+    })()
+    const end = (): Promise<void> => {
+      goes = false
+      return sending
+    }
+    afterTest(end)
+    return end
+  }
+
+  async #get<Data>(path: string): Promise<Data> {
+    return ((await (await fetch(`${this.#prometheus}/api/v1/${path}`)).json()) as { data: Data }).data
+  }
+
+  async #ask(query: string) {
+    type Series = { metric: Record<string, string>; values?: [number, string][] }
+    return (await this.#get<{ result: Series[] }>(`query?query=${encodeURIComponent(query)}`)).result
+  }
+
+  /** The summaries of the alerts that fire, each after its name. */
+  async firing(): Promise<string[]> {
+    type Alert = { state: string; labels: Record<string, string>; annotations: Record<string, string> }
+    const { alerts } = await this.#get<{ alerts: Alert[] }>('alerts')
+    return alerts.flatMap(({ state, labels, annotations }) =>
+      state === 'firing' ? `${labels['alertname']}: ${annotations['summary']}` : [],
+    )
+  }
+
+  /** The name of an alert for each time that one has begun to fire. */
+  async rung(): Promise<string[]> {
+    // An alert that has ended and begins anew has another time of its beginning.
+    const begun = await this.#ask('ALERTS_FOR_STATE[1h]')
+    return (await this.#ask('ALERTS{alertstate="firing"}[1h]')).flatMap(
+      ({ metric: { __name__, alertstate: _, ...labels }, values = [] }) => {
+        const its = begun.find(({ metric }) => Object.entries(labels).every(([name, value]) => metric[name] === value))
+        const beginnings = new Map(its?.values)
+        return [...new Set(values.map(([at]) => beginnings.get(at)))].map(() => labels['alertname'] as string)
+      },
+    )
+  }
+}

@@ -1,0 +1,116 @@
+/** What may happen to the nodes on one home while callers write and read through all of them. */
+import { once } from 'node:events'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { because } from '../crash/disk.ts'
+import { partsOf } from '../process/processes.ts'
+import { sampled } from '../support/sample.ts'
+import { newVirtualHost } from '../support/shared-servers.ts'
+import { Group, type GroupOptions } from './group.ts'
+
+const missing = serverMissing('postgres')
+const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
+
+async function group(options: GroupOptions = {}): Promise<Group> {
+  const made = await Group.start(options)
+  onTestFinished(() => made.stop())
+  return made
+}
+
+type Fault = (of: Group) => Promise<unknown>
+
+/** Each is done to the owner of home. */
+const wrongs = {
+  'the process that applies commands is killed': async (of) => {
+    const owner = await of.owner()
+    for (const pid of partsOf(owner.node.child.pid as number, 'owner')) process.kill(pid, 'SIGKILL')
+    await pause(1_500)
+  },
+  'the whole node is killed': async (of) => {
+    const owner = await of.owner()
+    const ended = owner.node.ended
+    for (const pid of of.processesOf(owner)) process.kill(pid, 'SIGKILL')
+    await ended
+    await expect.poll(async () => (await of.owner()).name).not.toBe(owner.name)
+    await of.restart(owner)
+  },
+  'the node is stopped for longer than others wait, and goes on': async (of) => {
+    const owner = await of.owner()
+    const processes = of.processesOf(owner)
+    for (const pid of processes) process.kill(pid, 'SIGSTOP')
+    await pause(5_000)
+    for (const pid of processes) process.kill(pid, 'SIGCONT')
+    await pause(1_000)
+  },
+  'the node is cut off from home': async (of) => {
+    const owner = await of.owner()
+    owner.home.cut()
+    await pause(4_000)
+    owner.home.heal()
+    await pause(1_000)
+  },
+  'nothing of the node reaches home, though its connections stand': async (of) => {
+    const owner = await of.owner()
+    owner.home.hold()
+    await pause(4_000)
+    owner.home.heal()
+    await pause(1_000)
+  },
+  'the server of home is killed': async (of) => {
+    await of.server.kill()
+    await of.server.restart()
+    await pause(1_000)
+  },
+  'the server of home and the node are killed': async (of) => {
+    const owner = await of.owner()
+    const ended = owner.node.ended
+    await of.server.kill()
+    for (const pid of of.processesOf(owner)) process.kill(pid, 'SIGKILL')
+    await ended
+    await of.server.restart()
+    await of.restart(owner)
+  },
+  'the node ends in order': async (of) => {
+    const owner = await of.owner()
+    owner.node.child.kill('SIGTERM')
+    await once(owner.node.child, 'exit')
+    await of.restart(owner)
+  },
+} satisfies Record<string, Fault>
+
+const inSequence: readonly (keyof typeof wrongs)[] = [
+  'the whole node is killed',
+  'the node is stopped for longer than others wait, and goes on',
+  'the node is cut off from home',
+]
+
+/** Each fault with and without a queue, except for the faults that the fixed case causes. */
+const otherCases = (Object.keys(wrongs) as (keyof typeof wrongs)[]).flatMap((what) =>
+  (inSequence.includes(what) ? [true] : [false, true]).map((hasQueue) => ({ what, hasQueue })),
+)
+
+describe.skipIf(missing !== null)(
+  `three nodes lose and double nothing, and show nothing old, when${because(missing)}`,
+  { timeout: 300_000 },
+  () => {
+    it('one owner is killed, the next is frozen, and the next is cut off from home', async () => {
+      const nodes = await group()
+      const written = await nodes.write(async () => {
+        for (const what of inSequence) await wrongs[what](nodes)
+      })
+      expect(await nodes.faults(written)).toEqual([])
+    })
+
+    for (const { what, hasQueue } of sampled(otherCases, 1)) {
+      const noBroker = hasQueue ? serverMissing('rabbitmq') : null
+      it.skipIf(noBroker !== null)(
+        `${hasQueue ? 'their commands come through RabbitMQ, and ' : ''}${what}${because(noBroker)}`,
+        async () => {
+          const nodes = await group(hasQueue ? { queue: await newVirtualHost() } : {})
+          const written = await nodes.write(() => wrongs[what](nodes))
+          expect(await nodes.faults(written)).toEqual([])
+        },
+      )
+    }
+  },
+)

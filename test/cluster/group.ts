@@ -1,0 +1,215 @@
+/**
+ * Several nodes on one PostgreSQL, callers that write and read through all of
+ * them while something goes wrong, and what must hold in the end:
+ *
+ * - every answered command is there, once, and its answer tells its place;
+ * - no query ever showed less than an outcome had told before it was asked.
+ */
+import { fileURLToPath } from 'node:url'
+import pg from 'pg'
+import { askAdmin } from '../../src/admin/request.ts'
+import type { NodeStatus } from '../../src/link/contract.ts'
+import { createRandom } from '../../src/std/random.ts'
+import { testSeed } from '../../src/testing/seed.ts'
+import { startPostgres, type Server } from '../../src/dev-servers/test-support/servers.ts'
+import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
+import { headrace, type Node, startNode } from '../cli/headrace.ts'
+import { partsOf } from '../process/processes.ts'
+import { temporaryFolder } from '../support/apps.ts'
+
+const app = fileURLToPath(new URL('app.mjs', import.meta.url))
+
+export interface GroupOptions {
+  /** What each node finds in its environment; there are as many nodes. */
+  readonly environments?: readonly Readonly<Record<string, string>>[]
+  /** The queue that commands go through. */
+  readonly queue?: string
+  /** The build that the nodes run. */
+  readonly main?: string
+}
+
+/** A node, and its way to home, which can be cut. */
+export interface GroupNode {
+  readonly name: string
+  readonly environment: Readonly<Record<string, string>>
+  readonly home: TcpProxy
+  node: Node
+}
+
+export interface Written {
+  /** Answers by id. */
+  readonly answers: ReadonlyMap<string, number>
+  /** Queries that showed less than was known. */
+  readonly old: readonly string[]
+  /** The longest time from the first try of a command to its answer, in milliseconds. */
+  readonly worstMs: number
+  /** Tries that were refused, or had no answer. */
+  readonly failures: readonly string[]
+}
+
+/** After this many answers, the callers change between table commands only and a mix of commands. */
+const phaseAnswers = 25
+
+const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
+
+export class Group {
+  readonly server: Server
+  readonly members: GroupNode[] = []
+  readonly #options: GroupOptions
+
+  private constructor(server: Server, options: GroupOptions) {
+    this.server = server
+    this.#options = options
+  }
+
+  static async start(options: GroupOptions = {}): Promise<Group> {
+    const server = await startPostgres()
+    const group = new Group(server, options)
+    const migrated = await headrace(['migrate', app], { environment: { COUNTERS_URL: server.url } })
+    if (migrated.code !== 0) throw new Error(migrated.stdout + migrated.stderr)
+    for (const [place, environment] of (options.environments ?? [{}, {}, {}]).entries()) await group.join(`node-${place + 1}`, environment)
+    return group
+  }
+
+  async join(name: string, environment: GroupNode['environment'] = {}): Promise<GroupNode> {
+    const home = await TcpProxy.to(this.server.port)
+    const member = { name, environment, home, node: await this.#startNode({ name, environment, home }) }
+    this.members.push(member)
+    return member
+  }
+
+  #startNode({ name, environment, home }: Omit<GroupNode, 'node'>, port?: string): Promise<Node> {
+    const { queue, main } = this.#options
+    const url = this.server.url.replace(`:${this.server.port}/`, `:${home.port}/`)
+    const args = [...(port === undefined ? [] : ['--port', port]), ...(queue === undefined ? [] : ['--queue', queue])]
+    return startNode(app, temporaryFolder(), args, {
+      environment: { ...environment, COUNTERS_URL: url, HEADRACE_NODE_NAME: name },
+      ...(main === undefined ? {} : { main }),
+    })
+  }
+
+  /** Starts a node again that has ended, under its name and port. */
+  async restart(member: GroupNode): Promise<void> {
+    member.node = await this.#startNode(member, new URL(member.node.url).port)
+  }
+
+  async nodes(): Promise<NodeStatus[]> {
+    for (const { node } of this.members) {
+      const answer = await askAdmin(`${node.url}/admin/nodes`, { signal: AbortSignal.timeout(1_000) }).catch(() => null)
+      if (answer?.ok === true) return ((await answer.json()) as { nodes: NodeStatus[] }).nodes
+    }
+    return []
+  }
+
+  /** Lets a node drain, or take requests again, whichever node hears of it. */
+  async drain(name: string, draining: boolean): Promise<void> {
+    const path = `/admin/nodes/${name}/${draining ? 'drain' : 'resume'}`
+    for (;;) {
+      for (const { node } of this.members) {
+        const answer = await askAdmin(node.url + path, { method: 'POST', signal: AbortSignal.timeout(2_000) }).catch(() => null)
+        if (answer?.ok === true) return
+      }
+      await pause(20)
+    }
+  }
+
+  /** The node that owns home, as soon as there is one that lives. */
+  async owner(): Promise<GroupNode> {
+    for (;;) {
+      const owner = (await this.nodes()).find((each) => each.owner && each.state !== 'gone')
+      const member = this.members.find(({ name }) => name === owner?.name)
+      if (member !== undefined) return member
+      await pause(20)
+    }
+  }
+
+  /** The processes of a node: that which speaks HTTP, the owner's, the reader's. */
+  processesOf({ node }: GroupNode): number[] {
+    const pid = node.child.pid as number
+    return [pid, ...partsOf(pid, 'owner'), ...partsOf(pid, 'reader')]
+  }
+
+  /** Writes and reads through all nodes until `wrong` has ended, and a hundred answers longer. */
+  async write(wrong: () => Promise<unknown>, { callers = 12, keys = 3 } = {}): Promise<Written> {
+    const answers = new Map<string, number>()
+    const known = new Map<string, number>()
+    const old: string[] = []
+    const failures: string[] = []
+    const random = createRandom(testSeed)
+    let worstMs = 0
+    let going = true
+    const ask = async (path: string, options: RequestInit = {}): Promise<unknown> => {
+      for (;;) {
+        const { node, name } = random.pick(this.members)
+        try {
+          const answer = await fetch(`${node.url}${path}`, { ...options, signal: AbortSignal.timeout(20_000) })
+          if (answer.status === 200) return await answer.json()
+          failures.push(`${name}: ${answer.status} ${await answer.text()}`)
+        } catch (error) {
+          failures.push(`${name}: ${String((error as Error).cause ?? error)}`)
+        }
+        await pause(20)
+      }
+    }
+    const caller = async (place: number): Promise<void> => {
+      for (let turn = 0; going; turn++) {
+        const name = `key-${(place + turn) % keys}`
+        const id = `${place}-${turn}`
+        // Half of the time all callers use tables, because only then do the writes of a batch go with its commit.
+        const usesTables = Math.floor(answers.size / phaseAnswers) % 2 === 0 || random.chance(0.25)
+        const startedAt = performance.now()
+        const { result } = (await ask(`/commands/counter.${usesTables ? 'bump' : 'add'}`, {
+          method: 'POST',
+          headers: { 'content-type': 'application/json', 'idempotency-key': id },
+          body: JSON.stringify({ name }),
+        })) as { result: number }
+        worstMs = Math.max(worstMs, performance.now() - startedAt)
+        answers.set(id, result)
+        known.set(name, Math.max(result, known.get(name) ?? 0))
+        const least = known.get(name) as number
+        const seen = (await ask(`/queries/counter.count?name=${name}`)) as number
+        if (seen < least) old.push(`${name}: ${seen} after ${least}`)
+      }
+    }
+    const running = Array.from({ length: callers }, (_, place) => caller(place))
+    try {
+      const more = async (): Promise<void> => {
+        for (const least = answers.size + 100; answers.size < least; ) await pause(20)
+      }
+      await more()
+      await wrong()
+      await more()
+    } finally {
+      going = false
+    }
+    await Promise.all(running)
+    return { answers, old, worstMs, failures }
+  }
+
+  /** What is wrong with the database after these answers; empty when it adds up. */
+  async faults({ answers, old }: Written): Promise<string[]> {
+    const client = new pg.Client(this.server.url)
+    await client.connect()
+    const { rows } = await client.query<{ id: string; name: string; n: string; position: string }>('select * from step order by position')
+    const { rows: counters } = await client.query<{ name: string; n: string }>('select * from counter')
+    await client.end()
+    const faults = [...old]
+    const last = new Map<string, number>()
+    const steps = new Map(rows.map(({ id, n }) => [id, Number(n)]))
+    for (const { id, name, n } of rows) {
+      const expected = (last.get(name) ?? 0) + 1
+      if (Number(n) !== expected) faults.push(`step ${id} of ${name} is number ${n} in the place of ${expected}`)
+      last.set(name, Number(n))
+    }
+    for (const { name, n } of counters) if (Number(n) !== last.get(name)) faults.push(`${name} is ${n} after ${last.get(name)} steps`)
+    for (const [id, n] of answers) if (steps.get(id) !== n) faults.push(`${id} was answered with ${n}, and is ${steps.get(id)}`)
+    return faults
+  }
+
+  async stop(): Promise<void> {
+    for (const { home } of this.members) home.heal()
+    await Promise.all(this.members.map(({ node }) => node.stop('SIGKILL')))
+    await Promise.all(this.members.map(({ home }) => home.close()))
+    await this.server.stop()
+  }
+}

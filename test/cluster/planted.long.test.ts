@@ -1,0 +1,35 @@
+/** The checks of these tests find the faults that they are for: each is planted into a copy of the build. */
+import { describe, expect, it, onTestFinished } from 'vitest'
+import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { because } from '../crash/disk.ts'
+import { sampled } from '../support/sample.ts'
+import { type FaultName, planted } from '../crash/planted.ts'
+import { bundledMain } from '../support/planted-build.ts'
+import { Group } from './group.ts'
+
+const missing = serverMissing('postgres')
+
+interface Fault {
+  readonly fault: FaultName
+  readonly finding: RegExp
+}
+
+const faults: readonly Fault[] = [
+  {
+    fault: 'a node answers from its cache without asking what is old',
+    finding: /^key-\d: \d+ after \d+$/,
+  },
+  {
+    fault: 'a batch does not tell other nodes what it made old',
+    finding: /^key-\d: \d+ after \d+$/,
+  },
+]
+
+describe.skipIf(missing !== null)(`what is wrong with nodes on one home is seen when${because(missing)}`, { timeout: 120_000 }, () => {
+  it.each(sampled(faults, 1))('$fault', async ({ fault, finding }) => {
+    const nodes = await Group.start({ main: bundledMain(planted(fault, onTestFinished)) })
+    onTestFinished(() => nodes.stop())
+    const found = await nodes.faults(await nodes.write(async () => {}))
+    expect(found).toContainEqual(expect.stringMatching(finding))
+  })
+})

@@ -1,0 +1,52 @@
+/** Nodes whose owners die at named places again and again, while home goes from one to the next. */
+import { expect, it, onTestFinished } from 'vitest'
+import { ownerCrashPointNames } from '../../src/std/crash-point.ts'
+import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { because } from '../crash/disk.ts'
+import { sampled } from '../support/sample.ts'
+import { Group } from './group.ts'
+
+const missing = serverMissing('postgres')
+
+/** Of a batch: each twentieth batch of an owner is its last. */
+const batchPoints = ['apply.before-load', 'apply.before-commit', 'commit.before-decision', 'commit.after-decision', 'acknowledge.before']
+const points = [...batchPoints.map((name) => `${name}:20`), ...ownerCrashPointNames.map((name) => `${name}:2`)]
+/** Each point occurs once on each of the two nodes. The offset pairs most points of a batch with a point of a handover. */
+const pairs = points.map((first, index) => [first, points[(index + batchPoints.length) % points.length] as string] as const)
+
+it.skipIf(missing !== null).each(sampled(pairs, 1))(
+  `two nodes that die at %s and %s lose and double nothing${because(missing)}`,
+  { timeout: 180_000 },
+  async (...deaths) => {
+    const nodes = await Group.start({ environments: [...deaths.map((point) => ({ HEADRACE_CRASH_POINT: point })), {}] })
+    onTestFinished(() => nodes.stop())
+    const written = await nodes.write(async () => {
+      for (let changes = 0; changes < 6; changes++) {
+        const { name } = await nodes.owner()
+        // Home may have another owner before it hears of this.
+        await nodes.drain(name, true)
+        await expect.poll(async () => (await nodes.owner()).name, { timeout: 20_000 }).not.toBe(name)
+        await nodes.drain(name, false)
+      }
+    })
+    expect(await nodes.faults(written)).toEqual([])
+  },
+)
+
+it.skipIf(missing !== null)(
+  `a node that dies while it hands home over owns it no longer than it takes to start anew${because(missing)}`,
+  { timeout: 60_000 },
+  async () => {
+    const nodes = await Group.start({ environments: [{ HEADRACE_CRASH_POINT: 'leave.before-commit:2' }, {}] })
+    onTestFinished(() => nodes.stop())
+    for (const [name, next] of [
+      ['node-1', 'node-2'],
+      ['node-2', 'node-1'],
+      ['node-1', 'node-2'],
+    ] as const) {
+      await nodes.drain(name, true)
+      await expect.poll(async () => (await nodes.owner()).name, { timeout: 20_000 }).toBe(next)
+      await nodes.drain(name, false)
+    }
+  },
+)

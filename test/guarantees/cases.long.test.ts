@@ -1,0 +1,59 @@
+/** Collects the files of `cases.ts` without running them, and checks that no case is missing, sampled or skipped. */
+import { execFile } from 'node:child_process'
+import { readFileSync } from 'node:fs'
+import path from 'node:path'
+import { promisify } from 'node:util'
+import { expect, test } from 'vitest'
+import { programMissing, serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { kafkaArtifacts } from '../../src/dev-servers/kafka.ts'
+import { nodeForKafka } from '../../src/dev-servers/test-support/kafka-node.ts'
+import { javaMissing } from '../../src/dev-servers/maven.ts'
+import { rocketmqArtifacts, rocketmqMissing } from '../../src/dev-servers/test-support/rocketmq.ts'
+import { whyNoPowerCut, whyNoSmallDisk, whyNoStrace } from '../crash/disk.ts'
+import { root } from '../structure/tree.ts'
+import { temporaryFolder } from '../support/apps.ts'
+import { brokerSkipped } from '../support/java-brokers.ts'
+import { type FixedCase, fixedCases, type Requirement } from './cases.ts'
+
+const kafkaSkipped = await brokerSkipped(javaMissing(kafkaArtifacts) ?? programMissing('kcat'), kafkaArtifacts)
+/** The tests of Kafka run on the Node.js that `npm run test:kafka` uses. */
+const kafkaNode = kafkaSkipped === '' ? nodeForKafka() : null
+
+const isMet: Readonly<Record<Requirement, boolean>> = {
+  'postgres': serverMissing('postgres') === null,
+  'mariadb': serverMissing('mariadb') === null,
+  'rabbitmq': serverMissing('rabbitmq') === null,
+  'kafka': kafkaNode !== null,
+  'rocketmq': (await brokerSkipped(rocketmqMissing(), rocketmqArtifacts)) === '',
+  'small disk': whyNoSmallDisk() === null,
+  'power cut': whyNoPowerCut() === null,
+  'strace': whyNoStrace() === null,
+}
+
+/** Returns the cases that a run without sampled cases would not execute. `vitest list` omits skipped tests. */
+async function notCollected(node: string, cases: readonly FixedCase[]): Promise<FixedCase[]> {
+  const list = path.join(temporaryFolder(), 'list.json')
+  const files = new Set(cases.map(({ file }) => file))
+  await promisify(execFile)(node, ['node_modules/vitest/vitest.mjs', 'list', ...files, '--maxWorkers=1', `--json=${list}`], {
+    cwd: root,
+    env: { ...process.env, HEADRACE_CASES: 'fixed' },
+  })
+  const collected = JSON.parse(readFileSync(list, 'utf8')) as readonly FixedCase[]
+  return cases.filter(({ file, name }) => !collected.some((each) => each.file === path.join(root, file) && each.name === name))
+}
+
+const runnable = Object.values(fixedCases)
+  .flat()
+  .filter(({ needs = [] }) => needs.every((need) => isMet[need]))
+const onKafka = runnable.filter(({ needs }) => needs?.includes('kafka'))
+
+test('the fixed case of each promise runs on every commit, where its servers are installed', async () => {
+  const others = runnable.filter((each) => !onKafka.includes(each))
+  expect(await notCollected(process.execPath, others)).toEqual([])
+})
+
+const noKafka = kafkaNode === null ? kafkaSkipped || ' (skipped: the Kafka client needs Node.js 22)' : ''
+
+test.skipIf(kafkaNode === null)(`the fixed case on Kafka runs on every commit${noKafka}`, async () => {
+  expect(await notCollected(kafkaNode as string, onKafka)).toEqual([])
+})

@@ -1,0 +1,221 @@
+/**
+ * Two servers that differ in the short way alone, and what a client sees of each.
+ *
+ * Their app answers with all that it was given, and only when the visit says so: each
+ * side meets the same moments, and a visit takes a millisecond. With a real app the
+ * ways are tried by `all.long.test.ts`.
+ */
+import { once } from 'node:events'
+import { connect, type Socket } from 'node:net'
+import { setImmediate, setTimeout } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
+import type { Served } from '../../../src/edge/contract.ts'
+import { type ServeOptions, serve, serveShort } from '../../../src/edge/server/serve.ts'
+import type { AppDescription, Caller, CommandMessage, Link } from '../../../src/link/contract.ts'
+import { HeadraceError } from '../../../src/std/errors/errors.ts'
+import { afterTest } from '../../support/apps.ts'
+import { memoryLog } from '../memory-log.ts'
+import { commands, type Visit } from './requests.ts'
+
+export interface Seen {
+  readonly answers: string
+  readonly closed: boolean
+  /** What the app was given, and what the log has. */
+  readonly inside: readonly string[]
+  /** What the visit has added to the metrics: a bulk request that stays open is among them. */
+  readonly counted: Readonly<Record<string, number>>
+}
+
+function answer(message: CommandMessage, caller: Caller): void {
+  const { command } = message
+  const body = JSON.stringify({ message, more: command === 'order.long' ? 'ä'.repeat(9_000) : '' })
+  const rateLimit = { policy: 'order/key', commands: 1, seconds: 1 }
+  if (command === 'order.limited') caller.refused(new HeadraceError('rate-limited', undefined, { details: { of: 'key', rateLimit } }))
+  else if (command === 'order.stop') caller.refused(new HeadraceError('stopping'))
+  else if (command === 'order.defect') caller.refused(new HeadraceError('internal'))
+  else caller.settled({ status: command === 'order.fail' ? 'failed' : 'committed', body })
+}
+
+class Side {
+  /** Requests that Node has read. */
+  readByNode = 0
+  #port = 0
+  /** The server's end of the last connection. */
+  #accepted: Socket | undefined
+  #figures = async (): Promise<string> => '[]'
+  readonly #memory = memoryLog()
+  readonly #given: string[] = []
+  readonly #held: (() => void)[] = []
+
+  async open(open: typeof serve, options: ServeOptions, identifies: boolean): Promise<this> {
+    const nothing = async (): Promise<void> => {}
+    const served: Served = {
+      link: this.#link(identifies),
+      apart: false,
+      limits: { jsonDepthMax: 32, stopTimeoutMs: 100 },
+      ...{ load: nothing, start: nothing, stop: nothing, release: nothing, listens: () => {} },
+      counts: (figures) => {
+        this.#figures = figures
+      },
+    }
+    const server = await open(served, { port: 0, logger: this.#memory.log, ...options })
+    afterTest(() => server.close())
+    this.#port = Number(new URL(server.url).port)
+    server.fastify.server.on('request', () => this.readByNode++)
+    server.fastify.server.on('connection', (socket: Socket) => {
+      this.#accepted = socket
+    })
+    return this
+  }
+
+  #link(identifies: boolean): Link {
+    const held = (): Promise<void> => new Promise((resolve) => this.#held.push(resolve))
+    const link: Partial<Link> = {
+      identity: identifies ? { headers: ['authorization', 'cookie'], keepMs: 0 } : null,
+      describe: async () => ({ commands }) as unknown as AppDescription,
+      identify: async (headers) => {
+        if (headers['authorization'] === 'slow') await held()
+        if (headers['authorization'] === 'stranger') throw new HeadraceError('caller-unknown')
+        return { tenant: 'default', caller: JSON.stringify(headers) }
+      },
+      take: (message, caller) => {
+        this.#given.push(JSON.stringify(message))
+        let isKept = false
+        if (message.command === 'order.invalid') caller.refused(new HeadraceError('input-invalid', `No ${message.input}`))
+        else this.#held.push(() => (isKept ? caller.kept() : answer(message, caller)))
+        return {
+          keep: () => {
+            isKept = true
+          },
+        }
+      },
+      ask: async (message) => {
+        this.#given.push(JSON.stringify(message))
+        await held()
+        if (message.query === 'stock.broken') throw new Error('broken')
+        return JSON.stringify(message)
+      },
+    }
+    return link as Link
+  }
+
+  async #metrics(): Promise<(readonly [string, number])[]> {
+    const all = JSON.parse(await this.#figures()) as { name: string; values: { value: number }[] }[]
+    // Times differ.
+    return all.filter(({ name }) => name !== 'headrace_http_failing_seconds').map(({ name, values }) => [name, values[0]?.value ?? 0])
+  }
+
+  /** `pauseMs` is given to the network after each step. With `byStream` Node reads through the stream of the socket. */
+  async visit({ steps, end }: Visit, pauseMs: number, byStream = false): Promise<Seen> {
+    const client = connect({ port: this.#port, host: '127.0.0.1', allowHalfOpen: true, noDelay: true }).setEncoding('latin1')
+    let text = ''
+    let closed = false
+    const close = (): void => {
+      closed = true
+    }
+    client.on('end', close).on('error', close)
+    client.on('data', (more: string) => {
+      text += more
+    })
+    const state = (): string => `${this.#accepted?.bytesRead} ${this.#accepted?.bytesWritten} ${text.length} ${closed} ${this.#held.length}`
+    const settle = async (): Promise<void> => {
+      if (pauseMs > 0) await setTimeout(pauseMs)
+      for (let still = 0, last = ''; still < 4; last = state()) {
+        await setImmediate()
+        still = state() === last ? still + 1 : 0
+      }
+    }
+    const release = async (): Promise<void> => {
+      while (this.#held.length > 0) {
+        for (const each of this.#held.splice(0)) each()
+        await settle()
+      }
+    }
+    await once(client, 'connect')
+    await settle()
+    if (byStream) this.#accepted?.on('data', () => {})
+    const before = await this.#metrics()
+    for (const { piece, answered } of steps) {
+      if (closed) break
+      client.write(piece, 'latin1')
+      await settle()
+      if (answered) await release()
+    }
+    if (end === 'half-close') client.end()
+    if (end === 'reset') client.resetAndDestroy()
+    await settle()
+    await release()
+    const seen = { answers: alike(text), closed }
+    if (!client.destroyed) client.writableEnded ? client.destroy() : client.resetAndDestroy()
+    await settle()
+    await release()
+    const logged = this.#memory.lines
+      .splice(0)
+      .map(({ level, message, fields }) => [level, message, fields['method'], fields['url']].join())
+    const inside = [...this.#given.splice(0), ...logged.filter((line) => !line.includes('Listening'))]
+    // Single commands keep their order. Queries, lines and those whose caller takes time pass them by chance.
+    const counted = Object.fromEntries((await this.#metrics()).map(([name, value], index) => [name, value - (before[index]?.[1] ?? 0)]))
+    return {
+      ...seen,
+      counted,
+      inside: [...inside.filter((each) => each.includes('"patient":false') && !each.includes('slow')), ...inside.toSorted()],
+    }
+  }
+}
+
+/** Without dates and ids of occurrences, and with the chunks of an answer joined: where they are cut depends on the moment. */
+function alike(text: string): string {
+  const mark = 'Transfer-Encoding: chunked\r\n\r\n'
+  let joined = ''
+  let at = 0
+  for (let found = text.indexOf(mark); found >= 0; found = text.indexOf(mark, at)) {
+    joined += text.slice(at, found + mark.length)
+    at = found + mark.length
+    for (;;) {
+      const [head, size = '0'] = /^([1-9a-f][\da-f]*)\r\n/.exec(text.slice(at, at + 12)) ?? ['']
+      const to = at + head.length + Number.parseInt(size, 16)
+      if (head === '' || !text.startsWith('\r\n', to)) break
+      joined += text.slice(at + head.length, to)
+      at = to + 2
+    }
+  }
+  return (joined + text.slice(at))
+    .replace(/^Date: \w{3}, \d\d \w{3} \d{4} [\d:]{8} GMT\r$/gm, 'Date\r')
+    .replace(/urn:uuid:[\w-]{36}/g, 'urn')
+}
+
+export interface Sides {
+  readonly long: Side
+  readonly short: Side
+  /** What both saw. Where they differ, each has had all the time that the network needs. */
+  compare(visit: Visit): Promise<readonly [long: Seen, short: Seen]>
+}
+
+/** Limits that requests of `requests.ts` pass. */
+export const tight: ServeOptions = {
+  headerBytesMax: 1_024,
+  bodyBytesMax: 2_000,
+  lineBytesMax: 500,
+  bulkBytesMax: 1_024,
+  bulkInFlightMax: 2,
+}
+
+export async function openSides(options: ServeOptions = {}, identifies = false): Promise<Sides> {
+  const long = await new Side().open(serve, options, identifies)
+  const short = await new Side().open(serveShort, options, identifies)
+  const both = async (visit: Visit, pauseMs: number, byStream = false): Promise<[Seen, Seen]> => {
+    return [await long.visit(visit, pauseMs, byStream), await short.visit(visit, pauseMs)]
+  }
+  return {
+    long,
+    short,
+    async compare(visit) {
+      let seen = await both(visit, 0)
+      if (!isDeepStrictEqual(...seen)) seen = await both(visit, 100)
+      // Node reads the piece that it is given as it reads any stream, with no turn for promises between the
+      // requests in it. So an answer may miss a connection that a later request of that piece ends.
+      if (!isDeepStrictEqual(...seen) && seen[0].closed) seen = await both(visit, 100, true)
+      return seen
+    },
+  }
+}

@@ -1,0 +1,262 @@
+/** Time limits, the stop and the bounds of a connection are the same on both ways, with a real app. */
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
+import { Server } from 'node:http'
+import type { Socket } from 'node:net'
+import { setTimeout } from 'node:timers/promises'
+import { describe, expect, test, vi } from 'vitest'
+import { type ServeOptions, serve, serveShort } from '../../../src/edge/server/serve.ts'
+import { ShortWay } from '../../../src/edge/fast-path/fast-path.ts'
+import { deferred } from '../../../src/std/async/deferred.ts'
+import { afterTest, Gates, heard, temporaryFolder } from '../../support/apps.ts'
+import { useSteppedClock } from '../../support/stepped-clock.ts'
+import { shop } from '../fixture.ts'
+import { listeningUrl, memoryLog } from '../memory-log.ts'
+import { postHead, type RawClient, rawClient } from '../raw.ts'
+import { changed } from '../wrapped-app.ts'
+
+const order = (name: string, id: string, body = '1', type = 'application/json'): string =>
+  postHead(`/commands/${name}`, { 'content-type': type, 'idempotency-key': id, 'content-length': String(body.length) }) + body
+const echo = (id: string): string => order('echo.any', id)
+const atGate = order('gate.pass', 'g', '{"gate":"g"}')
+const linesAtGate = order('gate.pass', 'g', '{"id":"g","input":{"gate":"g"}}\n', 'application/x-ndjson')
+/** Longer than the buffers of the system. */
+const unreadAnswer = (): Buffer => Buffer.alloc(2 ** 25)
+const statuses = ({ received }: RawClient): string[] => received.match(/(?<=HTTP\/1\.1 )\d+/g) ?? []
+
+/** Resolves when the server has ended the connection; the client keeps its own side open. */
+const ended = ({ socket }: RawClient): Promise<unknown> => new Promise((resolve) => socket.once('end', resolve).once('close', resolve))
+
+async function open(start: typeof serve, options: ServeOptions = {}, limits: Parameters<typeof shop>[0] = {}) {
+  const gates = new Gates()
+  const { log, lines } = memoryLog()
+  const server = await start(shop({ dataDir: temporaryFolder(), gates, ...limits }), { port: 0, logger: log, ...options })
+  afterTest(() => server.close())
+  afterTest(() => gates.open('g'))
+  const sockets: Socket[] = []
+  const readByNode = vi.fn()
+  server.fastify.server.on('connection', (socket: Socket) => sockets.push(socket)).on('request', readByNode)
+  return { server, gates, lines, sockets, readByNode, client: await rawClient(server.url) }
+}
+
+describe.each([
+  ['Node', serve],
+  ['the short way', serveShort],
+])('%s', (_name, start) => {
+  test('a connection that never sends a byte gets 408, and so does half a head after an order', async () => {
+    const { server, client } = await open(start, { headersTimeoutMs: 300 })
+    await ended(client)
+    expect(statuses(client)).toEqual(['408'])
+    const slow = await rawClient(server.url)
+    slow.send(echo('a'))
+    await slow.until(/committed/)
+    slow.send(echo('b').slice(0, 40))
+    await ended(slow)
+    expect(statuses(slow)).toEqual(['200', '408'])
+  })
+
+  test('an order may take longer than a connection may rest, and then it rests a second longer than announced', async () => {
+    const { client, gates } = await open(start, { headersTimeoutMs: 300, idleTimeoutMs: 10 })
+    client.send(atGate)
+    await setTimeout(1_200)
+    const restsFrom = performance.now()
+    gates.open('g')
+    await client.until(/committed/)
+    client.send('\r\n')
+    await ended(client)
+    expect(performance.now() - restsFrom).toBeGreaterThan(1_000)
+    expect(statuses(client)).toEqual(['200'])
+  })
+
+  test('past socketTimeoutMs a connection is closed without a word, whether it is new or its order is under way', async () => {
+    const { server, client } = await open(start, { socketTimeoutMs: 300, waitMsDefault: 300, waitMsMax: 300, heartbeatMs: 10 })
+    client.send(atGate)
+    const closed = ended(client)
+    const silent = await rawClient(server.url)
+    await Promise.all([closed, ended(silent)])
+    expect([client.received, silent.received]).toEqual(['', ''])
+  })
+
+  test('a stop closes what rests at once, answers what is under way, and refuses what comes behind it', async () => {
+    const { server, gates, lines, sockets, client: resting } = await open(start)
+    const [busy, hasty] = [await rawClient(server.url), await rawClient(server.url)]
+    resting.send(echo('a'))
+    await resting.until(/committed/)
+    for (const client of [busy, hasty]) client.send(atGate)
+    await gates.reached('g')
+    await expect.poll(() => sockets.slice(1).map(({ bytesRead }) => bytesRead)).toEqual([atGate.length, atGate.length])
+    const all = Promise.all([ended(busy), ended(hasty), server.close()])
+    hasty.send(echo('late'))
+    await ended(resting)
+    gates.open('g')
+    await all
+    expect([resting, busy, hasty].map(statuses)).toEqual([['200'], ['200'], ['200', '503']])
+    expect(lines.filter(({ level }) => level === 'warn')).toEqual([])
+  })
+
+  test('a client that asks without a pause cannot keep its connection through a stop', async () => {
+    const { server, gates, client } = await open(start)
+    client.send(atGate)
+    await gates.reached('g')
+    client.socket.on('data', () => client.send('GET /queries/stock.many?sku=a HTTP/1.1\r\nHost: x\r\n\r\n'))
+    // Such a client is never at rest when resting connections are closed.
+    server.fastify.server.closeIdleConnections = () => {}
+    const sweeps = vi.spyOn(ShortWay.prototype, 'closeResting').mockReturnValue()
+    afterTest(() => sweeps.mockRestore())
+    const closing = server.close()
+    await expect.poll(() => server.fastify.server.listening).toBe(false)
+    gates.open('g')
+    await closing
+    expect(client.received.match(/keep-alive\r/g)).toHaveLength(1)
+  })
+
+  test('a stop soon gives up a client that does not read an answer that is complete, and finishes an order behind one that is under way', async () => {
+    useSteppedClock(10)
+    const { server, gates, lines, sockets, readByNode, client: deaf } = await open(start)
+    deaf.send(echo('a'))
+    await deaf.until(/committed/)
+    deaf.socket.pause()
+    sockets[0]?.write(unreadAnswer())
+    const hasty = await rawClient(server.url)
+    hasty.send(atGate)
+    await gates.reached('g')
+    readByNode.mockClear()
+    hasty.send(echo('b'))
+    await expect.poll(() => readByNode).toHaveBeenCalled()
+    const closing = server.close()
+    gates.open('g')
+    await Promise.all([closing, ended(hasty)])
+    expect(statuses(hasty)).toEqual(['200', '200'])
+    expect(lines.filter(({ level }) => level === 'warn')).toEqual([])
+  })
+
+  test('a stop ends in its time, though clients keep their side open and read nothing', async () => {
+    const { server, gates, sockets, client } = await open(start, {}, { stopTimeoutMs: 400, handlerTimeoutMs: 100 })
+    const [two, deaf] = [await rawClient(server.url), await rawClient(server.url)]
+    client.send(atGate)
+    two.send(atGate + echo('a'))
+    deaf.send(atGate)
+    await gates.reached('g')
+    await expect.poll(() => sockets[2]?.bytesRead).toBeGreaterThan(0)
+    deaf.socket.pause()
+    sockets[2]?.write(unreadAnswer())
+    await server.close()
+    expect(sockets.map(({ destroyed }) => destroyed)).toEqual([true, true, true])
+  })
+
+  test('a start that fails does not wait for the connections that it has', async () => {
+    const app = shop({ dataDir: temporaryFolder() })
+    const [begun, failing] = [deferred<void>(), deferred<void>()]
+    const { log, lines } = memoryLog()
+    const fail = async (): Promise<never> => {
+      begun.resolve()
+      await failing.promise
+      throw new Error('no start')
+    }
+    const serving = start(changed(app, { start: fail }), { port: 0, logger: log, headersTimeoutMs: 600_000, requestTimeoutMs: 600_000 })
+    await begun.promise
+    const [_silent, resting] = [await rawClient(listeningUrl(lines)), await rawClient(listeningUrl(lines))]
+    resting.send(echo('a'))
+    await resting.until(/\}$/)
+    failing.resolve()
+    await expect(serving).rejects.toThrow('no start')
+  }, 20_000)
+
+  test('orders in one piece share their batches, and all are applied though the client says that no more come', async () => {
+    const batches = heard('headrace:batch')
+    const { client } = await open(start)
+    client.socket.end(Array.from({ length: 200 }, (_, number) => echo(`k${number}`)).join(''))
+    await expect.poll(() => batches.reduce((sum, { commands }) => sum + commands, 0)).toBe(200)
+    expect(batches.length).toBeLessThan(50)
+  })
+
+  test('a client that never reads is read no further', async () => {
+    const { client, sockets } = await open(start)
+    client.socket.setNoDelay().pause()
+    await expect.poll(() => sockets).toHaveLength(1)
+    sockets[0]?.write(unreadAnswer())
+    // Each in a piece of its own, and refused at once.
+    for (let sent = 0; sent < 500; sent++) {
+      client.send(order('echo.any', '"'))
+      for (let turn = 0; turn < 3; turn++) await new Promise(setImmediate)
+    }
+    expect(sockets[0]?.bytesRead).toBeLessThan(client.socket.bytesWritten / 2)
+  })
+
+  test('a body that nobody reads yet is read no further', async () => {
+    const known = deferred<{ tenant: string }>()
+    const check = vi.fn(() => known.promise)
+    const { client, sockets } = await open(start, {}, { identify: { headers: [], check } })
+    client.send(order('echo.any', 'a', '\n'.repeat(2 ** 22), 'application/x-ndjson'))
+    await expect.poll(() => check).toHaveBeenCalled()
+    await setTimeout(200)
+    const { bytesRead } = sockets[0] as Socket
+    known.resolve({ tenant: 'ann' })
+    expect(bytesRead).toBeLessThan(2 ** 19)
+  })
+
+  test.each([1, 30_000])('a bulk request behind an order gives its place back when their client has gone: %i bytes', async (bytes) => {
+    useSteppedClock()
+    const { server, client, gates, sockets } = await open(start, { bulkIdleMs: 200 })
+    const places = async () => /^headrace_http_bulk_requests (\d+)$/m.exec(await (await fetch(`${server.url}/metrics`)).text())?.[1]
+    client.send(atGate)
+    await gates.reached('g')
+    client.send(order('echo.any', 'b', `{"id":"b","input":"${'x'.repeat(bytes)}"}\n`, 'application/x-ndjson'))
+    await expect.poll(places).toBe('1')
+    client.socket.resetAndDestroy()
+    await expect.poll(() => sockets[0]?.closed).toBe(true)
+    gates.open('g')
+    await expect.poll(places, { timeout: 30_000 }).toBe('0')
+  })
+
+  test('a bulk answer that had to wait for its client goes on', async () => {
+    const { client, gates, sockets } = await open(start)
+    client.send(linesAtGate)
+    await gates.reached('g')
+    client.socket.pause()
+    sockets[0]?.write(unreadAnswer())
+    const before = sockets[0]?.bytesWritten
+    gates.open('g')
+    await expect.poll(() => sockets[0]?.bytesWritten).not.toBe(before)
+    let tail = ''
+    client.socket.removeAllListeners('data').on('data', (text: string) => {
+      tail = (tail + text.slice(-300)).slice(-300)
+    })
+    client.socket.resume()
+    await expect.poll(() => tail).toMatch(/"committed".*\r\n0\r\n\r\n$/s)
+  })
+
+  test('an answer that says close ends its connection, though the client keeps its side open', async () => {
+    const { client, sockets } = await open(start, { bulkBytesMax: 1_024, lineBytesMax: 64 })
+    client.send(order('echo.any', 'a', '\n'.repeat(2_000), 'application/x-ndjson'))
+    await client.until(/^HTTP\/1\.1 413.*connection: close.*\}$/s)
+    await expect.poll(() => sockets[0]?.destroyed).toBe(true)
+  })
+
+  test('a bulk request whose client goes before its first answer gives its place back, and is no defect', async () => {
+    const { server, gates, lines, sockets, client } = await open(start)
+    client.send(linesAtGate)
+    await gates.reached('g')
+    client.socket.resetAndDestroy()
+    await expect.poll(() => sockets[0]?.closed).toBe(true)
+    expect(await (await fetch(`${server.url}/metrics`)).text()).toMatch(/^headrace_http_bulk_requests 0$/m)
+    expect(lines.filter(({ level }) => level === 'error')).toEqual([])
+  })
+})
+
+test.each([
+  ['a wrapper of emit', () => afterTest(vi.spyOn(Server.prototype, 'emit').mockRestore)],
+  [
+    'a channel of diagnostics',
+    () => {
+      const agent = (): void => {}
+      subscribe('http.server.request.start', agent)
+      afterTest(() => unsubscribe('http.server.request.start', agent))
+    },
+  ],
+])('an agent that watches HTTP by %s sees all requests', async (_how, watch) => {
+  watch()
+  const { client, readByNode } = await open(serveShort)
+  client.send(echo('a'))
+  await client.until(/committed/)
+  expect(readByNode).toHaveBeenCalledOnce()
+})

@@ -1,8 +1,0 @@
-/** The `serve` of these tests: that of users, or the one of `headrace start` while `ways/all.long.test.ts` runs them again. */
-import { serve as serveLong, serveShort } from '../../src/edge/serve.ts'
-
-export const way = { isShort: false }
-
-/** A server with hooks has no short way. */
-export const serve: typeof serveLong = (app, options) =>
-  (way.isShort && options?.register === undefined ? serveShort : serveLong)(app, options)

@@ -1,0 +1,85 @@
+/** Several edges on one port, and the end of a node under load. */
+import { once } from 'node:events'
+import { existsSync } from 'node:fs'
+import { createServer } from 'node:net'
+import { fileURLToPath } from 'node:url'
+import { afterAll, describe, expect, onTestFinished, test } from 'vitest'
+import { post, startNode, temporaryFolder } from '../cli/headrace.ts'
+import { freePort } from '../../src/dev-servers/test-support/servers.ts'
+import { nextPart, partsOf } from './processes.ts'
+
+const app = fileURLToPath(new URL('app.mjs', import.meta.url))
+const folder = temporaryFolder()
+afterAll(() => folder.drop())
+
+/** Each call on a connection of its own, so that any edge may get it. */
+const alone = { connection: 'close' }
+
+describe('--edges 2', () => {
+  test('serves one app on one port, from both processes, and one of them may die', async () => {
+    const node = await startNode(app, `${folder.path}/edges`, ['--edges', '2'])
+    const pid = node.child.pid as number
+    const edges = partsOf(pid, 'edge')
+    expect(edges).toHaveLength(2)
+    const write = async (name: string): Promise<void> => {
+      const answers = await Promise.all(Array.from({ length: 40 }, (_, n) => post(node.url, 'note.add', `${name}-${n}`, {}, alone)))
+      expect(new Set(answers.map(({ status }) => status))).toEqual(new Set([200]))
+    }
+    await write('both')
+    // Whoever answers tells of the whole node: of two edges, its owner, and what all of them did.
+    const metrics = await (await fetch(`${node.url}/metrics`, { headers: alone })).text()
+    expect(metrics).toContain('\nheadrace_ready 1\n')
+    expect(metrics).toContain('headrace_outcomes_total{command="note.add",status="committed"} 40')
+    const [killed = 0, other = 0] = edges
+    process.kill(killed, 'SIGKILL')
+    while (partsOf(pid, 'edge').includes(killed)) await new Promise((resolve) => setTimeout(resolve, 5))
+    await write('one')
+    process.kill(other, 0)
+    expect(await nextPart(pid, 'edge', other)).not.toBe(killed)
+    expect(await node.stop()).toMatchObject({ code: 0 })
+  })
+
+  test('gives its edges the whole delay before they drain', async () => {
+    const node = await startNode(app, `${folder.path}/delay`, ['--edges', '2', '--drain-delay-ms', '2000', '--stop-timeout-ms', '100'])
+    const toldAt = performance.now()
+    await node.stop()
+    expect(performance.now() - toldAt).toBeGreaterThan(1_900)
+  })
+
+  // Each edge is tried for about 20 seconds.
+  const isWanted = process.env['HEADRACE_CASES'] === 'all'
+  test.runIf(isWanted)(
+    `ends with 1 when no edge can be started anew${isWanted ? '' : ' (skipped: only with HEADRACE_CASES=all)'}`,
+    { timeout: 180_000 },
+    async () => {
+      const port = await freePort()
+      const node = await startNode(app, `${folder.path}/lost`, ['--edges', '2', '--port', String(port)])
+      onTestFinished(() => void node.child.kill('SIGKILL'))
+      for (const edge of partsOf(node.child.pid as number, 'edge')) process.kill(edge, 'SIGKILL')
+      const other = createServer()
+      onTestFinished(() => void other.close())
+      await expect.poll(() => once(other.listen(port, '127.0.0.1'), 'listening'), { interval: 1 }).toEqual([])
+      expect(await node.ended).toMatchObject({ code: 1, stdout: expect.stringContaining('cannot be restarted and stays down') })
+    },
+  )
+})
+
+test('no process of a node is left when it is killed, not even one whose handler never ends', async () => {
+  const node = await startNode(app, `${folder.path}/killed`, ['--handler-timeout-ms', '60000'])
+  const pid = node.child.pid as number
+  const parts = [...partsOf(pid, 'owner'), ...partsOf(pid, 'reader')]
+  expect(parts).toHaveLength(2)
+  const held = `${folder.path}/loops`
+  post(node.url, 'note.slow', 'loops', { file: held, ms: -1 }).catch(() => {})
+  while (!existsSync(held)) await new Promise((resolve) => setTimeout(resolve, 5))
+  await node.stop('SIGKILL')
+  const gone = (part: number): boolean => {
+    try {
+      process.kill(part, 0)
+      return false
+    } catch {
+      return true
+    }
+  }
+  await expect.poll(() => parts.every(gone), { timeout: 20_000 }).toBe(true)
+})

@@ -1,0 +1,152 @@
+/** The file of an app inside a server that the user already has: its processes live as long as the server. */
+import { existsSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { fastify as createFastify, type FastifyInstance } from 'fastify'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
+import { headrace } from '../../src/edge/index.ts'
+import { deferred } from '../../src/std/async/deferred.ts'
+import { get, post, temporaryFolder } from '../cli/headrace.ts'
+
+test('is ready only when it can find out who is calling', async ({ onTestFinished }) => {
+  const folder = temporaryFolder()
+  onTestFinished(() => folder.drop())
+  const file = join(folder.path, 'app.ts')
+  const reads = join(folder.path, 'reads')
+  // The process that reads comes to its start late.
+  writeFileSync(
+    file,
+    `import { existsSync } from 'node:fs'
+    import { accept, command, defineApp } from 'headrace'
+    if (process.argv[1].includes('reader')) while (!existsSync('${reads}')) await new Promise((resolve) => setTimeout(resolve, 50))
+    const input = { '~standard': { version: 1, vendor: 'test', validate: (value) => ({ value }) } }
+    const who = command('who.sends', { input, key: () => 'k', run: ({ tenant }) => accept(tenant) })
+    const identify = { headers: [], check: () => ({ tenant: 'ann' }) }
+    export default defineApp({ name: 'late', commands: [who], identify, dataDir: '${folder.path}/data' })`,
+  )
+  const server = createFastify()
+  onTestFinished(() => server.close())
+  await server.register(headrace, { app: file })
+  const url = await server.listen({ host: '127.0.0.1', port: 0 })
+  await expect.poll(async () => (await get(`${url}/openapi.json`)).status, { timeout: 60_000 }).toBe(200)
+  expect(await get(`${url}/readyz`)).toMatchObject({ status: 503, body: { detail: 'The app is starting.' } })
+  writeFileSync(reads, '')
+  await expect.poll(async () => (await get(`${url}/readyz`)).status, { timeout: 60_000 }).toBe(200)
+  expect(await post(url, 'who.sends', 'a', {})).toMatchObject({ status: 200, body: { result: 'ann' } })
+})
+
+test('takes documents as deep as the app allows from its first command on', async ({ onTestFinished }) => {
+  const folder = temporaryFolder()
+  onTestFinished(() => folder.drop())
+  const file = join(folder.path, 'app.ts')
+  // The process that reads never comes to its start.
+  writeFileSync(
+    file,
+    `import { accept, command, defineApp, query } from 'headrace'
+    if (process.argv[1].includes('reader')) await new Promise((resolve) => setTimeout(resolve, 600_000))
+    const input = { '~standard': { version: 1, vendor: 'test', validate: (value) => ({ value }) } }
+    const save = command('tree.save', { input, key: () => 'k', run: () => accept() })
+    const height = query('tree.height', { input, load: () => 1 })
+    export default defineApp({ name: 'deep', commands: [save], queries: [height], jsonDepthMax: 200, dataDir: '${folder.path}/data' })`,
+  )
+  const server = createFastify()
+  onTestFinished(() => server.close())
+  await server.register(headrace, { app: file })
+  const url = await server.listen({ host: '127.0.0.1', port: 0 })
+  const deep: unknown = JSON.parse('['.repeat(150) + ']'.repeat(150))
+  const status = async (): Promise<number> => (await post(url, 'tree.save', 'a', deep)).status
+  await expect.poll(status).not.toBe(503)
+  expect(await status()).toBe(200)
+})
+
+test('a file that takes long to load does not keep the server from its start', async ({ onTestFinished }) => {
+  const folder = temporaryFolder()
+  onTestFinished(() => folder.drop())
+  const file = join(folder.path, 'app.ts')
+  const loads = join(folder.path, 'loads')
+  writeFileSync(
+    file,
+    `import { existsSync } from 'node:fs'
+    import { defineApp } from 'headrace'
+    while (!existsSync('${loads}')) await new Promise((resolve) => setTimeout(resolve, 50))
+    export default defineApp({ name: 'slow', commands: [], dataDir: '${folder.path}/data' })`,
+  )
+  const server = createFastify({ pluginTimeout: 3_000 })
+  onTestFinished(() => server.close())
+  await server.register(headrace, { app: file })
+  const url = await server.listen({ host: '127.0.0.1', port: 0 })
+  expect(await get(`${url}/readyz`)).toMatchObject({ status: 503 })
+  writeFileSync(loads, '')
+  await expect.poll(async () => (await get(`${url}/readyz`)).status, { timeout: 60_000 }).toBe(200)
+})
+
+describe('a file that cannot be loaded, and says so late,', () => {
+  const registered = async (server: FastifyInstance): Promise<{ fail: () => void }> => {
+    const folder = temporaryFolder()
+    onTestFinished(() => folder.drop())
+    const file = join(folder.path, 'app.ts')
+    const fails = join(folder.path, 'fails')
+    writeFileSync(
+      file,
+      `import { existsSync } from 'node:fs'
+      while (!existsSync('${fails}')) await new Promise((resolve) => setTimeout(resolve, 50))
+      throw new Error('no settings')`,
+    )
+    onTestFinished(() => server.close())
+    await server.register(headrace, { app: file })
+    return { fail: () => writeFileSync(fails, '') }
+  }
+
+  test('closes the server', async () => {
+    const server = createFastify({ pluginTimeout: 1_500 })
+    const closed = new Promise<void>((resolve) => server.addHook('onClose', async () => resolve()))
+    const { fail } = await registered(server)
+    await server.listen({ host: '127.0.0.1', port: 0 })
+    const warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
+    onTestFinished(() => warned.mockRestore())
+    fail()
+    await closed
+    expect(warned).toHaveBeenCalledWith(expect.stringContaining('no settings'), { code: 'file-failed' })
+    await expect.poll(() => server.server.listening).toBe(false)
+  })
+
+  test('refuses the start while the server does not listen yet', async () => {
+    const failed = deferred<void>()
+    const stream = { write: () => failed.resolve() }
+    const server = createFastify({ pluginTimeout: 1_500, logger: { level: 'error', stream } })
+    const { fail } = await registered(server as unknown as FastifyInstance)
+    fail()
+    await failed.promise
+    await expect(server.listen({ host: '127.0.0.1', port: 0 })).rejects.toMatchObject({ code: 'file-failed' })
+  })
+})
+
+test('a server closes at once while the file still loads', async () => {
+  const folder = temporaryFolder()
+  const file = join(folder.path, 'app.ts')
+  const loads = join(folder.path, 'loads')
+  writeFileSync(
+    file,
+    `import { writeFileSync } from 'node:fs'
+    writeFileSync('${loads}', '')
+    await new Promise((resolve) => setTimeout(resolve, 600_000))`,
+  )
+  const server = createFastify({ pluginTimeout: 1_500 })
+  await server.register(headrace, { app: file })
+  await server.listen({ host: '127.0.0.1', port: 0 })
+  await expect.poll(() => existsSync(loads)).toBe(true)
+  const warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  onTestFinished(() => warned.mockRestore())
+  const began = performance.now()
+  await server.close()
+  // An app that runs may take stopTimeoutMs, ten seconds.
+  expect(performance.now() - began).toBeLessThan(8_000)
+  expect(warned).not.toHaveBeenCalledWith(expect.anything(), { code: 'stopping' })
+  folder.drop()
+})
+
+test('a file that cannot be loaded refuses the registration with the reason', async () => {
+  const server = createFastify({ pluginTimeout: 0 })
+  server.register(headrace, { app: './nowhere.ts' })
+  await expect(server.ready()).rejects.toMatchObject({ code: 'file-missing' })
+  await server.close()
+})

@@ -1,0 +1,44 @@
+/** Promises that the code of an app leaves behind, rejected: whoever left one answers for it, and nobody else. */
+import { fileURLToPath } from 'node:url'
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import { get, type Node, post, startNode, temporaryFolder } from '../cli/headrace.ts'
+import { partsOf } from './processes.ts'
+
+const folder = temporaryFolder()
+let node: Node
+let owners: number[]
+beforeAll(async () => {
+  node = await startNode(fileURLToPath(new URL('unhandled-rejections.mjs', import.meta.url)), folder.path)
+  owners = partsOf(node.child.pid as number, 'owner')
+})
+afterAll(async () => {
+  await node.stop()
+  folder.drop()
+})
+
+const send = (name: string, id: string, input: object = {}): ReturnType<typeof post> => post(node.url, name, id, input)
+
+test.each([
+  ['the schema of another command', 'checked', 500],
+  ['a handler that has ended', 'leaves', 200],
+])('a command is not blamed for a promise that %s left behind', async (_who, other, status) => {
+  for (const round of ['first', 'second', 'third'].map((name) => `${name}-${other}`)) {
+    const left = other === 'leaves' ? await send(other, round, { round }) : null
+    const slow = send('slow', round, { round })
+    expect(left ?? (await send(other, round, { round }))).toMatchObject({ status })
+    expect(await slow).toMatchObject({ status: 200, body: { status: 'committed' } })
+  }
+})
+
+test('a command answers for a promise that it leaves behind itself, and nothing of it stays', async () => {
+  const answers = await Promise.all([send('half', 'half'), ...Array.from({ length: 8 }, (_, n) => send('none', String(n)))])
+  expect(answers.map(({ body }) => body['code'])).toEqual(['handler-failed', ...Array.from({ length: 8 }, () => 'no')])
+  const { deadLetters } = (await get(`${node.url}/admin/dead-letters`)).body
+  expect(deadLetters).toMatchObject([{ id: 'half', message: 'the other half' }])
+})
+
+test('a command that fails and leaves a rejected promise behind does not end the owner', async () => {
+  for (const id of ['one', 'two']) expect((await send('both', id)).body['code']).toBe('handler-failed')
+  expect(await send('none', 'after')).toMatchObject({ body: { code: 'no' } })
+  expect(partsOf(node.child.pid as number, 'owner')).toEqual(owners)
+})

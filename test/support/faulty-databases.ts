@@ -1,0 +1,70 @@
+/** The engines that transactions and sagas are struck on at every step, each with the strikes that it can meet. */
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { onTestFinished } from 'vitest'
+import type { ParticipantHandle } from '../../src/databases/participant-contract.ts'
+import { mysql } from '../../src/entries/mysql.ts'
+import { postgres } from '../../src/entries/postgres.ts'
+import type { Strike } from './every-step.ts'
+import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { sampled } from './sample.ts'
+import { newDatabase } from './shared-servers.ts'
+
+const servers = ['postgres', 'mariadb'] as const
+type Server = (typeof servers)[number]
+export type Engine = Server | 'memory' | 'sqlite'
+
+export const isServer = (engine: Engine): engine is Server => engine === 'postgres' || engine === 'mariadb'
+
+export interface Struck {
+  readonly engine: Engine
+  readonly strike: Strike
+}
+
+/**
+ * A sample of the cases that `casesOf` makes of each engine and strike. Close and abort
+ * have hundreds of steps, so they meet servers only with HEADRACE_CASES=all.
+ */
+export function sampledCases<Case>(casesOf: (struck: Struck) => Case[]): Case[] {
+  const on = (engines: readonly Engine[], strikes: readonly Strike[]): Case[] =>
+    engines.flatMap((engine) => strikes.flatMap((strike) => casesOf({ engine, strike })))
+  return [
+    ...sampled(on(['memory', 'sqlite'], ['close', 'abort']), 3),
+    ...sampled(on(servers, ['cut', 'silence', 'silence-and-close']), 1),
+    ...sampled(on(servers, ['close', 'abort']), 0),
+  ]
+}
+
+/** What the name of a test ends with: empty unless it is skipped. */
+export function skipped(engine: Engine): string {
+  const missing = isServer(engine) ? serverMissing(engine) : null
+  return missing === null ? '' : ` (skipped: ${missing})`
+}
+
+/** The path of a file that is gone after the test. */
+export function newFile(): string {
+  const folder = mkdtempSync(join(tmpdir(), 'headrace-test-steps-'))
+  onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
+  return join(folder, 'data.sqlite')
+}
+
+interface ServerDatabase {
+  readonly port: number
+  /** By this port with short time limits; without one directly, and patiently. */
+  handle(port?: number): ParticipantHandle
+}
+
+/** A database of its own with these tables. */
+export async function serverDatabase(server: Server, name: string, schema: string): Promise<ServerDatabase> {
+  const url = await newDatabase(server)
+  const handle = (port?: number): ParticipantHandle => {
+    const through =
+      port === undefined ? {} : { url: url.replace(/:\d+\//, `:${port}/`), connectTimeoutMs: 2_000, statementTimeoutMs: 2_000 }
+    return (server === 'postgres' ? postgres : mysql)(name, { url, schema, ...through })
+  }
+  const participant = await handle().connect()
+  await participant.migrate()
+  await participant.close()
+  return { port: Number(new URL(url).port), handle }
+}

@@ -1,0 +1,45 @@
+/** Puts backlogs into a home by its own commits, far faster than commands that fail would. */
+import { randomUUID } from 'node:crypto'
+import type { BatchRecord, HomeOptions } from '../../src/home/contract.ts'
+import { commitOf, deadOf, entryOf, outcomeOf } from '../../src/home/test-support/harness.ts'
+import { openHome } from '../../src/home/open.ts'
+
+const keysPerCommit = 1_000
+
+export interface Backlogs {
+  /** Each is blocked by a dead letter. */
+  readonly keys: number
+  /** Commands behind each key. As many events wait as there are commands. */
+  readonly behindEach: number
+  readonly command: string
+  readonly topic: string
+}
+
+export async function fillBacklogs(place: Pick<HomeOptions, 'app' | 'dataDir' | 'databases' | 'home'>, backlogs: Backlogs): Promise<void> {
+  const home = await openHome({ ...place, queue: null, databaseWaitMs: 30_000, statementTimeoutMs: 60_000, outcomeRetentionMs: 86_400_000 })
+  try {
+    // The commands of a key lie far apart, as those do that come over time.
+    for (let round = 0; round <= backlogs.behindEach; round++)
+      for (let firstKey = 0; firstKey < backlogs.keys; firstKey += keysPerCommit) await commitOf(home, recordOf(backlogs, round, firstKey))
+  } finally {
+    await home.close()
+  }
+}
+
+/** Round 0 has the dead letters. */
+function recordOf({ keys, behindEach, command, topic }: Backlogs, round: number, firstKey: number): Partial<BatchRecord> {
+  const entries = Array.from({ length: Math.min(keysPerCommit, keys - firstKey) }, (_, index) =>
+    entryOf(round * keys + firstKey + index + 1, { key: `blocked-${firstKey + index}`, command, id: `${command}/default/${randomUUID()}` }),
+  )
+  const position = (behindEach + 1) * keys
+  if (round > 0) {
+    const events = entries.map(({ key, id, input, acceptedAt }) => ({ topic, key, id, headers: '{}', body: input, at: acceptedAt }))
+    return { position, parked: entries, events }
+  }
+  return {
+    position,
+    dead: entries.map((entry) => deadOf(entry, true)),
+    outcomes: entries.map((entry) => outcomeOf(entry, 'failed')),
+    blocked: entries.map(({ key }) => ({ key, retryAt: null })),
+  }
+}
