@@ -14,6 +14,7 @@
 import type { Database, DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
 import type { Decision, DecisionLog } from '../databases/participant-contract.ts'
 import type { DeadItem, Refusal } from '../queue/outbox/feed-contract.ts'
+import type { Checkup } from '../std/async/health-probe.ts'
 
 /** A command that was accepted and has no outcome yet. */
 export interface Entry {
@@ -272,6 +273,18 @@ export interface HeldCleanUp {
   readonly ms: number
 }
 
+/** The health of one database server beside home (`servers/server-monitor.ts`). */
+export interface ServerHealth {
+  readonly name: string
+  readonly checkup: Pick<Checkup, 'reason' | 'error'>
+  /** Set after a failed write, because a read-only server passes a probe that only reads. The next successful write probe clears it. */
+  mustWrite: boolean
+  /** Tells whether a batch has just been written. The periodic probes begin when the owner sets this, and end when home closes. */
+  hasRecentWrite: (() => boolean) | null
+  /** Throws the reason why no batch could begin on the server now. Without `mayWrite`, it leaves no trace there. */
+  reach(mayWrite: boolean): Promise<void>
+}
+
 export interface Home {
   /** The next position. */
   readonly firstPosition: number
@@ -363,10 +376,8 @@ export interface Home {
   isOwned?(): Promise<boolean>
   /** Of a home that has `isOwned`: grows with each commit of this owner. */
   readonly batch?: number
-  /** The names of the databases on servers beside home. */
-  readonly servers?: readonly string[]
-  /** Throws why no batch could begin on one of those now. Without `mayWrite` it leaves no trace there, and a server that is read-only passes. */
-  reach?(server: string, mayWrite: boolean): Promise<void>
+  /** The databases on servers beside home. */
+  readonly servers?: readonly ServerHealth[]
   /** As `checkRoom` of a participant, for each database on a server that can tell, home included. */
   checkRoom?(): Promise<void>
   /**

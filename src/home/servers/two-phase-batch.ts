@@ -16,7 +16,7 @@
  * - while a database does not show what was decided for it, no batch begins on
  *   it: a handler would decide by what is old;
  * - a database that loses what it has committed is named in the log (lost-batches.ts);
- * - a database that is away holds up no batch: `begin` says so at once (availability.ts);
+ * - a database that is away holds up no batch: `begin` says so at once (server-monitor.ts);
  * - no command is blamed for a database that does not answer: a statement that
  *   ran out of time is the command's own only when the database answers others.
  */
@@ -32,9 +32,9 @@ import { createCoordinator } from '../../transaction/coordinator/coordinator.ts'
 import type { CommitReceipt, GlobalTransaction } from '../../transaction/global-transaction-contract.ts'
 import type { Batch, BatchRecord, Committed, DecidingBatch, DecidingHome, Home, HomeOptions } from '../contract.ts'
 import { awayRetryMs, Failures, homeClosed, isConflict, markedAway, orAway, rowWaitMs } from '../batch-failures.ts'
-import { Presence } from './availability.ts'
 import { ServerLosses } from './lost-batches.ts'
 import { deploymentOf, takeOver, untilItAnswers } from './recovery.ts'
+import { ServerMonitor } from './server-monitor.ts'
 
 /** Longest time of a batch until it is decided; what ends it sooner are the bounds of its handlers and statements. */
 const batchTimeoutMs = 3_600_000
@@ -121,31 +121,31 @@ function joined(home: DecidingHome, { coordinator, epoch, losses, life }: Server
   const [begin, close] = [home.begin.bind(home), home.close.bind(home)]
   /** Decided transactions whose phase 2 goes on, with their databases, and since when. */
   const unfinished = new Map<string, { readonly names: readonly string[]; readonly since: number }>()
-  let questions = 0
-  // By a branch, as a batch would: readers have other connections, and can do without a primary.
-  const ask = async (name: string, mayWrite = true): Promise<void> => {
-    const gid = `ask_${epoch.deployment}_${epoch.epoch}_${++questions}`
-    // To hold the row of an epoch is a write for the server.
-    const branch = await participants
-      .get(name)
-      ?.begin({ gid, epochs: mayWrite ? [epoch] : [], statementTimeoutMs, lockTimeoutMs: rowWaitMs })
+  let probes = 0
+  // A probe opens a branch, as a batch does. Readers use other connections, and can work without a primary.
+  const probe = async (participant: Participant, mayWrite: boolean): Promise<void> => {
+    const gid = `ask_${epoch.deployment}_${epoch.epoch}_${++probes}`
+    // Locking the epoch row counts as a write on the server.
+    const branch = await participant.begin({ gid, epochs: mayWrite ? [epoch] : [], statementTimeoutMs, lockTimeoutMs: rowWaitMs })
     try {
-      if (!mayWrite && branch !== undefined) await branch.database.sql`select 1`
+      if (!mayWrite) await branch.database.sql`select 1`
     } finally {
-      await branch?.abort()
+      await branch.abort()
     }
   }
-  const presence = new Presence(ask, life)
+  const monitors = new Map<string, ServerMonitor>()
+  for (const [name, participant] of participants)
+    monitors.set(name, new ServerMonitor(name, (mayWrite) => probe(participant, mayWrite), life))
   const shows = async (name: string, gid: string): Promise<boolean> => {
     try {
       return (await participants.get(name)?.marker(gid)) === 'committed'
     } catch (error) {
-      presence.doubt(name)
+      monitors.get(name)?.markSuspect()
       throw orAway(error)
     }
   }
   const mustShow = async (name: string): Promise<void> => {
-    await presence.check(name)
+    await monitors.get(name)?.check()
     for (const [gid, { names, since }] of unfinished) {
       // Another of its databases may be the one that is away.
       if (!names.includes(name) || (await shows(name, gid))) continue
@@ -158,8 +158,7 @@ function joined(home: DecidingHome, { coordinator, epoch, losses, life }: Server
     }
   }
   return Object.assign(home, {
-    servers: [...participants.keys()],
-    reach: ask,
+    servers: [...monitors.values()],
     async checkRoom(): Promise<void> {
       await Promise.all([...participants.values()].map(async (participant) => participant.checkRoom?.()))
     },
@@ -185,7 +184,7 @@ function joined(home: DecidingHome, { coordinator, epoch, losses, life }: Server
             unfinished.delete(gid)
           },
           troubled() {
-            for (const name of remote) presence.doubt(name)
+            for (const name of remote) monitors.get(name)?.markSuspect()
           },
         })
       } catch (error) {

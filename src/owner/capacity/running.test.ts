@@ -6,7 +6,10 @@ import { serve } from '../../edge/index.ts'
 import { listen } from '../../std/diagnostics.ts'
 
 test('a limit that is near is in the metrics, the doctor and the log, while commands are still taken', async () => {
-  vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
+  const { eventLoopUtilization } = performance
+  vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval', 'performance'] })
+  // The metrics need this function, and the fake one returns nothing.
+  Object.assign(performance, { eventLoopUtilization })
   afterTest(() => vi.useRealTimers())
   const n = notes({ outcomesMax: 1_000 })
   const server = await serve(n.app, { port: 0, logLevel: 'silent', statusTimeoutMs: 30_000 })

@@ -131,7 +131,7 @@ export class Outage {
   /** The server beside home whose disk is full, when some of these commands do not use it; else null. */
   #fullForSome(error: HeadraceError, ready: readonly Command[]): string | null {
     if (error.code !== 'disk-full' || isOfTemporaryFile(error)) return null
-    const server = this.#context.home.servers?.find((name) => name === error.details?.['database'])
+    const server = this.#context.home.servers?.find(({ name }) => name === error.details?.['database'])?.name
     if (server === undefined) return null
     const users = ready.filter(({ definition }) => usesDatabase(definition, server)).length
     return users > 0 && users < ready.length ? server : null
@@ -194,7 +194,7 @@ export class Outage {
     // The others end by themselves: they are refused.
     if (!mayBeItsOwn(error) && !ready.every(({ safe }) => safe)) return false
     try {
-      await (away === null ? home.probe() : home.reach?.(away, true))
+      await (away === null ? home.probe() : home.servers?.find(({ name }) => name === away)?.reach(true))
       return true
     } catch (trouble) {
       if (isFatal(trouble)) throw trouble

@@ -1,19 +1,25 @@
 import { readFileSync } from 'node:fs'
-import { expect, test } from 'vitest'
+import { afterEach, beforeEach, expect, test, vi } from 'vitest'
 import { heard } from '../../../test/support/apps.ts'
 import { finding } from '../../link/finding-contract.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { Stalls } from './stalls.ts'
 import { TroubleLog } from './problem-log.ts'
 
-/** `looks` has a character for each look: x where the trouble is seen, h where another one hides it. */
+beforeEach(() => void vi.useFakeTimers())
+afterEach(() => void vi.useRealTimers())
+
+/** `looks` has a character for each poll: x if the problem is seen, p if it is seen after a pause of the process, h if it is hidden. */
 async function logged(looks: string, isClosed = false): Promise<string[]> {
   const notices = heard('headrace:notice')
   const life = new Lifetime()
   const log = new TroubleLog('watched', life)
   const disk = { check: 'disk', explain: () => [finding('disk', 'error', 'It is full.', 'Make room.')] }
   const hiding = { check: 'database', hides: ['disk'], explain: () => [] }
-  for (const look of looks) await log.look(look === 'x' ? [disk] : look === 'h' ? [hiding] : [])
+  for (const look of looks) {
+    vi.advanceTimersByTime(look === 'p' ? 60_000 : 1_000)
+    await log.look(look === 'x' || look === 'p' ? [disk] : look === 'h' ? [hiding] : [])
+  }
   if (isClosed) life.end()
   return notices.filter(({ app }) => app === 'watched').map(({ message }) => message.replace(/\d+ s/, 'N s'))
 }
@@ -27,6 +33,10 @@ test('logs a trouble once when it has lasted, and once when it is over', async (
 test('logs nothing of troubles that pass, and no end of one that comes and goes', async () => {
   expect(await logged('xxxx.'.repeat(20), true)).toEqual([])
   expect(await logged(`xxxxx${'....x'.repeat(20)}`)).toEqual([began])
+})
+
+test('does not count the time for which the process was paused', async () => {
+  expect(await logged('xppx')).toEqual([])
 })
 
 test('does not call a trouble over that another one hides', async () => {

@@ -1,18 +1,17 @@
 /**
- * Logs a trouble when it has lasted a while, and when it is over. Troubles are known by the
- * name of their check, of which there are few; so the log gets at most two lines for each
- * in `beginLooks + endLooks` looks, however a trouble comes and goes.
- *
- *   unseen ──seen at each of beginLooks──> begun ──missed at each of endLooks──> unseen
+ * Logs a problem once when it has lasted, and once when it has been gone for as long. Problems are
+ * identified by the name of their check, and there are few checks. The log therefore gets at most two
+ * lines per check in ten polls, however often a problem comes and goes.
  */
 import type { Finding } from '../../link/finding-contract.ts'
+import { Trouble } from '../../std/async/health-probe.ts'
 import { heard, tell } from '../../std/diagnostics.ts'
 import { formatElapsed } from '../../std/text/format.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 
 const lookEveryMs = 1_000
-const beginLooks = 5
-const endLooks = 5
+/** Reached at the fifth poll in a row, even if the timer fires slightly early. */
+const lastingMs = 3.5 * lookEveryMs
 
 /** A trouble that is known from memory. Only `explain` may ask a database, and it never rejects. */
 export interface Sighting {
@@ -25,8 +24,8 @@ export interface Sighting {
 interface Watched {
   readonly since: number
   lastSeenAt: number
-  seen: number
-  missed: number
+  readonly present: Trouble
+  readonly absent: Trouble
 }
 
 export class TroubleLog {
@@ -44,8 +43,8 @@ export class TroubleLog {
     this.#app = app
     this.#life = life
     life.atClose(() => {
-      for (const [check, { seen }] of this.#watched)
-        if (seen >= beginLooks) this.#say(`Trouble is no longer watched here (${check}).`, { check, trouble: 'left' })
+      for (const [check, { present }] of this.#watched)
+        if (present.reason !== null) this.#say(`Trouble is no longer watched here (${check}).`, { check, trouble: 'left' })
     })
   }
 
@@ -53,16 +52,17 @@ export class TroubleLog {
     const now = performance.now()
     for (const [check, watched] of this.#watched) {
       if (sightings.some((sighting) => sighting.check === check || sighting.hides?.includes(check))) continue
-      const hasBegun = watched.seen >= beginLooks
-      if (hasBegun && ++watched.missed < endLooks) continue
+      const hasBegun = watched.present.reason !== null
+      if (hasBegun && !watched.absent.seen(check)) continue
       this.#watched.delete(check)
       const ms = Math.round(watched.lastSeenAt - watched.since)
       if (hasBegun) this.#say(`Trouble ended (${check}) after ${formatElapsed(ms)}.`, { check, trouble: 'ended', ms })
     }
     const begun = sightings.filter(({ check }) => {
-      const watched = this.#watched.get(check) ?? { since: now, lastSeenAt: now, seen: 0, missed: 0 }
-      this.#watched.set(check, Object.assign(watched, { lastSeenAt: now, missed: 0 }))
-      return ++watched.seen === beginLooks
+      const watched = this.#watched.get(check) ?? { since: now, present: new Trouble(lastingMs), absent: new Trouble(lastingMs) }
+      this.#watched.set(check, Object.assign(watched, { lastSeenAt: now }))
+      watched.absent.over()
+      return watched.present.reason === null && watched.present.seen(check)
     })
     await Promise.all(begun.map((sighting) => this.#begin(sighting)))
   }

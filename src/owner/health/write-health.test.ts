@@ -1,5 +1,7 @@
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
+import { cleanUp, newFolder, opened, put, Remote, recordFor } from '../../../test/support/server-homes.ts'
 import type { AnyCommand } from '../../app/command.ts'
+import { ServerMonitor } from '../../home/servers/server-monitor.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { Impairment } from './write-health.ts'
@@ -18,7 +20,8 @@ function watched(...commands: string[]) {
   onTestFinished(() => life.end())
   const answers: Record<string, (mayWrite: boolean) => Promise<void>> = {}
   const ask = async (name: string, mayWrite = false): Promise<void> => answers[name]?.(mayWrite)
-  const home = { servers: ['a', 'b'], reach: ask, probe: () => ask('home'), checkRoom: () => ask('room') }
+  const servers = ['a', 'b'].map((name) => new ServerMonitor(name, (mayWrite) => ask(name, mayWrite), life))
+  const home = { servers, probe: () => ask('home'), checkRoom: () => ask('room') }
   const commandOf = (name: string) => ({ options: { databases: Object.fromEntries([...name].map((name) => [name, { name }])) } })
   const known = new Map(commands.map((name) => [name, commandOf(name) as unknown as AnyCommand]))
   return { answers, impairment: new Impairment(home, life, known) }
@@ -83,4 +86,37 @@ it('a server that shows room though its tables cannot grow is believed later eac
     unreadyMs.push(performance.now() - since)
   }
   expect(unreadyMs).toEqual([1_000, 4_000, 16_000, 30_000, 30_000])
+})
+
+it('batches and readiness share one probe of a server that hangs', async () => {
+  let probes = 0
+  let hangs = false
+  const remote = new Remote('a', (participant) => {
+    const begin = participant.begin.bind(participant)
+    return Object.assign(participant, {
+      async begin(start: Parameters<typeof begin>[0]) {
+        if (start.gid.startsWith('ask_')) probes += 1
+        if (hangs) await never()
+        return begin(start)
+      },
+    })
+  })
+  vi.useRealTimers()
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'setInterval', 'clearInterval', 'performance'] })
+  onTestFinished(cleanUp)
+  const home = await opened({ dataDir: newFolder(), remotes: [remote] })
+  const life = new Lifetime()
+  onTestFinished(() => life.end())
+  const impairment = new Impairment(home, life, new Map())
+  await pass(2_100)
+  expect(probes).toBe(4)
+
+  const batch = await put(home, [remote], 1)
+  remote.fault = (call) => (call === 'prepare' ? 'refused' : null)
+  hangs = true
+  await expect(batch.commit(recordFor(1))).rejects.toMatchObject({ retryable: true })
+  impairment.writeFailed(new HeadraceError('engine-unavailable'))
+  await pass(10_000)
+  await expect(home.begin(['a'], [])).rejects.toMatchObject({ details: { away: 'a' } })
+  expect([impairment.troubles, probes]).toEqual([['away'], 5])
 })

@@ -7,8 +7,7 @@
  *                       fit where no batch does, so a server must also show that it has room.
  *   home refuses        After a batch has met that, a write of its own is tried. So no
  *                       command that fails by its own fault makes a node unready.
- *   a server is away    Each database beside home is asked all the time: to read, and
- *                       after a write has failed to write, until it does.
+ *   a server is away    Home probes each database beside it (`home/servers/server-monitor.ts`).
  *
  * A server beside home stops only the commands that use it. While another command could go
  * through, its trouble is told, but is no `reason`: a balancer would stop that command, too.
@@ -17,7 +16,7 @@
  */
 import type { AnyCommand } from '../../app/command.ts'
 import { isCrowded, isOfTemporaryFile, isShutOut } from '../../databases/failure-contract.ts'
-import type { Home } from '../../home/contract.ts'
+import type { Home, ServerHealth } from '../../home/contract.ts'
 import type { StorageTrouble } from '../../link/health-contract.ts'
 import { Checkup } from '../../std/async/health-probe.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -27,25 +26,16 @@ import { HoldOff } from './probe-backoff.ts'
 import { isFatal, isOutage } from '../failures/retry-policy.ts'
 import { troubleIn } from './health-metrics.ts'
 
-/** A server that has no connection for a question still serves batches if one has ended within so many milliseconds. */
+/** A server that has no connection left for a probe counts as healthy if a batch was written this recently. */
 const writtenMsMax = 1_000
 
-type ProbedHome = Pick<Home, 'probe' | 'servers' | 'reach' | 'checkRoom'>
-
-interface Server {
-  readonly name: string
-  readonly checkup: Checkup
-  /** What the last question failed with. */
-  met: StorageTrouble | null
-  /** A write has failed, here or elsewhere, and this server has not taken one since. */
-  isDoubted: boolean
-}
+type ProbedHome = Pick<Home, 'probe' | 'servers' | 'checkRoom'>
 
 export class Impairment {
   readonly #home: ProbedHome
   readonly #commands: ReadonlyMap<string, AnyCommand>
   readonly #writes: Checkup
-  readonly #servers: readonly Server[]
+  readonly #servers: readonly ServerHealth[]
   readonly #holdOff = new HoldOff()
   /** What callers are refused with for now; null when they are not. */
   #refusal: HeadraceError | null = null
@@ -53,19 +43,14 @@ export class Impairment {
   #full: HeadraceError | null = null
   #isDoubted = false
   #failure: HeadraceError | null = null
-  /** What the last write of its own failed with. */
-  #met: StorageTrouble | null = null
   #writtenAt = Number.NEGATIVE_INFINITY
 
   constructor(home: ProbedHome, life: Lifetime, commands: ReadonlyMap<string, AnyCommand>) {
     this.#home = home
     this.#commands = commands
     this.#writes = new Checkup(life, () => this.#tryWrite(), null)
-    this.#servers = (home.servers ?? []).map((name) => {
-      const checkup = new Checkup(life, () => this.#reach(server), `The database '${name}' does not respond.`)
-      const server: Server = { name, checkup, met: null, isDoubted: false }
-      return server
-    })
+    this.#servers = home.servers ?? []
+    for (const server of this.#servers) server.hasRecentWrite = () => performance.now() - this.#writtenAt <= writtenMsMax
   }
 
   /** What a disk was found full with; null when it has room. */
@@ -98,8 +83,8 @@ export class Impairment {
 
   /** The kinds of all that has lasted, whether or not it stops every command. */
   get troubles(): StorageTrouble[] {
-    const asked = [...this.#servers, { checkup: this.#writes, met: this.#met }]
-    const kinds = asked.filter(({ checkup }) => checkup.reason !== null).map(({ met }) => met ?? 'away')
+    const checkups = [...this.#servers.map(({ checkup }) => checkup), this.#writes]
+    const kinds = checkups.filter(({ reason }) => reason !== null).map(({ error }) => troubleIn(error) ?? 'away')
     return this.full === null ? kinds : ['full', ...kinds]
   }
 
@@ -113,7 +98,7 @@ export class Impairment {
   writeFailed(error: HeadraceError): void {
     this.#failure = error
     if (error.code === 'sql-busy' || isCrowded(error) || isShutOut(error)) this.#isDoubted = true
-    for (const server of this.#servers) server.isDoubted = true
+    for (const server of this.#servers) server.mustWrite = true
     const full = fullDiskIn(error)
     if (full === null) return
     if (full === error) this.#refusal = new HeadraceError(error.code, error.message, { retryAfterMs: 1_000, cause: error })
@@ -154,13 +139,8 @@ export class Impairment {
   async #tryWrite(): Promise<void> {
     if (this.#full !== null) await this.#checkRoom(this.#full)
     if (!this.#isDoubted) return
-    try {
-      // After what ends an owner, home refuses its next call too.
-      await this.#home.probe()
-    } catch (error) {
-      this.#met = troubleIn(error)
-      throw error
-    }
+    // A fatal error needs no handling here, because home also refuses the owner's next call.
+    await this.#home.probe()
     this.#isDoubted = false
   }
 
@@ -172,20 +152,6 @@ export class Impairment {
       if (isOutage(error)) return
     }
     if (this.#full === full && this.#holdOff.believes()) this.#full = null
-  }
-
-  async #reach(server: Server): Promise<void> {
-    const { name, isDoubted } = server
-    server.isDoubted = false
-    try {
-      await this.#home.reach?.(name, isDoubted)
-      server.met = null
-    } catch (error) {
-      server.isDoubted ||= isDoubted
-      const isServing = isCrowded(error) && performance.now() - this.#writtenAt <= writtenMsMax
-      server.met = isServing ? null : troubleIn(error)
-      if (!isServing) throw error
-    }
   }
 }
 

@@ -1,0 +1,91 @@
+import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
+import { type Deferred, deferred } from '../../std/async/deferred.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
+import { codeOf } from '../../testing/assertions.ts'
+import { ServerMonitor } from './server-monitor.ts'
+
+beforeEach(() => void vi.useFakeTimers())
+afterEach(() => void vi.useRealTimers())
+
+const pass = (ms: number): Promise<unknown> => vi.advanceTimersByTimeAsync(ms)
+const down = new HeadraceError('engine-unavailable', 'It is down.')
+
+/** Each probe hangs until the test settles it, unless `respond` does. */
+function monitored(respond: (probe: Deferred<void>) => void = () => {}, hasRecentWrite = () => false) {
+  const life = new Lifetime()
+  onTestFinished(() => life.end())
+  const probes: Deferred<void>[] = []
+  const send = (): Promise<void> => {
+    const probe = deferred<void>()
+    probes.push(probe)
+    respond(probe)
+    return probe.promise
+  }
+  const monitor = new ServerMonitor('a', send, life)
+  monitor.hasRecentWrite = hasRecentWrite
+  return { life, monitor, probes }
+}
+
+it('retries a suspect server in one loop, and stops at close', async () => {
+  const { life, monitor, probes } = monitored((probe) => probe.reject(down))
+  monitor.markSuspect()
+  await pass(10_000)
+  // A pause takes 50 to 100 ms.
+  expect(probes.length).toBeGreaterThan(100)
+  expect(probes.length).toBeLessThan(150)
+  expect(monitor.checkup.reason).toBe('It is down.')
+  await expect(monitor.check()).rejects.toMatchObject({ message: 'It is down.', details: { away: 'a' } })
+  life.end()
+  await pass(0)
+  expect(vi.getTimerCount()).toBe(0)
+})
+
+it('does not retry a probe that fails after close', async () => {
+  const { life, monitor, probes } = monitored()
+  monitor.markSuspect()
+  life.end()
+  probes[0]?.reject(down)
+  await pass(1_000)
+  expect(probes).toHaveLength(1)
+})
+
+it('ignores the success of a probe that began before the batch failed', async () => {
+  const { monitor, probes } = monitored()
+  await pass(500)
+  monitor.markSuspect()
+  probes[0]?.resolve()
+  const checked = codeOf(monitor.check())
+  await pass(2_000)
+  expect([await checked, probes.length]).toEqual(['engine-unavailable', 2])
+})
+
+it('sees a recovery while an earlier probe still hangs, and ignores the late failure of that probe', async () => {
+  const { monitor, probes } = monitored()
+  await pass(3_000)
+  expect(monitor.checkup.reason).toBe("The database 'a' does not respond.")
+  monitor.markSuspect()
+  probes[1]?.resolve()
+  await monitor.check()
+  probes[0]?.reject(down)
+  await pass(0)
+  expect([monitor.checkup.reason, monitor.checkup.error]).toEqual([null, undefined])
+  await monitor.check()
+})
+
+it('reports a server without free connections only when no batches are written', async () => {
+  const crowded = new HeadraceError('engine-unavailable', 'Too many connections.', { details: { sqlState: '53300' } })
+  let isWriting = true
+  const { monitor } = monitored(
+    (probe) => probe.reject(crowded),
+    () => isWriting,
+  )
+  await pass(5_000)
+  expect(monitor.checkup.reason).toBeNull()
+  isWriting = false
+  await pass(3_000)
+  expect(monitor.checkup.reason).toBe('Too many connections.')
+  isWriting = true
+  monitor.markSuspect()
+  await expect(monitor.check()).rejects.toMatchObject({ details: { away: 'a' } })
+})
