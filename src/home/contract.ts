@@ -318,8 +318,6 @@ export interface Home {
 
   /** An id that is new may be known as such in memory: an answer does not tell that home is there, or still this owner's. */
   outcomes(ids: readonly string[]): Promise<Map<string, StoredOutcome>>
-  /** The command that home keeps under this id. */
-  waiting(id: string): Promise<KnownId | null>
   /** The commands that home keeps under these ids, found in one read. */
   waitingAmong(ids: readonly string[]): Promise<Map<string, KnownId>>
   /** Costs the same however much waits. */

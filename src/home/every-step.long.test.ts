@@ -152,7 +152,7 @@ const scenes: Record<string, (place: Place, port: number) => Promise<Subject>> =
 
   'a command to keep': writing(
     (home, position) => home.append([entryOf(position)]),
-    async (home, id) => [(await home.waiting(id)) !== null],
+    async (home, id) => [(await home.waitingAmong([id])).has(id)],
   ),
 
   async 'a clean-up'(place, port) {

@@ -218,10 +218,6 @@ export class PostgresHome implements Home {
     return this.#outcomes.find(ids, this.#ask)
   }
 
-  async waiting(id: string): Promise<KnownId | null> {
-    return (await this.waitingAmong([id])).get(id) ?? null
-  }
-
   async waitingAmong(ids: readonly string[]): Promise<Map<string, KnownId>> {
     this.#hold.mustWork()
     if (this.#hold.counts.waiting === 0) return new Map()

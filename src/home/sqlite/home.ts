@@ -100,10 +100,6 @@ export class SqliteHome implements DecidingHome {
     return this.#commits.read(() => this.#records.outcomes.find(ids))
   }
 
-  async waiting(id: string): Promise<KnownId | null> {
-    return this.#commits.read(() => this.#records.commands.known(id))
-  }
-
   async waitingAmong(ids: readonly string[]): Promise<Map<string, KnownId>> {
     const known = this.#commits.read(() => ids.flatMap((id) => this.#records.commands.known(id) ?? []))
     return new Map(known.map((each) => [each.id, each]))

@@ -105,8 +105,8 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
         { id: 'c', known: 'waiting', digest: 'digest-4' },
       ])
       assert.deepEqual(positionsOf(await home.read(everything)), [1, 4])
-      assert.deepEqual(await home.waiting('c'), { id: 'c', known: 'waiting', digest: 'digest-4' })
-      assert.equal(await home.waiting('b'), null)
+      assert.deepEqual((await home.waitingAmong(['c'])).get('c'), { id: 'c', known: 'waiting', digest: 'digest-4' })
+      assert.equal((await home.waitingAmong(['b'])).size, 0)
     })
 
     onStore('give no position out twice, whatever became of the command', async (open) => {
@@ -126,7 +126,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       const again = await open()
       const { waiting, waitingBytes } = await again.counts()
       assert.deepEqual([waiting, waitingBytes], [1_001, 21_000])
-      for (const id of ['id-500', 'id-501', 'id-1001']) assert.equal((await again.waiting(id))?.id, id)
+      for (const id of ['id-500', 'id-501', 'id-1001']) assert.equal((await again.waitingAmong([id])).get(id)?.id, id)
       assert.deepEqual([...(await again.waitingAmong(['id-500', 'id-0', 'id-501'])).keys()].sort(), ['id-500', 'id-501'])
     })
 

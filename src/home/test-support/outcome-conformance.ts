@@ -39,7 +39,7 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       await home.close()
       const again = await open()
       assert.deepEqual([(await again.outcomes(['id-1', 'id-9'])).size, await again.deadLetter(1)], [1, null])
-      assert.deepEqual(await again.waiting('id-1'), { id: 'id-1', known: 'waiting', digest: 'digest-1' })
+      assert.deepEqual((await again.waitingAmong(['id-1'])).get('id-1'), { id: 'id-1', known: 'waiting', digest: 'digest-1' })
       assert.deepEqual(await again.blockedKeys(), [{ key: 'k', retryAt: 0, parked: 2 }])
       assert.deepEqual(await again.parked(allOf('k')), [entryOf(1), entryOf(2)])
       await commitOf(again, { done: [1], outcomes: [outcomeOf(entryOf(1), 'rejected')] })

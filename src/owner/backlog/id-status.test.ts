@@ -119,8 +119,7 @@ it('whoever asks for a dead letter while it is redriven hears that it waits', as
     commands: new Map([['thing.put', {} as never]]),
     // As on a server: others see what is committed before the owner has heard of it.
     home: {
-      waiting: async (id) => (heard ? { id, known: 'waiting', digest: '' } : null),
-      waitingAmong: async () => new Map(),
+      waitingAmong: async (ids) => new Map(heard ? ids.map((id) => [id, { id, known: 'waiting', digest: '' }]) : []),
       outcomes: async () => new Map(moved ? [] : [['thing.put/default/x', {} as never]]),
       async redrive() {
         moved = true
@@ -152,7 +151,7 @@ describe('an owner that knows no id, while home is away', () => {
     const lookForNext = vi.fn((): Promise<void> => Promise.reject(new HeadraceError('engine-unavailable')))
     const ids = new KnownIds({
       commands: new Map([['thing.put', {} as never]]),
-      home: { waiting: async () => null, waitingAmong: async () => new Map(), outcomes: async () => new Map(), redrive: async () => [] },
+      home: { waitingAmong: async () => new Map(), outcomes: async () => new Map(), redrive: async () => [] },
       waiting: { has: () => false, isAwaited: () => false, everywhere: [], callers } as never,
       arrivals: { has: () => false },
       mayBeQueued: () => false,

@@ -32,7 +32,7 @@ import type { Waiting } from './backlog.ts'
 
 export interface KnownIdsParts {
   readonly commands: ReadonlyMap<string, AnyCommand>
-  readonly home: Pick<Home, 'waiting' | 'waitingAmong' | 'outcomes' | 'redrive'>
+  readonly home: Pick<Home, 'waitingAmong' | 'outcomes' | 'redrive'>
   readonly waiting: Waiting
   readonly arrivals: Pick<Arrivals, 'has'>
   /** Whether the queue in front may have a command under this id. */
@@ -199,7 +199,7 @@ export class KnownIds {
   async #taken(id: string): Promise<OutcomeState> {
     const { home, waiting, mayBeQueued } = this.#parts
     const { ended } = this.#redrives
-    const waits = mayBeQueued(id) || waiting.has(id) || (await home.waiting(id)) !== null
+    const waits = mayBeQueued(id) || waiting.has(id) || (await home.waitingAmong([id])).has(id)
     const outcome = (await home.outcomes([id])).get(id)
     // Asked last: it may have been decided since the first look.
     if (waiting.callers.hides(id)) return { state: 'pending' }

@@ -343,7 +343,7 @@ describe('a command in a queue', () => {
   it('is looked up in home anew when it is repeated during a look', async () => {
     const looks: Deferred<Map<string, never>>[] = []
     const outcomes = () => looks[looks.push(deferred()) - 1]?.promise
-    const home = { waiting: async () => null, outcomes } as unknown as Home
+    const home = { waitingAmong: async () => new Map(), outcomes } as unknown as Home
     const underWay = new UnderWay({ home, callers: {} as Callers, retryBaseMs: 1, retryMaxMs: 1, stopped: new AbortController().signal })
     underWay.repeated('sent')
     await expect.poll(() => looks.length).toBe(1)
@@ -440,7 +440,7 @@ describe('a command in a queue', () => {
           return home.outcomes(ids)
         },
       },
-      waiting: { value: (id: string) => home.waiting(id) },
+      waitingAmong: { value: (ids: string[]) => home.waitingAmong(ids) },
     }) as Home
     const waiting = new Waiting({ limits: options, commands, firstPosition: 1, counts: await home.counts(), blocked: [] })
     // Nothing is delivered: the queue has the command, and home its outcome.

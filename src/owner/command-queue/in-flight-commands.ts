@@ -131,12 +131,12 @@ export class UnderWay {
       for (const id of ids) this.#repeated.delete(id)
       try {
         // In the order in which a command goes. What is in neither place yet ends by its delivery.
-        const waiting = await Promise.all(ids.map((id) => home.waiting(id)))
+        const waiting = await home.waitingAmong(ids)
         const outcomes = await home.outcomes(ids)
-        for (const [index, id] of ids.entries()) {
+        for (const id of ids) {
           const outcome = outcomes.get(id)
           if (outcome !== undefined) callers.tell(callers.answersTo(outcome))
-          if (outcome !== undefined || waiting[index] !== null) this.end(id)
+          if (outcome !== undefined || waiting.has(id)) this.end(id)
         }
         failures = 0
       } catch {
