@@ -6,7 +6,7 @@ import { randomUUID } from 'node:crypto'
 import path from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { load } from './embedded/load.ts'
-import { bench, type Comparison, comparison, type Opening } from './harness.ts'
+import { bench, type Comparison, comparison, type ContenderFactory } from './harness.ts'
 
 const against = process.env['BENCH_AGAINST']
 if (against === undefined) throw new Error('Set BENCH_AGAINST to another checkout of Headrace, and run npm run build in it first.')
@@ -26,7 +26,7 @@ type Checkout = Awaited<ReturnType<typeof benchOf>>
 const thisCheckout = await benchOf(fileURLToPath(new URL('..', import.meta.url)))
 const otherCheckout = await benchOf(against)
 
-function compared(title: string, openingOf: (checkout: Checkout) => Opening): Comparison {
+function compared(title: string, openingOf: (checkout: Checkout) => ContenderFactory): Comparison {
   return comparison({
     unit: 'orders/s',
     contenders: { this: openingOf(thisCheckout), other: openingOf(otherCheckout) },
@@ -38,11 +38,11 @@ function compared(title: string, openingOf: (checkout: Checkout) => Opening): Co
   })
 }
 
-function withTables(engine: 'headraceOnSqlite' | 'headraceOnPostgres', connections: number): (checkout: Checkout) => Opening {
+function withTables(engine: 'headraceOnSqlite' | 'headraceOnPostgres', connections: number): (checkout: Checkout) => ContenderFactory {
   return ({ contenders, workloads }) => contenders[engine](workloads.shop(1))('/commands/order.tables', connections, 3)
 }
 
-function onThreeFiles({ child: { startNode, endChild } }: Checkout): Opening {
+function onThreeFiles({ child: { startNode, endChild } }: Checkout): ContenderFactory {
   return async ({ directory, quick }) => {
     const { child, url } = await startNode(directory, { BENCH_FILES: '3' })
     const headers = { 'content-type': 'application/json', 'idempotency-key': randomUUID() }

@@ -11,7 +11,7 @@ import { Redis } from 'ioredis'
 import { LRUCache } from 'lru-cache'
 import { entriesMax, inProcess, type OnRedis, onRedis } from './cache/contenders.ts'
 import { endChild, forkChild, nextMessage } from './embedded/child.ts'
-import { bench, comparison, type Contender, type Opening, perSecond, recordLatencies, timedInLanes } from './harness.ts'
+import { bench, comparison, type Contender, type ContenderFactory, perSecond, recordLatencies, timedInLanes } from './harness.ts'
 
 const ttlMs = 3_600_000
 const hotKeys = 10_000
@@ -25,16 +25,16 @@ function hotStream(length: number): string[] {
 const value = (key: string) => ({ key, name: 'a product', price: 1_299, tags: ['red', 'large'] })
 
 /** Hits through the full API, one after the other. */
-function hits(open: () => ReturnType<(typeof inProcess)[keyof typeof inProcess]>): Opening {
+function hits(open: () => ReturnType<(typeof inProcess)[keyof typeof inProcess]>): ContenderFactory {
   return async ({ quick }) => {
     const cache = open()
     const stream = hotStream(quick ? 20_000 : 300_000)
     for (let key = 0; key < hotKeys; key++) await cache.get(`product:${key}`, async () => value(`product:${key}`))
-    const notAsked = (): Promise<never> => Promise.reject(new Error('a hit was a miss'))
+    const failOnLoad = (): Promise<never> => Promise.reject(new Error('a hit was a miss'))
     return {
       run: () =>
         perSecond(stream.length, async () => {
-          for (const key of stream) await cache.get(key, notAsked)
+          for (const key of stream) await cache.get(key, failOnLoad)
         }),
       close: async () => {
         await cache.close()
@@ -44,7 +44,7 @@ function hits(open: () => ReturnType<(typeof inProcess)[keyof typeof inProcess]>
 }
 
 /** Hits without a promise. */
-function syncHits(open: () => Promise<(key: string) => unknown>): Opening {
+function syncHits(open: () => Promise<(key: string) => unknown>): ContenderFactory {
   return async ({ quick }) => {
     const get = await open()
     const stream = hotStream(quick ? 100_000 : 2_000_000)
@@ -175,17 +175,17 @@ const getsPerNode = 250
 /** Four processes ask for one cold key at once: how often is it loaded? */
 function stampede() {
   const server = redis()
-  const open = (name: OnRedis): Opening => {
+  const open = (name: OnRedis): ContenderFactory => {
     return async () => {
       const { url } = await server.enter()
       const children: ChildProcess[] = []
       for (let node = 0; node < nodes; node++) children.push((await forkChild('../cache/node.ts', [name, url])).child)
       return {
         async run({ index }) {
-          const answers = children.map((child) => nextMessage<{ loads: number; ms: number }>(child))
+          const replies = children.map((child) => nextMessage<{ loads: number; ms: number }>(child))
           for (const child of children) child.send({ key: `cold:${name}:${index}`, gets: getsPerNode })
-          const heard = await Promise.all(answers)
-          return { value: heard.reduce((sum, { loads }) => sum + loads, 0), ms: Math.max(...heard.map(({ ms }) => ms)) }
+          const reports = await Promise.all(replies)
+          return { value: reports.reduce((sum, { loads }) => sum + loads, 0), ms: Math.max(...reports.map(({ ms }) => ms)) }
         },
         async close() {
           for (const child of children) await endChild(child)
@@ -206,11 +206,11 @@ function stampede() {
   })
 }
 
-const patienceMs = 3_000
+const waitMsMax = 3_000
 
 /** Redis is stopped (SIGSTOP): how long does the first miss take? At most so long; then it counts as that. */
 function stopped() {
-  const open = (name: OnRedis): Opening => {
+  const open = (name: OnRedis): ContenderFactory => {
     return async () => {
       const server = await startRedis()
       let cache = onRedis[name](server.url)
@@ -221,7 +221,7 @@ function stopped() {
           try {
             const began = performance.now()
             const load = cache.get(`during:${index}`, async () => 1).catch(() => null)
-            await Promise.race([load, new Promise((resolve) => setTimeout(resolve, patienceMs))])
+            await Promise.race([load, new Promise((resolve) => setTimeout(resolve, waitMsMax))])
             return performance.now() - began
           } finally {
             server.resume()
@@ -242,8 +242,8 @@ function stopped() {
     figures: [
       // storeTimeoutMs is 250, and timers have some slack.
       { name: 'first miss with Redis stopped', of: 'headrace', goal: { atMost: 300 } },
-      { name: `first miss with Redis stopped, bentocache (${patienceMs} is: gave up waiting)`, of: 'bentocache' },
-      { name: `first miss with Redis stopped, cacheable (${patienceMs} is: gave up waiting)`, of: 'cacheable' },
+      { name: `first miss with Redis stopped, bentocache (${waitMsMax} is: gave up waiting)`, of: 'bentocache' },
+      { name: `first miss with Redis stopped, cacheable (${waitMsMax} is: gave up waiting)`, of: 'cacheable' },
     ],
   })
 }
@@ -251,7 +251,7 @@ function stopped() {
 /** What a batch of the write path waits for: floors raised in Redis, and applied by all nodes. */
 function raises(readers: number, keys: number) {
   const server = redis()
-  const open: Opening = async () => {
+  const open: ContenderFactory = async () => {
     const { url } = await server.enter()
     const caches = Array.from({ length: readers + 1 }, () => createCache({ store: redisCache({ url }), bus: redisCacheBus({ url }) }))
     for (const cache of caches) await cache.ready()

@@ -5,7 +5,7 @@ import { postgres } from 'headrace/postgres'
 import { sqlite } from 'headrace/sqlite'
 import { z } from 'zod'
 import { startPostgres } from '../src/dev-servers/test-support/servers.ts'
-import { bench, comparison, type Opening, shared, timedInLanes } from './harness.ts'
+import { bench, comparison, type ContenderFactory, shared, timedInLanes } from './harness.ts'
 
 const callers = 64
 /** Files that are there before the first round. */
@@ -64,7 +64,7 @@ const onPostgres = shared(async ({ directory }) => {
   }
 })
 
-function adding(engine: typeof onSqlite, form: Form, badPercent: number): Opening {
+function adding(engine: typeof onSqlite, form: Form, badPercent: number): ContenderFactory {
   return async (workplace) => {
     const { add } = await engine.enter(workplace)
     const commands = workplace.quick ? 640 : form === 'fast' ? 8_000 : 3_000

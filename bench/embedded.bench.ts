@@ -9,14 +9,14 @@ import { openByHand } from './embedded/by-hand.ts'
 import { endChild, forkChild, startNode } from './embedded/child.ts'
 import { load } from './embedded/load.ts'
 import { buyerOf, defineShop } from './embedded/shop.ts'
-import { bench, comparison, type Opening, perSecond, recordLatencies, type Sample, shared, timedInLanes } from './harness.ts'
+import { bench, comparison, type ContenderFactory, perSecond, recordLatencies, type Sample, shared, timedInLanes } from './harness.ts'
 
 const batchCommands = 512
 const inFlight = 4 * batchCommands
 /** Below this the short way is not worth its code. */
 const pays = { atLeast: 1.15 }
 
-const inProcess: Opening = async ({ directory, quick }) => {
+const inProcess: ContenderFactory = async ({ directory, quick }) => {
   const { app, buy, fill } = defineShop({ dataDir: directory })
   await app.start()
   await app.submit(fill, {})
@@ -31,7 +31,7 @@ const inProcess: Opening = async ({ directory, quick }) => {
   }
 }
 
-function byHand(batchSize: number, orders: (quick: boolean) => number): Opening {
+function byHand(batchSize: number, orders: (quick: boolean) => number): ContenderFactory {
   return ({ directory, quick }) => {
     const floor = openByHand(directory)
     const total = orders(quick)
@@ -64,24 +64,24 @@ function headrace(environment: Readonly<Record<string, string>> = {}) {
 
 async function post(url: string, command: string, body: string, type: string): Promise<string> {
   const headers = { 'content-type': type, 'idempotency-key': randomUUID() }
-  const answer = await request(`${url}/commands/${command}`, { method: 'POST', headers, body })
-  return answer.body.text()
+  const response = await request(`${url}/commands/${command}`, { method: 'POST', headers, body })
+  return response.body.text()
 }
 
-function requests(server: typeof fastify, connections: number, route = '/commands/order.buy', lines?: number): Opening {
+function requests(server: typeof fastify, connections: number, route = '/commands/order.buy', lines?: number): ContenderFactory {
   return async (workplace) => {
     const { url, pid } = await server.enter(workplace)
     const seconds = workplace.quick ? 1 : 4
     // On slow cores, some of 256 connections wait over two seconds for the bare route.
-    const answerSecondsMax = server === fastify ? 10 : 2
+    const responseSecondsMax = server === fastify ? 10 : 2
     return {
-      run: () => load({ url, route, connections, seconds, pid, answerSecondsMax, ...(lines === undefined ? {} : { lines }) }),
+      run: () => load({ url, route, connections, seconds, pid, responseSecondsMax, ...(lines === undefined ? {} : { lines }) }),
       close: () => server.leave(),
     }
   }
 }
 
-function bulk(server: typeof fastify): Opening {
+function bulk(server: typeof fastify): ContenderFactory {
   return async (workplace) => {
     const { url } = await server.enter(workplace)
     const lines = workplace.quick ? 2_000 : 50_000
@@ -91,8 +91,8 @@ function bulk(server: typeof fastify): Opening {
         const line = (index: number) => `{"id":"${run}-${index}","input":{"sku":"hot","buyer":"${buyerOf(index)}","quantity":1}}\n`
         const body = Array.from({ length: lines }, (_, index) => line(index)).join('')
         return perSecond(lines, async () => {
-          const answers = (await post(url, 'order.buy', body, 'application/x-ndjson')).trimEnd().split('\n')
-          const committed = answers.filter((answer) => answer.includes('"status":"committed"')).length
+          const responseLines = (await post(url, 'order.buy', body, 'application/x-ndjson')).trimEnd().split('\n')
+          const committed = responseLines.filter((line) => line.includes('"status":"committed"')).length
           if (committed !== lines) throw new Error(`${committed} of ${lines} lines were committed`)
         })
       },
@@ -103,8 +103,8 @@ function bulk(server: typeof fastify): Opening {
 
 /** A backlog of a million, all of it on disk, and a start on the outcomes that it leaves. */
 async function backlog(dataDir: string, commands: number): Promise<Sample> {
-  type Told = Readonly<Record<'acceptPerSecond' | 'drainPerSecond' | 'memoryMiB', number>>
-  const { child, message } = await forkChild<Told>('./backlog.ts', [dataDir, String(commands)])
+  type BacklogReport = Readonly<Record<'acceptPerSecond' | 'drainPerSecond' | 'memoryMiB', number>>
+  const { child, message } = await forkChild<BacklogReport>('./backlog.ts', [dataDir, String(commands)])
   await endChild(child)
   const node = await startNode(dataDir)
   await endChild(node.child)

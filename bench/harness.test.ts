@@ -7,13 +7,13 @@ import {
   type Comparison,
   comparison,
   format,
-  inTurn,
-  type Opening,
+  rotateForRound,
+  type ContenderFactory,
   recordLatencies,
   runBench,
   type Sample,
   shared,
-  type Workplace,
+  type BenchContext,
 } from './harness.ts'
 
 let directory: string
@@ -23,7 +23,7 @@ beforeEach(async () => {
 afterEach(() => rm(directory, { recursive: true, force: true }))
 
 /** A contender that measures what it is told to, round by round; the first number is that of the warm-up. */
-function told(numbers: readonly (number | Sample)[], log: string[] = [], name = ''): Opening {
+function scriptedContender(numbers: readonly (number | Sample)[], log: string[] = [], name = ''): ContenderFactory {
   return () => ({
     run: async ({ index }) => {
       log.push(`${name}${index}`)
@@ -42,7 +42,7 @@ describe('rounds', () => {
     const log: string[] = []
     const target = comparison({
       unit: 'things/s',
-      contenders: { a: told([1, 1, 1, 1], log, 'a'), b: told([1, 1, 1, 1], log, 'b') },
+      contenders: { a: scriptedContender([1, 1, 1, 1], log, 'a'), b: scriptedContender([1, 1, 1, 1], log, 'b') },
       figures: [{ name: 'a', of: 'a' }],
     })
     const [figure] = await run(target, { rounds: 3 })
@@ -51,12 +51,12 @@ describe('rounds', () => {
   })
 
   test('turn so that each contender begins equally often', () => {
-    expect([0, 1, 2, 3].map((round) => inTurn(['a', 'b', 'c'], round).join(''))).toEqual(['abc', 'bca', 'cab', 'abc'])
+    expect([0, 1, 2, 3].map((round) => rotateForRound(['a', 'b', 'c'], round).join(''))).toEqual(['abc', 'bca', 'cab', 'abc'])
   })
 
   test('are five unless told otherwise, one in a quick run, and as many as the comparison says', async () => {
     const count = async (target: Partial<Comparison>, options: object): Promise<number | undefined> => {
-      const contenders = { a: told(Array.from({ length: 20 }, () => 1)) }
+      const contenders = { a: scriptedContender(Array.from({ length: 20 }, () => 1)) }
       const [figure] = await run({ unit: '', contenders, figures: [{ name: 'a', of: 'a' }], ...target }, options)
       return figure?.rounds
     }
@@ -72,7 +72,7 @@ describe('a figure', () => {
   test('of one contender is its median, with the smallest and the largest, and leaves the warm-up out', async () => {
     const target = comparison({
       unit: 'orders/s',
-      contenders: { a: told([9_999, 30, 10, 20]) },
+      contenders: { a: scriptedContender([9_999, 30, 10, 20]) },
       figures: [{ name: 'rate', of: 'a', goal: { atLeast: 20 } }],
     })
     expect(await run(target, { rounds: 3 })).toEqual([
@@ -83,7 +83,7 @@ describe('a figure', () => {
   test('of two is the ratio of their medians, beside the spread of the ratios of their rounds', async () => {
     const target = comparison({
       unit: 'orders/s',
-      contenders: { fast: told([0, 100, 200, 600]), slow: told([0, 10, 10, 20]) },
+      contenders: { fast: scriptedContender([0, 100, 200, 600]), slow: scriptedContender([0, 10, 10, 20]) },
       figures: [{ name: 'over slow', ratio: ['fast', 'slow'], goal: { atLeast: 20.5 } }],
     })
     expect(await run(target, { rounds: 3 })).toEqual([
@@ -91,7 +91,7 @@ describe('a figure', () => {
     ])
     const drifting = comparison({
       unit: '',
-      contenders: { fast: told([0, 10, 20, 90]), slow: told([0, 10, 30, 30]) },
+      contenders: { fast: scriptedContender([0, 10, 20, 90]), slow: scriptedContender([0, 10, 30, 30]) },
       figures: [{ name: 'ratio', ratio: ['fast', 'slow'] }],
     })
     const [figure] = await run(drifting, { rounds: 3 })
@@ -103,7 +103,7 @@ describe('a figure', () => {
     const sample = (value: number, p99Ms: number): Sample => ({ value, p50Ms: p99Ms / 2, p99Ms, rssMb: value * 10 })
     const target = comparison({
       unit: 'requests/s',
-      contenders: { http: told([sample(1, 1), sample(10, 60), sample(20, 20), sample(30, 40)]) },
+      contenders: { http: scriptedContender([sample(1, 1), sample(10, 60), sample(20, 20), sample(30, 40)]) },
       figures: [
         { name: 'rate', of: 'http' },
         { name: 'p99', of: 'http', take: 'p99Ms', unit: 'ms', goal: { atMost: 50 } },
@@ -118,7 +118,7 @@ describe('a figure', () => {
   })
 
   test('that names no contender, or takes what was not measured, is refused', async () => {
-    const contenders = { a: told([1, 1]) }
+    const contenders = { a: scriptedContender([1, 1]) }
     // @ts-expect-error the types refuse it too
     expect(() => comparison({ unit: '', contenders, figures: [{ name: 'x', of: 'b' }] })).toThrow("the figure 'x' names no contender: b")
     const target = comparison({ unit: '', contenders, figures: [{ name: 'x', of: 'a', take: 'p99Ms' }] })
@@ -129,7 +129,7 @@ describe('a figure', () => {
 describe('a run', () => {
   test('gives each contender a directory of its own, and leaves nothing behind', async () => {
     const seen: string[] = []
-    const open: Opening = async (workplace) => {
+    const open: ContenderFactory = async (workplace) => {
       await writeFile(path.join(workplace.directory, 'data'), 'x')
       seen.push(workplace.directory)
       return { run: async () => (await stat(path.join(workplace.directory, 'data'))).size }
@@ -141,28 +141,28 @@ describe('a run', () => {
 
   test('that fails closes what it opened', async () => {
     const log: string[] = []
-    const failing: Opening = () => ({ run: () => Promise.reject(new Error('the disk is full')) })
-    const target = comparison({ unit: '', contenders: { a: told([1, 1], log, 'a'), b: failing }, figures: [] })
+    const failing: ContenderFactory = () => ({ run: () => Promise.reject(new Error('the disk is full')) })
+    const target = comparison({ unit: '', contenders: { a: scriptedContender([1, 1], log, 'a'), b: failing }, figures: [] })
     await expect(run(target)).rejects.toThrow('the disk is full')
     expect(log).toContain('close a')
     expect(await readdir(directory)).toEqual([])
   })
 
   test('refuses what is no measurement', async () => {
-    const target = comparison({ unit: '', contenders: { a: told([1, Number.NaN]) }, figures: [] })
+    const target = comparison({ unit: '', contenders: { a: scriptedContender([1, Number.NaN]) }, figures: [] })
     await expect(run(target)).rejects.toThrow('a measured no number')
   })
 
   test('stops before the next contender when it is interrupted', async () => {
     const interrupted = new AbortController()
     const log: string[] = []
-    const stopping: Opening = () => ({
+    const stopping: ContenderFactory = () => ({
       run: async () => {
         interrupted.abort(new Error('interrupted'))
         return 1
       },
     })
-    const target = comparison({ unit: '', contenders: { a: told([1, 1], log, 'a'), b: stopping }, figures: [] })
+    const target = comparison({ unit: '', contenders: { a: scriptedContender([1, 1], log, 'a'), b: stopping }, figures: [] })
     await expect(run(target, { signal: interrupted.signal })).rejects.toThrow('interrupted')
     expect(log).toEqual(['close a'])
   })
@@ -175,7 +175,7 @@ test('a shared server runs from the first that enters to the last that leaves, a
     const number = started++
     return { number, close: async () => void log.push(`close ${number}`) }
   })
-  const place = {} as Workplace
+  const place = {} as BenchContext
   const numbers = [(await server.enter(place)).number, (await server.enter(place)).number]
   await server.leave()
   expect(log).toEqual([])

@@ -49,7 +49,7 @@ export interface Contender {
   close?(): Promise<void> | void
 }
 
-export interface Workplace {
+export interface BenchContext {
   /** An empty directory of this contender, on the disk of the repository (a temporary file system would make fsync free). Deleted after the run. */
   readonly directory: string
   readonly quick: boolean
@@ -57,7 +57,7 @@ export interface Workplace {
 }
 
 /** Opens a contender before the first round; what it opens is closed after the last. */
-export type Opening = (workplace: Workplace) => Promise<Contender> | Contender
+export type ContenderFactory = (context: BenchContext) => Promise<Contender> | Contender
 
 interface FigureBase {
   readonly name: string
@@ -74,7 +74,7 @@ export type FigureOptions<Name extends string> =
 export interface Comparison<Name extends string = string> {
   /** The unit of `value`. */
   readonly unit: string
-  readonly contenders: Readonly<Record<Name, Opening>>
+  readonly contenders: Readonly<Record<Name, ContenderFactory>>
   readonly figures: readonly FigureOptions<NoInfer<Name>>[]
   /** Rounds of this comparison, where one takes long. Default: those of the run. */
   readonly rounds?: number
@@ -159,7 +159,7 @@ async function compare(name: string, target: Comparison, options: RunOptions): P
       opened.push({ name: contenderName, contender: await open({ directory, quick, signal }), samples: [] })
     }
     for (let index = -1; index < rounds; index++) {
-      for (const each of inTurn(opened, index)) {
+      for (const each of rotateForRound(opened, index)) {
         signal.throwIfAborted()
         // What one contender left on the heap is not to be collected in the time of the next.
         globalThis.gc?.()
@@ -182,7 +182,7 @@ async function compare(name: string, target: Comparison, options: RunOptions): P
 }
 
 /** The same contenders, beginning with another one each round. */
-export function inTurn<T>(contenders: readonly T[], round: number): T[] {
+export function rotateForRound<T>(contenders: readonly T[], round: number): T[] {
   const first = (round + contenders.length) % contenders.length
   return [...contenders.slice(first), ...contenders.slice(0, first)]
 }
@@ -270,13 +270,13 @@ export async function perSecond(count: number, work: () => Promise<unknown>): Pr
 }
 
 /** A server that several contenders of a comparison load in turn. */
-export function shared<Server extends { close(): Promise<void> }>(start: (workplace: Workplace) => Promise<Server>) {
+export function shared<Server extends { close(): Promise<void> }>(start: (context: BenchContext) => Promise<Server>) {
   let users = 0
   let running: Promise<Server> | null = null
   return {
-    async enter(workplace: Workplace): Promise<Server> {
+    async enter(context: BenchContext): Promise<Server> {
       users += 1
-      running ??= start(workplace)
+      running ??= start(context)
       return await running
     },
     async leave(): Promise<void> {

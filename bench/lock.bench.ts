@@ -9,7 +9,7 @@ import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
 import { redisLocks } from 'headrace/redis'
 import { createLocks } from 'headrace/lock'
-import { bench, comparison, type Opening, perSecond, recordLatencies, type Sample } from './harness.ts'
+import { bench, comparison, type ContenderFactory, perSecond, recordLatencies, type Sample } from './harness.ts'
 import { type BenchLocks, contenders, type OpenLocks, sharedRedis } from './lock/contenders.ts'
 import { onEtcd } from './lock/etcd.ts'
 
@@ -21,9 +21,9 @@ const names = Object.keys(contenders) as Name[]
 
 function openings(
   measure: (locks: BenchLocks, redis: ReturnType<typeof sharedRedis>, quick: boolean, round: number) => Promise<Sample>,
-): Record<Name, Opening> {
+): Record<Name, ContenderFactory> {
   const redis = sharedRedis()
-  const entry = (open: OpenLocks): Opening => {
+  const entry = (open: OpenLocks): ContenderFactory => {
     return async () => {
       const locks = open(await redis.enter())
       return {
@@ -35,7 +35,7 @@ function openings(
       }
     }
   }
-  return Object.fromEntries(names.map((name) => [name, entry(contenders[name])])) as Record<Name, Opening>
+  return Object.fromEntries(names.map((name) => [name, entry(contenders[name])])) as Record<Name, ContenderFactory>
 }
 
 /** Each caller takes and gives back keys of its own, one after the other. */
@@ -48,8 +48,8 @@ function uncontended(callers: number) {
       const one = async (caller: number): Promise<void> => {
         for (let turn = 0; turn < total / callers; turn++) {
           const start = performance.now()
-          const give = await locks.take(`free:${round}:${caller}:${turn % 100}`)
-          await give()
+          const release = await locks.take(`free:${round}:${caller}:${turn % 100}`)
+          await release()
           latencies.record(performance.now() - start)
         }
       }
@@ -77,12 +77,12 @@ function contended(callers: number, handOffs: number) {
       const one = async (): Promise<void> => {
         for (let turn = 0; done < total; turn++) {
           const start = performance.now()
-          const give = await locks.take(key)
+          const release = await locks.take(key)
           // The first turn begins without a queue; those after the last hand-off only empty it.
           if (turn > 0 && done < total) waits.push(performance.now() - start)
           done += 1
           await new Promise((resolve) => setTimeout(resolve, sectionMs))
-          await give()
+          await release()
         }
       }
       const start = performance.now()

@@ -1,6 +1,6 @@
 /** A command beside an old endpoint that locks the same rows in the opposite order: each alone, and both. `npm run bench -- neighbours`. */
 import { startMariadb, startPostgres } from '../src/dev-servers/test-support/servers.ts'
-import { bench, comparison, type Opening, shared } from './harness.ts'
+import { bench, comparison, type ContenderFactory, shared } from './harness.ts'
 import { openShop, type Shape } from './neighbours/shop.ts'
 
 const engines = { PostgreSQL: startPostgres, MariaDB: startMariadb }
@@ -25,7 +25,7 @@ function sideBySide(engine: keyof typeof engines, form: Shape['form']) {
     }
   })
   const sides =
-    (...names: readonly ('moved' | 'old')[]): Opening =>
+    (...names: readonly ('moved' | 'old')[]): ContenderFactory =>
     async (workplace) => {
       const shop = await running.enter(workplace)
       const seconds = workplace.quick ? 0.2 : 3

@@ -1,6 +1,6 @@
 /** Three nodes that share a home in PostgreSQL: what a standby costs, and how long callers wait when something fails. `npm run bench -- nodes`. */
 import { load } from './embedded/load.ts'
-import { bench, comparison, type Opening, type Sample, shared } from './harness.ts'
+import { bench, comparison, type ContenderFactory, type Sample, shared } from './harness.ts'
 import { Group, names } from './nodes/group.ts'
 import { orderDuring } from './nodes/orders.ts'
 import { homeFaults, nodeFaults, Site } from './nodes/site.ts'
@@ -21,7 +21,7 @@ const group = shared(async ({ directory }) => {
 type Run = (nodes: Group, quick: boolean) => Promise<Record<string, number> & { readonly value: number }>
 
 const onGroup =
-  (run: Run): Opening =>
+  (run: Run): ContenderFactory =>
   async (workplace) => {
     const { nodes } = await group.enter(workplace)
     return { run: () => run(nodes, workplace.quick), close: () => group.leave() }
@@ -70,18 +70,18 @@ const handingOver: Run = async (nodes) => {
 const site = shared(({ directory }) => Site.start(directory))
 
 const onSite =
-  (strike: (site: Site, round: number) => Promise<Sample>): Opening =>
+  (injectFault: (site: Site, round: number) => Promise<Sample>): ContenderFactory =>
   async (workplace) => {
     const entered = await site.enter(workplace)
-    return { run: ({ index }) => strike(entered, index), close: () => site.leave() }
+    return { run: ({ index }) => injectFault(entered, index), close: () => site.leave() }
   }
 
 /** A round in which an order fails, is lost or is doubled ends the run. */
-const faults: Record<string, Opening> = Object.fromEntries([
+const faults: Record<string, ContenderFactory> = Object.fromEntries([
   ...(['owner', 'standby'] as const).flatMap((role) =>
-    nodeFaults.map((fault) => [`${role} ${fault}`, onSite((site) => site.strikeNode(role, fault))]),
+    nodeFaults.map((fault) => [`${role} ${fault}`, onSite((site) => site.injectNodeFault(role, fault))]),
   ),
-  ...homeFaults.map((fault) => [`PostgreSQL ${fault}`, onSite((site, round) => site.strikeHome(fault, round))]),
+  ...homeFaults.map((fault) => [`PostgreSQL ${fault}`, onSite((site, round) => site.injectHomeFault(fault, round))]),
 ])
 
 export default bench('nodes', {

@@ -14,9 +14,9 @@ import { postgresql, syncedRedis } from './queue/servers.ts'
 const bullJobs = 10_000
 
 /** BullMQ keeps its jobs in Redis, which syncs each write; ours are on their own engines, so these are ratios of ways, not of code. */
-function besideBull(verb: 'publish' | 'consume'): Comparison {
+function compareWithBull(operation: 'publish' | 'consume'): Comparison {
   const [redis, database] = [syncedRedis(), postgresql()]
-  const use = (verb === 'publish' ? publishing : consuming)(bullJobs)
+  const use = (operation === 'publish' ? publishing : consuming)(bullJobs)
   return comparison({
     unit: 'messages/s',
     contenders: {
@@ -29,11 +29,11 @@ function besideBull(verb: 'publish' | 'consume'): Comparison {
       'bullmq in batches': onServer(redis, (url) => bullmq(url, true), use),
     },
     figures: [
-      { name: `SQLite, ${verb}`, of: 'sqlite' },
-      { name: `BullMQ, ${verb}`, of: 'bullmq' },
-      { name: `SQLite over BullMQ, ${verb}`, ratio: ['sqlite', 'bullmq'] },
-      { name: `PostgreSQL over BullMQ, ${verb}`, ratio: ['postgres', 'bullmq'] },
-      ...(verb === 'publish'
+      { name: `SQLite, ${operation}`, of: 'sqlite' },
+      { name: `BullMQ, ${operation}`, of: 'bullmq' },
+      { name: `SQLite over BullMQ, ${operation}`, ratio: ['sqlite', 'bullmq'] },
+      { name: `PostgreSQL over BullMQ, ${operation}`, ratio: ['postgres', 'bullmq'] },
+      ...(operation === 'publish'
         ? [{ name: 'PostgreSQL over BullMQ in bulk, publish', ratio: ['postgres', 'bullmq in batches'] as const }]
         : []),
     ],
@@ -42,5 +42,5 @@ function besideBull(verb: 'publish' | 'consume'): Comparison {
 
 export default bench('queue-more', {
   libraries: ['bullmq'],
-  comparisons: [besideBull('publish'), besideBull('consume'), endToEnd(), ...curves()],
+  comparisons: [compareWithBull('publish'), compareWithBull('consume'), endToEnd(), ...curves()],
 })

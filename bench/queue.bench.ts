@@ -8,7 +8,7 @@
  * that others write to PostgreSQL need not wait for the disk either, as ours do
  * not: what a crash takes back of an acknowledgement is delivered again.
  */
-import { bench, type Comparison, comparison, type Opening } from './harness.ts'
+import { bench, type Comparison, comparison, type ContenderFactory } from './harness.ts'
 import { kafkaComparisons } from './kafka/comparisons.ts'
 import type { BareSettings } from './queue/amqp.ts'
 import { backlogs } from './queue/backlog.ts'
@@ -18,11 +18,11 @@ import { measured, onPostgres, onRabbitmq } from './queue/headrace.ts'
 import { idleLatency } from './queue/idle.ts'
 import { graphileWorker, pgBoss } from './queue/job-queues.ts'
 import { joiningConsumers } from './queue/joining.ts'
-import { bestBare, consuming, onServer, publishing, type Use } from './queue/rounds.ts'
+import { bestBare, consuming, onServer, publishing, type Measurement } from './queue/rounds.ts'
 import { newDatabase, postgresql, rabbitmq } from './queue/servers.ts'
 
-type Verb = 'publish' | 'consume'
-const uses = { publish: publishing, consume: consuming } satisfies Record<Verb, (count: number) => Use>
+type Operation = 'publish' | 'consume'
+const uses = { publish: publishing, consume: consuming } satisfies Record<Operation, (count: number) => Measurement>
 
 const rabbitMessages = 20_000
 const bare = (window: number, prefetch: number, acknowledged: number): BareSettings => ({ window, prefetch, acknowledged })
@@ -70,15 +70,15 @@ function consumeOnBroker(): Comparison {
 const singleJobs = 2_000
 const manyJobs = 30_000
 /** Their batch modes, which take longer to consume. */
-const batchedJobs: Record<Verb, number> = { publish: 30_000, consume: 10_000 }
+const batchedJobs: Record<Operation, number> = { publish: 30_000, consume: 10_000 }
 
-function onDatabase(verb: Verb): Comparison {
+function onDatabase(operation: Operation): Comparison {
   const server = postgresql()
-  const contender = (count: number, open: (url: string) => Promise<BenchQueue>): Opening =>
-    onServer(server, async (url) => open(await newDatabase(url)), uses[verb](count))
+  const contender = (count: number, open: (url: string) => Promise<BenchQueue>): ContenderFactory =>
+    onServer(server, async (url) => open(await newDatabase(url)), uses[operation](count))
   const figure = (other: 'pg-boss' | 'graphile-worker', form: '' | ' in batches', atLeast: number) =>
     ({
-      name: `PostgreSQL, ${verb} over ${other}${form === '' ? ', single jobs' : form}`,
+      name: `PostgreSQL, ${operation} over ${other}${form === '' ? ', single jobs' : form}`,
       ratio: ['headrace', `${other}${form}`],
       goal: { atLeast },
     }) as const
@@ -87,12 +87,12 @@ function onDatabase(verb: Verb): Comparison {
     contenders: {
       headrace: contender(manyJobs, async (url) => measured(await onPostgres(url))),
       'pg-boss': contender(singleJobs, (url) => pgBoss(url, false)),
-      'pg-boss in batches': contender(batchedJobs[verb], (url) => pgBoss(url, true)),
+      'pg-boss in batches': contender(batchedJobs[operation], (url) => pgBoss(url, true)),
       'graphile-worker': contender(singleJobs, (url) => graphileWorker(url, false)),
-      'graphile-worker in batches': contender(batchedJobs[verb], (url) => graphileWorker(url, true)),
+      'graphile-worker in batches': contender(batchedJobs[operation], (url) => graphileWorker(url, true)),
     },
     figures: [
-      { name: `PostgreSQL, ${verb}`, of: 'headrace' },
+      { name: `PostgreSQL, ${operation}`, of: 'headrace' },
       figure('pg-boss', '', 3),
       figure('graphile-worker', '', 3),
       figure('pg-boss', ' in batches', 0.7),

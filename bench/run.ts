@@ -141,9 +141,9 @@ async function main(): Promise<void> {
   else {
     const machine = `${about.cpus} × ${about.cpu}, ${about.platform}, Node ${about.node}`
     const commit = `commit ${about.commit ?? 'unknown'}${about.changed === true ? ' with changes' : ''}`
-    const beside = libraries.length === 0 ? '' : `beside ${libraries.map((each) => `${each} ${versionOf(each)}`).join(', ')}\n`
+    const librariesLine = libraries.length === 0 ? '' : `beside ${libraries.map((each) => `${each} ${versionOf(each)}`).join(', ')}\n`
     const warning = call.quick ? 'A sanity run: these figures mean nothing.\n' : ''
-    await print(`\n${call.name}: ${machine}, ${commit}\n${beside}${warning}\n${table(figures)}\n`)
+    await print(`\n${call.name}: ${machine}, ${commit}\n${librariesLine}${warning}\n${table(figures)}\n`)
   }
 }
 

@@ -4,7 +4,7 @@ import pg from 'pg'
 import { endChild, forkChild, nextMessage, startNode } from './embedded/child.ts'
 import { load } from './embedded/load.ts'
 import { buyerOf, defineShop } from './embedded/shop.ts'
-import { bench, comparison, type Opening, perSecond, type Sample, shared, timedInLanes } from './harness.ts'
+import { bench, comparison, type ContenderFactory, perSecond, type Sample, shared, timedInLanes } from './harness.ts'
 import { openBatches } from './servers/batches.ts'
 import { newPostgres } from './servers/database.ts'
 
@@ -50,7 +50,7 @@ const serverByHand = (...args: readonly string[]) =>
 const byHand = serverByHand()
 const plain = serverByHand('plain')
 
-function requests(server: typeof headrace, connections: number, route = '/commands/order.buy'): Opening {
+function requests(server: typeof headrace, connections: number, route = '/commands/order.buy'): ContenderFactory {
   return async (workplace) => {
     const { url, pid } = await server.enter(workplace)
     const seconds = workplace.quick ? 1 : 4
@@ -73,13 +73,13 @@ async function inProcess(retentionMs = 86_400_000) {
   }
 }
 
-const apart: Opening = async ({ quick }) => {
+const apart: ContenderFactory = async ({ quick }) => {
   const { order, close } = await inProcess()
   return { run: () => timedInLanes(quick ? 2_000 : 60_000, inFlight, order), close }
 }
 
 /** The same in a process of its own, with these options of Node. */
-function withOptions(options: string): Opening {
+function withOptions(options: string): ContenderFactory {
   return async ({ quick }) => {
     const server = await newPostgres()
     const { child } = await forkChild('../servers/in-process.ts', [server.url, String(inFlight)], { NODE_OPTIONS: options })
@@ -97,7 +97,7 @@ function withOptions(options: string): Opening {
   }
 }
 
-const batches: Opening = async ({ quick }) => {
+const batches: ContenderFactory = async ({ quick }) => {
   const server = await newPostgres()
   const floor = await openBatches(server.url)
   const total = quick ? 2_048 : 60_000
@@ -119,7 +119,7 @@ const batches: Opening = async ({ quick }) => {
 }
 
 /** Many more orders than are remembered: the rate at the end beside that at the start, and the size of what home keeps of them. */
-const forgetting: Opening = async ({ quick }) => {
+const forgetting: ContenderFactory = async ({ quick }) => {
   const { url, order, close } = await inProcess(10_000)
   const part = quick ? 1_000 : 100_000
   return {

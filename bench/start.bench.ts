@@ -12,7 +12,7 @@ import type { Readable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { checkoutOf } from '../test/compatibility/releases.ts'
-import { bench, comparison, type Opening } from './harness.ts'
+import { bench, comparison, type ContenderFactory } from './harness.ts'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
 const release = (): string => checkoutOf('0.3.0')
@@ -69,7 +69,7 @@ async function readyLine(stdout: Readable): Promise<void> {
 
 /** The round that is not counted creates the databases, and compiles the app into jiti's cache. */
 const restarts =
-  (packageFolder: () => string): Opening =>
+  (packageFolder: () => string): ContenderFactory =>
   ({ directory }) => {
     const bin = join(packageFolder(), 'bin/headrace.js')
     writeFileSync(join(directory, 'app.ts'), readmeApp())

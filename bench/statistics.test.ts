@@ -11,19 +11,19 @@ describe('the median', () => {
     expect(median([100, 1, 3, 2])).toBe(2.5)
   })
 
-  test('sorts numbers as numbers, and leaves its input alone', () => {
-    const given = [10, 9, 100]
-    expect(median(given)).toBe(10)
-    expect(given).toEqual([10, 9, 100])
+  test('sorts numbers, and leaves its input alone', () => {
+    const numbers = [10, 9, 100]
+    expect(median(numbers)).toBe(10)
+    expect(numbers).toEqual([10, 9, 100])
   })
 
   test('has as many values at or below it as at or above it', () => {
     fc.assert(
-      fc.property(values, (given) => {
-        const middle = median(given)
-        const below = given.filter((each) => each <= middle).length
-        const above = given.filter((each) => each >= middle).length
-        expect(Math.min(below, above) * 2).toBeGreaterThanOrEqual(given.length)
+      fc.property(values, (numbers) => {
+        const middle = median(numbers)
+        const below = numbers.filter((each) => each <= middle).length
+        const above = numbers.filter((each) => each >= middle).length
+        expect(Math.min(below, above) * 2).toBeGreaterThanOrEqual(numbers.length)
       }),
     )
   })
@@ -35,12 +35,12 @@ describe('the median', () => {
 
 test('a spread has its median between its ends', () => {
   fc.assert(
-    fc.property(values, (given) => {
-      const { median: middle, min, max } = spread(given)
+    fc.property(values, (numbers) => {
+      const { median: middle, min, max } = spread(numbers)
       expect(min).toBeLessThanOrEqual(middle)
       expect(middle).toBeLessThanOrEqual(max)
-      expect(given).toContain(min)
-      expect(given).toContain(max)
+      expect(numbers).toContain(min)
+      expect(numbers).toContain(max)
     }),
   )
 })

@@ -10,7 +10,7 @@ import { randomUUID } from 'node:crypto'
 import { mysql } from 'headrace/mysql'
 import { postgres } from 'headrace/postgres'
 import { type Coordinator, createCoordinator } from 'headrace/transaction'
-import { bench, comparison, type Opening, perSecond, recordLatencies, type Sample } from './harness.ts'
+import { bench, comparison, type ContenderFactory, perSecond, recordLatencies, type Sample } from './harness.ts'
 import { pathComparisons } from './path/comparisons.ts'
 import { onMariadb, onPostgres, type Transfer, twoPhases } from './transactions/by-hand.ts'
 import { accounts, type Servers, sharedServers, type Urls } from './transactions/servers.ts'
@@ -23,7 +23,7 @@ interface Applying {
 }
 
 /** A contender: so many callers, each with its next transfer when the one before is through. */
-function entry(servers: Servers, name: string, transfers: number, open: (urls: Urls) => Promise<Applying> | Applying): Opening {
+function entry(servers: Servers, name: string, transfers: number, open: (urls: Urls) => Promise<Applying> | Applying): ContenderFactory {
   return async ({ quick }) => {
     const applying = await open(await servers.enter(`${name}_${randomUUID().slice(0, 8)}`))
     const total = quick ? 200 : transfers

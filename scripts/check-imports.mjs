@@ -137,8 +137,8 @@ const blind = await blindRules()
 
 for (const each of violations) {
   const rule = rules.forbidden.find((candidate) => candidate.name === each.rule.name)
-  const way = each.cycle === undefined ? each.to : each.cycle.map((step) => step.name).join(' -> ')
-  console.log(`${each.from} imports ${way}\n  ${each.rule.name}: ${rule?.comment ?? ''}`)
+  const importChain = each.cycle === undefined ? each.to : each.cycle.map((step) => step.name).join(' -> ')
+  console.log(`${each.from} imports ${importChain}\n  ${each.rule.name}: ${rule?.comment ?? ''}`)
 }
 if (found.length === 0) console.log('No TypeScript file was found: the check looked at nothing.')
 for (const each of missed) console.log(`not read by dependency-cruiser: ${each}`)

@@ -12,9 +12,9 @@ import { nodeForKafka } from '../src/dev-servers/test-support/kafka-node.ts'
 process.chdir(path.join(import.meta.dirname, '..'))
 
 const node = nodeForKafka() ?? process.execPath
-const given = process.argv.slice(2)
-const paths = given.some((each) => each.startsWith('test/')) ? [] : ['test/kafka']
-const { status } = spawnSync(node, ['node_modules/vitest/vitest.mjs', 'run', '--maxWorkers=2', ...paths, ...given], {
+const args = process.argv.slice(2)
+const paths = args.some((each) => each.startsWith('test/')) ? [] : ['test/kafka']
+const { status } = spawnSync(node, ['node_modules/vitest/vitest.mjs', 'run', '--maxWorkers=2', ...paths, ...args], {
   stdio: 'inherit',
   env: { ...process.env, PATH: [path.dirname(node), process.env['PATH']].join(path.delimiter) },
 })

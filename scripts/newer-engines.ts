@@ -20,19 +20,19 @@ const installMsMax = 300_000
 type Name = keyof typeof engines
 
 const names = Object.keys(engines) as Name[]
-const outcomes = chosen(process.argv.slice(2)).map((name) => ({ spec: engines[name].spec, outcome: test(name) }))
+const outcomes = selectEngines(process.argv.slice(2)).map((name) => ({ spec: engines[name].spec, outcome: test(name) }))
 console.log('Newer engines:')
 for (const { spec, outcome } of outcomes) console.log(`  ${spec.padEnd(18)} ${outcome}`)
 const maySkip = process.env['HEADRACE_CASES'] !== 'all'
 process.exitCode = outcomes.every(({ outcome }) => outcome === 'passed' || (maySkip && outcome !== 'failed')) ? 0 : 1
 
-function chosen(given: readonly string[]): Name[] {
-  const unknown = given.filter((name) => !Object.hasOwn(engines, name))
+function selectEngines(requested: readonly string[]): Name[] {
+  const unknown = requested.filter((name) => !Object.hasOwn(engines, name))
   if (unknown.length > 0) {
     console.error(`No such engine: ${unknown.join(', ')}. Engines: ${names.join(', ')}.`)
     process.exit(2)
   }
-  return names.filter((name) => given.length === 0 || given.includes(name))
+  return names.filter((name) => requested.length === 0 || requested.includes(name))
 }
 
 function test(name: Name): string {

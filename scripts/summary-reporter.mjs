@@ -27,7 +27,7 @@ export default class SummaryReporter {
         else {
           counts.skipped++
           // The tests of a group whose set-up failed are skipped too, and need no reason.
-          if (!this.#isAskedFor(test) || module.state() === 'failed') continue
+          if (!this.#isSelected(test) || module.state() === 'failed') continue
           const why = whySkipped(test)
           skipped.set(why, (skipped.get(why) ?? 0) + 1)
         }
@@ -44,7 +44,7 @@ export default class SummaryReporter {
   }
 
   /** A run by name skips all the others, too. */
-  #isAskedFor(test) {
+  #isSelected(test) {
     return this.#pattern === undefined || this.#pattern.test(lineage(test).join(' '))
   }
 }

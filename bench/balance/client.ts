@@ -2,7 +2,7 @@
 import { createClient } from 'headrace/client'
 import { endChild, startNode } from '../embedded/child.ts'
 import { buyerOf, type defineShop } from '../embedded/shop.ts'
-import { comparison, type Opening, shared, timedInLanes } from '../harness.ts'
+import { comparison, type ContenderFactory, shared, timedInLanes } from '../harness.ts'
 
 const callers = 64
 
@@ -20,7 +20,7 @@ interface Order {
 }
 
 const ordering =
-  (send: (shop: Shop, order: Order) => Promise<{ readonly status: string }>): Opening =>
+  (send: (shop: Shop, order: Order) => Promise<{ readonly status: string }>): ContenderFactory =>
   async (workplace) => {
     const entered = await shop.enter(workplace)
     return {
@@ -34,13 +34,13 @@ const ordering =
   }
 
 async function fetchOrder({ url }: Shop, order: Order, signal: AbortSignal | null = null): Promise<{ readonly status: string }> {
-  const answer = await fetch(`${url}/commands/order.buy`, {
+  const response = await fetch(`${url}/commands/order.buy`, {
     method: 'POST',
     headers: { 'content-type': 'application/json', 'idempotency-key': crypto.randomUUID() },
     body: JSON.stringify(order),
     signal,
   })
-  return (await answer.json()) as { readonly status: string }
+  return (await response.json()) as { readonly status: string }
 }
 
 export const clients = comparison({

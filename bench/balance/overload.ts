@@ -2,7 +2,7 @@
 import { Pool } from 'undici'
 import { endChild, forkChild, startNode } from '../embedded/child.ts'
 import { load } from '../embedded/load.ts'
-import { comparison, inLanes, type Opening, perSecond, recordLatencies, type Sample } from '../harness.ts'
+import { comparison, inLanes, type ContenderFactory, perSecond, recordLatencies, type Sample } from '../harness.ts'
 import { type Sent, stream, write } from './stream.ts'
 
 const app = new URL('./app.ts', import.meta.url)
@@ -24,7 +24,7 @@ const p99Of = (sent: readonly Sent[]): number => {
   return latencies.percentiles().p99Ms
 }
 
-const overload: Opening = async ({ directory, quick }) => {
+const overload: ContenderFactory = async ({ directory, quick }) => {
   const { child, url } = await startNode(directory, { BENCH_TENANTS: '1' }, app)
   const server = new Pool(url, { connections })
   const seconds = quick ? 1 : 10
@@ -58,8 +58,8 @@ const overload: Opening = async ({ directory, quick }) => {
 function ofFairShare(sent: readonly Sent[]): number {
   const fair = sent.filter(({ accepted }) => accepted).length / tenants
   const got = Array.from({ length: tenants - 1 }, (_, index) => {
-    const asked = sent.filter(({ tenant }) => tenant === `tenant-${index + 1}`)
-    return asked.filter(({ accepted }) => accepted).length / Math.min(asked.length, fair)
+    const sentByTenant = sent.filter(({ tenant }) => tenant === `tenant-${index + 1}`)
+    return sentByTenant.filter(({ accepted }) => accepted).length / Math.min(sentByTenant.length, fair)
   })
   return Math.min(...got)
 }
@@ -75,13 +75,13 @@ function recoveryMs(sent: readonly Sent[], msMax: number): number {
 
 const connectionsOfCost = 64
 
-const refusal: Opening = async ({ directory, quick }) => {
+const refusal: ContenderFactory = async ({ directory, quick }) => {
   const { child, url } = await startNode(directory, {}, app)
   const options = { url, route: '/commands/row.rare', connections: connectionsOfCost, seconds: quick ? 1 : 4, pid: child.pid as number }
   return { run: () => load({ ...options, refused: true }), close: () => endChild(child) }
 }
 
-const answer: Opening = async ({ directory, quick }) => {
+const plainRoute: ContenderFactory = async ({ directory, quick }) => {
   const { child, message } = await forkChild<{ url: string }>('./fastify.ts', [directory])
   const options = { route: '/answer', connections: connectionsOfCost, seconds: quick ? 1 : 4, pid: child.pid as number }
   return { run: () => load({ ...options, url: message.url }), close: () => endChild(child) }
@@ -107,7 +107,7 @@ export const overloads = [
   }),
   comparison({
     unit: 'requests/s',
-    contenders: { refusal, answer },
+    contenders: { refusal, answer: plainRoute },
     figures: [
       { name: 'refusals, 64 connections', of: 'refusal' },
       { name: '… CPU of one, of that of a route that only answers', ratio: ['refusal', 'answer'], take: 'edgeUs', goal: { atMost: 1.3 } },

@@ -54,13 +54,13 @@ export const onRedis = {
     const connection = new Redis(url)
     connection.on('error', () => {})
     // Its types are of the client before this one; what it calls of it is the same.
-    const given = connection as never
+    const untypedConnection = connection as never
     const cache = new BentoCache({
       default: 'both',
       stores: {
         both: bentostore()
           .useL1Layer(memoryDriver({ maxItems: entriesMax }))
-          .useL2Layer(redisDriver({ connection: given }))
+          .useL2Layer(redisDriver({ connection: untypedConnection }))
           .useBus(redisBusDriver({ connection: connection.options as never })),
       },
     })

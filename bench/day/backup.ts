@@ -13,17 +13,17 @@ import {
   type Comparison,
   comparison,
   type Latencies,
-  type Opening,
+  type ContenderFactory,
   recordLatencies,
   type Sample,
   shared,
-  type Workplace,
+  type BenchContext,
 } from '../harness.ts'
 import { spread } from '../statistics.ts'
 
 export interface BackupOptions {
   /** A data directory of `embedded/app.ts` after `shop.fill`, on which no node runs, and the file of that app. It gets more orders. */
-  home(workplace: Workplace): Promise<{ readonly dataDir: string; readonly appFile: string }>
+  home(workplace: BenchContext): Promise<{ readonly dataDir: string; readonly appFile: string }>
 }
 
 const ordersPerSecond = 1_000
@@ -38,14 +38,14 @@ const spanMs = 5_000
 
 const main = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
 /** Has a process of Node.js say, as its last line, how much memory it has had at most, in KiB. */
-const tellsMemory = `data:text/javascript,process.on('exit', () => console.error(process.resourceUsage().maxRSS))`
+const memoryReporter = `data:text/javascript,process.on('exit', () => console.error(process.resourceUsage().maxRSS))`
 const run = promisify(execFile)
 
 /** Copies the file `home` to `to`, which is not there. Returns what it has measured beside the time. */
 type Copy = (home: string, to: string, signal: AbortSignal) => Promise<Readonly<Record<string, number>>>
 
 const byBackup: Copy = async (home, to, signal) => {
-  const { stderr } = await run(process.execPath, ['--import', tellsMemory, main, 'backup', to, '--data', home], { signal })
+  const { stderr } = await run(process.execPath, ['--import', memoryReporter, main, 'backup', to, '--data', home], { signal })
   return { memoryMiB: Number(stderr.trimEnd().split('\n').at(-1)) / 1024 }
 }
 
@@ -61,7 +61,7 @@ export function backupComparison({ home }: BackupOptions): Comparison {
     const { child, url } = await startNode(dataDir, {}, pathToFileURL(appFile))
     return { url, file: path.join(dataDir, 'shop.sqlite'), close: () => endChild(child) }
   })
-  const alone: Opening = async (workplace) => {
+  const alone: ContenderFactory = async (workplace) => {
     const { url } = await node.enter(workplace)
     return {
       run: ({ quick }) => underLoad(url, () => sleep(quick ? 0 : aloneMs, { value: 0 })),
@@ -69,7 +69,7 @@ export function backupComparison({ home }: BackupOptions): Comparison {
     }
   }
   const copying =
-    (copy: Copy): Opening =>
+    (copy: Copy): ContenderFactory =>
     async (workplace) => {
       const { url, file } = await node.enter(workplace)
       const to = path.join(workplace.directory, 'copy')
@@ -124,8 +124,8 @@ async function underLoad(url: string, work: () => Promise<Sample>): Promise<Samp
       headers: { 'content-type': 'application/json', 'idempotency-key': randomUUID() },
       body: JSON.stringify({ sku: 'hot', buyer: buyerOf(number), quantity: 1 }),
     })
-    const answer = await body.text()
-    if (statusCode !== 200) throw new Error(`an order was answered with ${statusCode}: ${answer}`)
+    const responseText = await body.text()
+    if (statusCode !== 200) throw new Error(`an order was answered with ${statusCode}: ${responseText}`)
     if (sentAt < started + marginMs) return
     const ms = performance.now() - sentAt
     const span = Math.floor((sentAt - started - marginMs) / spanMs)

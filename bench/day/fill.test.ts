@@ -3,9 +3,9 @@ import { describe, expect, test } from 'vitest'
 import { postgres } from '../../src/databases/postgres/database.ts'
 import { newFolder } from '../../src/home/sqlite/test-support/homes.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { because } from '../../test/crash/disk.ts'
+import { skipSuffix } from '../../test/crash/disk.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
-import { rounds } from '../../test/support/sample.ts'
+import { repeatCount } from '../../test/support/sample.ts'
 import { defineShop, postgresSchema } from '../embedded/shop.ts'
 import { closing, fill, homeAt, orderOf, type Place } from './fill.ts'
 
@@ -25,23 +25,23 @@ async function newShop(engine: 'sqlite' | 'postgres'): Promise<Place> {
 async function ordered(place: Place, ids: readonly string[]) {
   const { app, buy } = defineShop(place)
   await app.start()
-  const answers = await closing(Promise.all(ids.map((id, number) => app.submit(buy, orderOf(number), { id }))), () => app.stop())
+  const results = await closing(Promise.all(ids.map((id, number) => app.submit(buy, orderOf(number), { id }))), () => app.stop())
   const home = await homeAt(place)
   const [found, { outcomes }] = [await home.outcomes(ids.map((id) => `order.buy/default/${id}`)), await home.counts()]
   await home.close()
-  return { answers, outcomes, stored: new Map([...found].map(([id, { at: _, ...outcome }]) => [id, outcome])) }
+  return { answers: results, outcomes, stored: new Map([...found].map(([id, { at: _, ...outcome }]) => [id, outcome])) }
 }
 
 describe.for(['sqlite', 'postgres'] as const)('a home in %s', (engine) => {
   const missing = engine === 'postgres' ? serverMissing('postgres') : null
 
-  test.skipIf(missing !== null)(`that was filled is as one that was written to${because(missing)}`, async () => {
+  test.skipIf(missing !== null)(`that was filled is as one that was written to${skipSuffix(missing)}`, async () => {
     const [written, filled] = [await newShop(engine), await newShop(engine)]
     let runs = 0
     const ids = fc.uniqueArray(fc.stringMatching(/^[!-~]{1,100}$/), { minLength: 1, maxLength: 100, size: 'max' })
-    const property = fc.asyncProperty(ids, fc.integer({ min: 1, max: 70 }), async (given, perBatch) => {
+    const property = fc.asyncProperty(ids, fc.integer({ min: 1, max: 70 }), async (baseIds, perBatch) => {
       runs += 1
-      const fresh = given.map((id) => `${runs}-${id}`)
+      const fresh = baseIds.map((id) => `${runs}-${id}`)
       const expected = await ordered(written, fresh)
       const home = await homeAt(filled)
       // Orders that come again have used up positions.
@@ -54,6 +54,6 @@ describe.for(['sqlite', 'postgres'] as const)('a home in %s', (engine) => {
       // Sent to the filled home, they are repetitions: applied again, they would have other positions.
       expect(await ordered(filled, fresh)).toEqual(expected)
     })
-    await fc.assert(property, { seed: 32, numRuns: rounds({ some: 2, all: 4 }), endOnFailure: true })
+    await fc.assert(property, { seed: 32, numRuns: repeatCount({ some: 2, all: 4 }), endOnFailure: true })
   })
 })

@@ -1,16 +1,16 @@
 /** The index of ids alone, as a command uses it: the id is hashed, looked up and added, and the oldest expires. */
 import { randomFillSync, randomUUID } from 'node:crypto'
-import { fingerprinter, Fingerprints } from '../../dist/home/fingerprints.js'
-import { type Comparison, comparison, type Opening } from '../harness.ts'
+import { createFingerprinter, FingerprintIndex } from '../../dist/home/fingerprints.js'
+import { type Comparison, comparison, type ContenderFactory } from '../harness.ts'
 import { idsOf } from './homes.ts'
 
 const perPlace = 4_096
 const perChunk = 1_000
 
-function ofSize(size: number): Opening {
+function ofSize(size: number): ContenderFactory {
   return (workplace) => {
     const ids = Math.max(perChunk, idsOf(size, workplace))
-    const index = new Fingerprints()
+    const index = new FingerprintIndex()
     const load = index.load(ids, ids / perPlace)
     const random = new Uint32Array(perChunk * 2)
     let next = 0
@@ -20,25 +20,25 @@ function ofSize(size: number): Opening {
         load.add((random[at + 1] as number) & 0xff, random[at] as number, Math.floor(next++ / perPlace))
     }
     while (load.finish());
-    const fingerprintOf = fingerprinter(randomUUID())
+    const fingerprintOf = createFingerprinter(randomUUID())
     // In all, long enough for every part to be rebuilt.
     const count = Math.max(workplace.quick ? 10_000 : 1_000_000, ids / 60)
     return {
       async run() {
-        let [lookMs, addMs, longestMs, mistakes] = [0, 0, 0, 0]
+        let [lookupMs, addMs, longestMs, mistakes] = [0, 0, 0, 0]
         for (let done = 0; done < count; done += perChunk) {
           const fresh: string[] = JSON.parse(JSON.stringify(Array.from({ length: perChunk }, () => `order.buy/default/${randomUUID()}`)))
           const started = performance.now()
           const fingerprints = fresh.map(fingerprintOf)
           for (const fingerprint of fingerprints) mistakes += index.find(fingerprint).length
-          const looked = performance.now()
+          const lookupEndedAt = performance.now()
           for (const fingerprint of fingerprints) index.add(fingerprint, Math.floor(next++ / perPlace))
-          index.forgetBelow(Math.floor((next - ids) / perPlace))
-          const ms = performance.now() - looked
-          ;[lookMs, addMs, longestMs] = [lookMs + looked - started, addMs + ms, Math.max(longestMs, ms)]
+          index.dropBelow(Math.floor((next - ids) / perPlace))
+          const ms = performance.now() - lookupEndedAt
+          ;[lookupMs, addMs, longestMs] = [lookupMs + lookupEndedAt - started, addMs + ms, Math.max(longestMs, ms)]
         }
         const each = 1_000 / count
-        return { value: lookMs * each, addUs: addMs * each, longestMs, mistakes: (mistakes * 100) / count, bytes: index.bytes / ids }
+        return { value: lookupMs * each, addUs: addMs * each, longestMs, mistakes: (mistakes * 100) / count, bytes: index.bytes / ids }
       },
     }
   }

@@ -6,14 +6,14 @@ import { fileURLToPath } from 'node:url'
 import pg from 'pg'
 import type { Server } from '../../src/dev-servers/test-support/servers.ts'
 import { defineShop } from '../embedded/shop.ts'
-import type { Workplace } from '../harness.ts'
+import type { BenchContext } from '../harness.ts'
 import { fillShop, newPostgres } from '../servers/database.ts'
 import { closing, fill, homeAt, type Place } from './fill.ts'
 
 /** A sanity run has this share of the ids. */
 const quickShare = 1 / 500
 
-export const idsOf = (ids: number, { quick }: Pick<Workplace, 'quick'>): number => (quick ? ids * quickShare : ids)
+export const idsOf = (ids: number, { quick }: Pick<BenchContext, 'quick'>): number => (quick ? ids * quickShare : ids)
 
 let folder: string | null = null
 
@@ -59,11 +59,11 @@ export const serverWith = memoized(async (ids): Promise<Place & { readonly url: 
   server ??= newPostgres()
   const { url: first } = await server
   const place = { dataDir: newDataDir(), url: new URL(`/ids_${ids}`, first).href }
-  await ask(first, `create database ids_${ids}`)
+  await queryValue(first, `create database ids_${ids}`)
   await fillShop(place.url)
   await filled(place, ids, 8_192)
   // What autovacuum has done in a day, and would do in the time of another contender.
-  await ask(place.url, 'vacuum (freeze, analyze)')
+  await queryValue(place.url, 'vacuum (freeze, analyze)')
   return place
 })
 
@@ -74,7 +74,7 @@ export async function stopServer(): Promise<void> {
 }
 
 /** The first value of the answer. */
-export async function ask(url: string, text: string): Promise<unknown> {
+export async function queryValue(url: string, text: string): Promise<unknown> {
   const client = new pg.Client(url)
   await client.connect()
   const { rows } = await closing(client.query({ text, rowMode: 'array' }), () => client.end())

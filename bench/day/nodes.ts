@@ -7,9 +7,9 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { endChild, type Node, startNode } from '../embedded/child.ts'
 import { childrenOf, load } from '../embedded/load.ts'
-import { type Comparison, comparison, type FigureOptions, type Opening, type Sample } from '../harness.ts'
+import { type Comparison, comparison, type FigureOptions, type ContenderFactory, type Sample } from '../harness.ts'
 import { closing, fill, homeAt, orderOf, type Place } from './fill.ts'
-import { ask, fileWith, idsOf, serverWith, stopServer } from './homes.ts'
+import { queryValue, fileWith, idsOf, serverWith, stopServer } from './homes.ts'
 
 /** With outcomes as large as those that home was filled with: PostgreSQL would put each smaller one into the gap of an old page. */
 const ordersFor = ({ url, child }: Node, seconds: number): Promise<Sample> =>
@@ -37,12 +37,12 @@ async function outcomesOf({ url }: Node): Promise<number> {
 
 async function order({ url }: Node): Promise<void> {
   const headers = { 'content-type': 'application/json', 'idempotency-key': randomUUID() }
-  const answer = await fetch(`${url}/commands/order.buy`, { method: 'POST', headers, body: JSON.stringify(orderOf(0)) })
-  if (answer.status !== 200) throw new Error(`an order was answered with ${answer.status}: ${await answer.text()}`)
+  const response = await fetch(`${url}/commands/order.buy`, { method: 'POST', headers, body: JSON.stringify(orderOf(0)) })
+  if (response.status !== 200) throw new Error(`an order was answered with ${response.status}: ${await response.text()}`)
 }
 
 /** A node that runs on, and takes orders for a second in each round. */
-function running(homeWith: (ids: number) => Promise<Place>, size: number): Opening {
+function running(homeWith: (ids: number) => Promise<Place>, size: number): ContenderFactory {
   return async (workplace) => {
     const { dataDir, url } = await homeWith(idsOf(size, workplace))
     const node = await startNode(dataDir, url === undefined ? {} : { BENCH_URL: url })
@@ -61,7 +61,7 @@ function running(homeWith: (ids: number) => Promise<Place>, size: number): Openi
   }
 }
 
-function startsInFile(size: number): Opening {
+function startsInFile(size: number): ContenderFactory {
   return async (workplace) => {
     const ids = idsOf(size, workplace)
     const { dataDir } = await fileWith(ids)
@@ -84,13 +84,13 @@ function startsInFile(size: number): Opening {
 /** What the server logs for an outcome with a random id, right after a checkpoint. */
 async function logOfOutcome(place: { readonly dataDir: string; readonly url: string }, count: number): Promise<number> {
   const home = await homeAt(place)
-  await ask(place.url, 'checkpoint')
-  const before = await ask(place.url, 'select pg_current_wal_insert_lsn()')
+  await queryValue(place.url, 'checkpoint')
+  const before = await queryValue(place.url, 'select pg_current_wal_insert_lsn()')
   await closing(
     fill(home, home.firstPosition - 1, count, 64, () => randomUUID()),
     () => home.close(),
   )
-  return Number(await ask(place.url, `select pg_current_wal_insert_lsn() - '${before}'`)) / count
+  return Number(await queryValue(place.url, `select pg_current_wal_insert_lsn() - '${before}'`)) / count
 }
 
 /** An owner sorts in what it has read for less than this, in milliseconds. */
@@ -100,23 +100,23 @@ const readPauseMs = 3_000
 async function untilRead(url: string): Promise<number> {
   const reads = `select max(case state when 'active' then clock_timestamp() else state_change end)::text from pg_stat_activity
     where datname = current_database() and query ~ 'int8send|join .*headrace_id_page' and pid <> pg_backend_pid()`
-  let [last, at] = [await ask(url, reads), performance.now()]
+  let [last, at] = [await queryValue(url, reads), performance.now()]
   while (performance.now() - at < readPauseMs) {
     await sleep(200)
-    const now = await ask(url, reads)
+    const now = await queryValue(url, reads)
     if (now !== last) [last, at] = [now, performance.now()]
   }
   return at
 }
 
-function startsOnServer(size: number): Opening {
+function startsOnServer(size: number): ContenderFactory {
   return async (workplace) => {
     const ids = idsOf(size, workplace)
     const place = await serverWith(ids)
     const { dataDir, url } = place
     const tables = "from pg_class where relkind = 'r' and relname like 'headrace_outcome%'"
-    const diskBytes = Number(await ask(url, `select sum(pg_total_relation_size(oid)) ${tables}`)) / ids
-    const indexBytes = Number(await ask(url, `select sum(pg_indexes_size(oid)) ${tables}`)) / ids
+    const diskBytes = Number(await queryValue(url, `select sum(pg_total_relation_size(oid)) ${tables}`)) / ids
+    const indexBytes = Number(await queryValue(url, `select sum(pg_indexes_size(oid)) ${tables}`)) / ids
     return {
       async run({ quick }) {
         const logBytes = await logOfOutcome(place, quick ? 1_000 : 50_000)
@@ -142,7 +142,7 @@ function startsOnServer(size: number): Opening {
 }
 
 const nameOf = (size: number): string => (size === 0 ? 'empty' : `${size / 1e6} million ids`)
-const contendersOf = (sizes: readonly number[], open: (size: number) => Opening) =>
+const contendersOf = (sizes: readonly number[], open: (size: number) => ContenderFactory) =>
   Object.fromEntries(sizes.map((size) => [nameOf(size), open(size)]))
 
 function rates(
@@ -206,7 +206,7 @@ export function onPostgres(): Comparison[] {
 /** All ids of the largest file have expired at once. It loses them, so this comes last. */
 export function cleanUp(): Comparison {
   const withRetention =
-    (ms: number): Opening =>
+    (ms: number): ContenderFactory =>
     async (workplace) => {
       const { dataDir } = await fileWith(idsOf(50e6, workplace))
       return {

@@ -12,7 +12,7 @@ import { sqlite, sqliteQueue } from 'headrace/sqlite'
 import pg from 'pg'
 import { z } from 'zod'
 import { fillBacklogs } from '../../test/support/seed-backlog.ts'
-import { type Comparison, comparison, inLanes, type Opening, timedInLanes } from '../harness.ts'
+import { type Comparison, comparison, inLanes, type ContenderFactory, timedInLanes } from '../harness.ts'
 import { newDatabase, postgresql, type Shared } from '../queue/servers.ts'
 
 const name = 'waiting'
@@ -22,7 +22,7 @@ const blockedKeys = 100_000
 const behindEach = 10
 const callers = 512
 const commandsPerRound = 60_000
-const looksPerRound = 50
+const callsPerRound = 50
 /** After a start the relay looks once through all events, for those of other topics. */
 const settleMs = 2_500
 
@@ -67,7 +67,7 @@ async function msOf(work: () => Promise<unknown>): Promise<number> {
   return performance.now() - started
 }
 
-function withBlocked(server: Shared | null, keys: number): Opening {
+function withBlocked(server: Shared | null, keys: number): ContenderFactory {
   return async ({ directory, quick }) => {
     const url = server === null ? null : await migrated(server)
     const place = { app: name, dataDir: directory, databases: [databaseOf(url)], home: 'notes' }
@@ -82,7 +82,7 @@ function withBlocked(server: Shared | null, keys: number): Opening {
           const sample = await timedInLanes(quick ? 1_000 : commandsPerRound, callers, (n) =>
             app.submit(write, { n }, { id: randomUUID() }),
           )
-          const statusMs = (await msOf(() => inLanes(looksPerRound, 1, () => app.status()))) / looksPerRound
+          const statusMs = (await msOf(() => inLanes(callsPerRound, 1, () => app.status()))) / callsPerRound
           return { ...sample, startMs, statusMs }
         } finally {
           await app.stop()

@@ -9,7 +9,7 @@ import path from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { postgres } from 'headrace/postgres'
 import { endChild, forkChild, type Node, startNode } from '../embedded/child.ts'
-import { type Opening, shared, type Workplace } from '../harness.ts'
+import { type ContenderFactory, shared, type BenchContext } from '../harness.ts'
 import { distantPostgres, withClient } from './postgres.ts'
 import type { Workload } from './workloads.ts'
 import { runWrk } from './wrk.ts'
@@ -23,9 +23,9 @@ interface Running {
 }
 
 /** Returns a contender that sends requests to a route. All contenders from one such function share a server. */
-export type Contenders = (route: string, connections: number, seconds: number) => Opening
+export type Contenders = (route: string, connections: number, seconds: number) => ContenderFactory
 
-function contendersOf(workload: Workload, start: (workplace: Workplace) => Promise<Running>): Contenders {
+function contendersOf(workload: Workload, start: (workplace: BenchContext) => Promise<Running>): Contenders {
   const server = shared(start)
   let acknowledged = 0
   return (route, connections, seconds) => async (workplace) => {

@@ -6,7 +6,7 @@ import { promisify } from 'node:util'
 import pg from 'pg'
 import { type Server, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
 import { startServer } from '../../src/dev-servers/server-process.ts'
-import { type Opening, shared, timedInLanes } from '../harness.ts'
+import { type ContenderFactory, shared, timedInLanes } from '../harness.ts'
 
 /** The relay's two wake-ups take another 0.1 to 0.3 ms per round trip, so the relay adds about a millisecond in all. */
 const oneWayDelayUs = 400
@@ -82,7 +82,7 @@ export const distantPostgres = shared(async () => {
   }
 })
 
-export function roundTrip(url: keyof Database): Opening {
+export function roundTrip(url: keyof Database): ContenderFactory {
   return async (workplace) => {
     const server = await distantPostgres.enter(workplace)
     const database = await server.createDatabase('')

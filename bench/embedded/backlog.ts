@@ -25,8 +25,8 @@ await inLanes(commands, inFlight, (number) =>
 )
 const acceptMs = performance.now() - acceptedAt
 const drainedAt = performance.now()
-const [letter] = await app.deadLetters.list()
-await app.deadLetters.drop(letter?.position ?? 0)
+const [deadLetter] = await app.deadLetters.list()
+await app.deadLetters.drop(deadLetter?.position ?? 0)
 while ((await app.status()).counts.waiting > 0) await pause(20)
 const drainMs = performance.now() - drainedAt
 clearInterval(watch)

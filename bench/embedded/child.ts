@@ -63,8 +63,8 @@ export async function startNode(
   for await (const line of createInterface(child.stdout)) {
     const { event, url } = JSON.parse(line) as { readonly event: string; readonly url: string }
     if (event !== 'ready') continue
-    const answer = await fetch(`${url}/readyz`)
-    if (!answer.ok) throw new Error(`the node is not ready: ${await answer.text()}`)
+    const response = await fetch(`${url}/readyz`)
+    if (!response.ok) throw new Error(`the node is not ready: ${await response.text()}`)
     return { child, url, startMs: performance.now() - started }
   }
   throw new Error('headrace start ended before it was ready')

@@ -22,7 +22,7 @@ export interface LoadOptions {
   /** Ids are no shorter than a UUID. Default: about 14 characters. */
   readonly longIds?: boolean
   /** An answer that takes longer fails the run. Default: 2. */
-  readonly answerSecondsMax?: number
+  readonly responseSecondsMax?: number
 }
 
 /** Load before what is measured, in seconds: while the others had their turn, V8 has forgotten what it had compiled. */
@@ -35,11 +35,11 @@ export async function load(options: LoadOptions): Promise<Sample> {
 }
 
 async function measured(options: LoadOptions): Promise<Sample> {
-  const { url, route, connections, seconds, pid, behind, lines, refused = false, longIds, answerSecondsMax = 2 } = options
+  const { url, route, connections, seconds, pid, behind, lines, refused = false, longIds, responseSecondsMax = 2 } = options
   const script = fileURLToPath(new URL(lines === undefined ? './requests.lua' : './lines.lua', import.meta.url))
   const processes = [pid, ...[pid, ...(behind === undefined ? [] : [behind])].flatMap((each) => childrenOf(each).slice(0, 1))]
   const before = processes.map(cpuMsOf)
-  const args = ['-t1', `-c${connections}`, `-d${seconds}s`, `-T${answerSecondsMax}s`, '--latency', '-s', script, url]
+  const args = ['-t1', `-c${connections}`, `-d${seconds}s`, `-T${responseSecondsMax}s`, '--latency', '-s', script, url]
   const { stdout } = await promisify(execFile)('wrk', args, {
     env: { ...process.env, SEED: randomUUID().slice(0, longIds ? 34 : 8), ROUTE: route, LINES: String(lines) },
   }).catch((error: NodeJS.ErrnoException) => {

@@ -11,7 +11,7 @@ import { nodeForKafka } from '../../src/dev-servers/test-support/kafka-node.ts'
 import { javaMissing } from '../../src/dev-servers/maven.ts'
 import { endChild, forkChild, nextMessage, startNode } from '../embedded/child.ts'
 import { load } from '../embedded/load.ts'
-import { type Comparison, comparison, type Opening, shared } from '../harness.ts'
+import { type Comparison, comparison, type ContenderFactory, shared } from '../harness.ts'
 import type { Task } from './tasks.ts'
 
 /** None, and a line that says why, where Kafka cannot run. */
@@ -37,24 +37,27 @@ export function kafkaComparisons(): Comparison[] {
     return { url, pid: child.pid as number, other: other.child, close }
   })
 
-  const overHttp: Opening = async (workplace) => {
+  const overHttp: ContenderFactory = async (workplace) => {
     const { url, pid } = await shop.enter(workplace)
     const seconds = workplace.quick ? 1 : 4
     return { run: () => load({ url, pid, route: '/commands/order.buy', connections: 256, seconds }), close: () => shop.leave() }
   }
 
-  const throughKafka: Opening = async (workplace) => {
+  const throughKafka: ContenderFactory = async (workplace) => {
     const { url, other } = await shop.enter(workplace)
-    return { run: () => ask(other, { name: 'throughHeadrace', count: workplace.quick ? 5_000 : 100_000, url }), close: () => shop.leave() }
+    return {
+      run: () => runInChild(other, { name: 'throughHeadrace', count: workplace.quick ? 5_000 : 100_000, url }),
+      close: () => shop.leave(),
+    }
   }
 
   const alone =
-    (name: Task['name'], count: number): Opening =>
+    (name: Task['name'], count: number): ContenderFactory =>
     async (workplace) => {
       const { url } = await broker.enter(workplace)
       const { child } = await forkChild('../kafka/tasks.ts', [url, workplace.directory, name.toLowerCase()], {}, node)
       return {
-        run: () => ask(child, { name, count: workplace.quick ? count / 10 : count, url }),
+        run: () => runInChild(child, { name, count: workplace.quick ? count / 10 : count, url }),
         close: () => endChild(child).then(() => broker.leave()),
       }
     }
@@ -85,7 +88,7 @@ export function kafkaComparisons(): Comparison[] {
   ]
 }
 
-function ask(child: Parameters<typeof endChild>[0], task: Task): Promise<number> {
+function runInChild(child: Parameters<typeof endChild>[0], task: Task): Promise<number> {
   child.send(task)
   return nextMessage<number>(child)
 }

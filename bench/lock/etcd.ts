@@ -3,7 +3,7 @@ import { connect } from 'node:http2'
 import { etcdLocks } from 'headrace/etcd'
 import { createLocks } from 'headrace/lock'
 import { etcdctl, type Server, startEtcd } from '../../src/dev-servers/test-support/servers.ts'
-import { comparison, type Opening, perSecond, recordLatencies } from '../harness.ts'
+import { comparison, type ContenderFactory, perSecond, recordLatencies } from '../harness.ts'
 import type { BenchLocks } from './contenders.ts'
 
 /** A field of protobuf with a length, of fewer than 16384 bytes. */
@@ -35,8 +35,8 @@ async function bare(server: Server): Promise<BenchLocks> {
         .on('error', reject)
         .on('end', () => {
           // After the frame's head and the header of the answer stands its field 2, `succeeded`.
-          const answer = Buffer.concat(pieces)
-          if (answer[7 + (answer[6] ?? 0)] === 2 * 8) resolve()
+          const response = Buffer.concat(pieces)
+          if (response[7 + (response[6] ?? 0)] === 2 * 8) resolve()
           else reject(new Error('a bare transaction has failed'))
         })
         .end(frame)
@@ -66,7 +66,7 @@ async function headrace({ url }: Server): Promise<BenchLocks> {
 /** Each caller takes and gives back keys of its own. Each contender has one member, which syncs to the disk of the repository. */
 export function onEtcd(callers: number) {
   const opening =
-    (open: (server: Server) => Promise<BenchLocks>): Opening =>
+    (open: (server: Server) => Promise<BenchLocks>): ContenderFactory =>
     async ({ directory }) => {
       const server = await startEtcd({ args: ['--wal-dir', `${directory}/wal`] })
       const locks = await open(server)
@@ -77,8 +77,8 @@ export function onEtcd(callers: number) {
           const one = async (caller: number): Promise<void> => {
             for (let turn = 0; turn < turns; turn++) {
               const start = performance.now()
-              const give = await locks.take(`free:${caller}:${turn % 100}`)
-              await give()
+              const release = await locks.take(`free:${caller}:${turn % 100}`)
+              await release()
               latencies.record(performance.now() - start)
             }
           }

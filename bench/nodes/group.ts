@@ -44,8 +44,8 @@ export class Group {
 
   async #list(): Promise<readonly ListedNode[]> {
     for (const { url } of this.#nodes.values()) {
-      const answer = await fetch(`${url}/admin/nodes`, { headers }).catch(() => null)
-      if (answer?.ok === true) return ((await answer.json()) as { nodes: ListedNode[] }).nodes
+      const response = await fetch(`${url}/admin/nodes`, { headers }).catch(() => null)
+      if (response?.ok === true) return ((await response.json()) as { nodes: ListedNode[] }).nodes
     }
     return []
   }
@@ -78,8 +78,8 @@ export class Group {
   /** Lets another node be the owner. */
   async drain(name: string): Promise<void> {
     const { url } = this.node(name)
-    for (const verb of ['drain', 'resume']) {
-      await fetch(`${url}/admin/nodes/${name}/${verb}`, { method: 'POST', headers })
+    for (const action of ['drain', 'resume']) {
+      await fetch(`${url}/admin/nodes/${name}/${action}`, { method: 'POST', headers })
       await pause(2_000)
     }
   }

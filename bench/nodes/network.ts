@@ -3,7 +3,7 @@ import type { ChildProcess } from 'node:child_process'
 import { freePort, type Server } from '../../src/dev-servers/test-support/servers.ts'
 import { endChild, forkChild, nextMessage } from '../embedded/child.ts'
 import { names } from './group.ts'
-import type { Order } from './proxies.ts'
+import type { ProxyRequest } from './proxies.ts'
 
 export const toHome = (nodes: readonly string[] = names): string[] => nodes.map((name) => `${name}>home`)
 export const toNodes = (node: string): string[] =>
@@ -21,9 +21,9 @@ export class Network {
     this.#child = child
   }
 
-  static async lay(server: Server): Promise<Network> {
+  static async start(server: Server): Promise<Network> {
     const network = new Network((await forkChild('../nodes/proxies.ts', [])).child)
-    const open = (way: string, port: number): Promise<number> => network.tell({ verb: 'open', way, port })
+    const open = (route: string, port: number): Promise<number> => network.send({ action: 'open', route, port })
     const links = new Map<string, number>()
     for (const name of names) links.set(name, await freePort())
     for (const name of names) {
@@ -43,8 +43,8 @@ export class Network {
   }
 
   /** One order at a time. */
-  tell(order: Order): Promise<number> {
-    this.#child.send(order)
+  send(request: ProxyRequest): Promise<number> {
+    this.#child.send(request)
     return nextMessage(this.#child)
   }
 

@@ -1,30 +1,30 @@
 /** The process that is the network of `network.ts`: its work must not hold up the callers whose waits are measured. */
 import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
 
-export type Order =
-  | { readonly verb: 'open'; readonly way: string; readonly port: number }
-  | { readonly verb: 'forget'; readonly ways: readonly string[]; readonly port: number }
-  | { readonly verb: 'hold' | 'heal'; readonly ways: readonly string[] }
+export type ProxyRequest =
+  | { readonly action: 'open'; readonly route: string; readonly port: number }
+  | { readonly action: 'forget'; readonly routes: readonly string[]; readonly port: number }
+  | { readonly action: 'hold' | 'heal'; readonly routes: readonly string[] }
 
 const proxies = new Map<string, TcpProxy>()
 
 /** Resolves with the port of a new proxy. */
-async function obey(order: Order): Promise<number> {
-  if (order.verb === 'open') {
-    const proxy = await TcpProxy.to(order.port)
-    proxies.set(order.way, proxy)
+async function handleRequest(request: ProxyRequest): Promise<number> {
+  if (request.action === 'open') {
+    const proxy = await TcpProxy.to(request.port)
+    proxies.set(request.route, proxy)
     return proxy.port
   }
-  for (const way of order.ways) {
-    const proxy = proxies.get(way) as TcpProxy
-    if (order.verb === 'forget') proxy.forget(order.port)
-    else proxy[order.verb]()
+  for (const route of request.routes) {
+    const proxy = proxies.get(route) as TcpProxy
+    if (request.action === 'forget') proxy.forget(request.port)
+    else proxy[request.action]()
   }
   return 0
 }
 
-process.on('message', (order: Order) => {
-  obey(order).then(
+process.on('message', (request: ProxyRequest) => {
+  handleRequest(request).then(
     (port) => process.send?.(port),
     () => process.exit(1),
   )

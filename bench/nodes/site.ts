@@ -29,25 +29,25 @@ export class Site {
 
   static async start(directory: string): Promise<Site> {
     const server = await newPostgres()
-    const network = await Network.lay(server)
+    const network = await Network.start(server)
     const group = await Group.start(directory, (name) => network.environments.get(name) ?? {})
     return new Site(network, group, await group.steadyRate(), server)
   }
 
-  async strikeNode(role: 'owner' | 'standby', fault: (typeof nodeFaults)[number]): Promise<Sample> {
+  async injectNodeFault(role: 'owner' | 'standby', fault: (typeof nodeFaults)[number]): Promise<Sample> {
     const group = this.#group
     const name = (await group.roles())[role]
-    const cut = async (...ways: string[]): Promise<void> => {
-      await this.#network.tell({ verb: 'hold', ways })
+    const cut = async (...routes: string[]): Promise<void> => {
+      await this.#network.send({ action: 'hold', routes })
       await pause(lastsMs)
-      await this.#network.tell({ verb: 'heal', ways })
+      await this.#network.send({ action: 'heal', routes })
     }
     const stop = async (signal: NodeJS.Signals): Promise<void> => {
       const resume = group.signal(name, signal)
       await pause(lastsMs)
       if (signal === 'SIGSTOP') resume()
     }
-    const strike = {
+    const injectFault = {
       'killed': () => stop('SIGKILL'),
       'frozen': () => stop('SIGSTOP'),
       'cut off from all': () => cut(...toHome([name]), ...toNodes(name), ...fromCallers(name)),
@@ -55,23 +55,23 @@ export class Site {
       'cut off from PostgreSQL': () => cut(...toHome([name])),
       'drained': () => group.drain(name),
     }[fault]
-    const sample = await this.#measure(strike, fault === 'cut off from all' ? name : null)
+    const sample = await this.#measure(injectFault, fault === 'cut off from all' ? name : null)
     if (fault === 'killed') await group.startNode(name)
     return sample
   }
 
   /** It is away for longer with each round, so that it comes back at every point of the waits of the nodes. */
-  async strikeHome(fault: (typeof homeFaults)[number], round: number): Promise<Sample> {
+  async injectHomeFault(fault: (typeof homeFaults)[number], round: number): Promise<Sample> {
     await this.#group.roles()
-    const awayMs = 300 + 900 * (Math.max(0, round) % 5)
+    const outageMs = 300 + 900 * (Math.max(0, round) % 5)
     const server = this.#server
     const standby = fault === 'switched' ? await startPostgres({ follows: server }) : null
     const sample = await this.#measure(async () => {
-      if (standby !== null) await this.#switch(standby, awayMs)
-      else if (fault === 'killed') await server.kill().then(() => pause(awayMs).then(() => server.restart()))
+      if (standby !== null) await this.#switch(standby, outageMs)
+      else if (fault === 'killed') await server.kill().then(() => pause(outageMs).then(() => server.restart()))
       else {
         server.pause()
-        await pause(awayMs)
+        await pause(outageMs)
         server.resume()
       }
       return performance.now()
@@ -81,23 +81,23 @@ export class Site {
   }
 
   /** The old connections are never answered again, nor closed. */
-  async #switch(standby: Server, awayMs: number): Promise<void> {
-    await this.#network.tell({ verb: 'hold', ways: toHome() })
-    await this.#network.tell({ verb: 'forget', ways: toHome(), port: standby.port })
-    await pause(awayMs)
-    const written = await ask(this.#server, 'select pg_current_wal_flush_lsn() as value')
-    while ((await ask(standby, `select pg_last_wal_replay_lsn() >= '${written}' as value`)) !== true) await pause(10)
-    await ask(standby, 'select pg_promote() as value')
+  async #switch(standby: Server, outageMs: number): Promise<void> {
+    await this.#network.send({ action: 'hold', routes: toHome() })
+    await this.#network.send({ action: 'forget', routes: toHome(), port: standby.port })
+    await pause(outageMs)
+    const written = await runQuery(this.#server, 'select pg_current_wal_flush_lsn() as value')
+    while ((await runQuery(standby, `select pg_last_wal_replay_lsn() >= '${written}' as value`)) !== true) await pause(10)
+    await runQuery(standby, 'select pg_promote() as value')
     this.#server = standby
-    await this.#network.tell({ verb: 'heal', ways: toHome() })
+    await this.#network.send({ action: 'heal', routes: toHome() })
   }
 
   /** Callers reach only the node `proxied` through a proxy: that costs as much as the node. */
-  async #measure(strike: () => Promise<unknown>, proxied: string | null): Promise<Sample> {
+  async #measure(injectFault: () => Promise<unknown>, proxied: string | null): Promise<Sample> {
     const urls = names.map((name) => (name === proxied ? (this.#network.urls.get(name) as string) : this.#group.node(name).url))
-    const count = async (): Promise<number> => Number(await ask(this.#server, 'select count(*) as value from orders'))
+    const count = async (): Promise<number> => Number(await runQuery(this.#server, 'select count(*) as value from orders'))
     const before = await count()
-    const { worstMs, orders, failed } = await orderDuring(urls, this.#perSecond, strike)
+    const { worstMs, orders, failed } = await orderDuring(urls, this.#perSecond, injectFault)
     const written = (await count()) - before
     if (Object.keys(failed).length > 0 || written !== orders)
       throw new Error(`Of ${orders} orders ${written} are written. Failed: ${JSON.stringify(failed)}.`)
@@ -111,7 +111,7 @@ export class Site {
   }
 }
 
-async function ask({ url }: Server, text: string): Promise<unknown> {
+async function runQuery({ url }: Server, text: string): Promise<unknown> {
   const client = new pg.Client(url)
   await client.connect()
   try {

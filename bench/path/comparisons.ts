@@ -6,7 +6,7 @@
 import { randomUUID } from 'node:crypto'
 import { mysql } from 'headrace/mysql'
 import { postgres } from 'headrace/postgres'
-import { comparison, type Opening, timedInLanes } from '../harness.ts'
+import { comparison, type ContenderFactory, timedInLanes } from '../harness.ts'
 import { openByHand } from './by-hand.ts'
 import { enter, leave, place } from './servers.ts'
 import { buyerOf, defineShop, type Order } from './shop.ts'
@@ -25,7 +25,7 @@ function orderOf({ skus }: Keys, number: number): Order {
   return { id: randomUUID(), sku: skus[(number * 7_919) % skus.length] as string, buyer: buyerOf(number), quantity: 1 }
 }
 
-function throughHeadrace(keys: Keys, across: boolean): Opening {
+function throughHeadrace(keys: Keys, across: boolean): ContenderFactory {
   return async ({ directory, quick }) => {
     await enter()
     const { shopUrl, bankUrl } = await place(keys.skus, across)
@@ -48,7 +48,7 @@ function throughHeadrace(keys: Keys, across: boolean): Opening {
   }
 }
 
-function byHand(keys: Keys, across: boolean, batchSize: number): Opening {
+function byHand(keys: Keys, across: boolean, batchSize: number): ContenderFactory {
   return async ({ quick }) => {
     await enter()
     const hand = await openByHand(await place(keys.skus, across))

@@ -73,10 +73,10 @@ function publishAll(channel: ConfirmChannel, count: number, window: number, mess
             ? { persistent: true, mandatory: true, contentType: 'application/json', messageId: `order-${sent}` }
             : sameProperties(`order-${String(sent).padStart(17, '0')}`, order.sku)
         sent += 1
-        channel.publish(exchange, routingKey, content, properties, answered)
+        channel.publish(exchange, routingKey, content, properties, onConfirm)
       }
     }
-    const answered = (error: unknown): void => {
+    const onConfirm = (error: unknown): void => {
       if (error !== null) return reject(error as Error)
       confirmed += 1
       if (confirmed === count) resolve()

@@ -1,7 +1,7 @@
 /** What a million waiting messages cost on PostgreSQL: for another topic, and for their own consumers. Each contender has its own database. */
 import type { Queue } from 'headrace/queue'
 import pg from 'pg'
-import { type Comparison, comparison, inLanes, type Opening, perSecond } from '../harness.ts'
+import { type Comparison, comparison, inLanes, type ContenderFactory, perSecond } from '../harness.ts'
 import { orderOf } from './contender.ts'
 import { measured, onPostgres, publishersAtOnce, topic } from './headrace.ts'
 import { idleConsumer } from './idle.ts'
@@ -33,7 +33,7 @@ async function open(server: Shared) {
   }
 }
 
-function beside(server: Shared, backlog: number): Opening {
+function withBacklog(server: Shared, backlog: number): ContenderFactory {
   return async ({ quick }) => {
     const { queue, vacuum, close } = await open(server)
     await queue.declare('backlog')
@@ -54,7 +54,7 @@ function beside(server: Shared, backlog: number): Opening {
   }
 }
 
-function draining(server: Shared, backlog: number): Opening {
+function draining(server: Shared, backlog: number): ContenderFactory {
   return async ({ quick }) => {
     const { queue, vacuum, close } = await open(server)
     return {
@@ -76,7 +76,7 @@ export function backlogs(): Comparison[] {
   return [
     comparison({
       unit: 'messages/s',
-      contenders: { beside: beside(server, million), alone: beside(server, 0) },
+      contenders: { beside: withBacklog(server, million), alone: withBacklog(server, 0) },
       figures: [
         { name: 'PostgreSQL, a topic beside a million', of: 'beside' },
         { name: 'PostgreSQL, a topic beside a million over alone, rate', ratio: ['beside', 'alone'], goal: { atLeast: 0.9 } },

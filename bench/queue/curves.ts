@@ -1,5 +1,5 @@
 /** What is found by measurement against fixed values: each curve is one comparison, and its figures are its table. */
-import { type Comparison, comparison, type FigureOptions, type Opening } from '../harness.ts'
+import { type Comparison, comparison, type FigureOptions, type ContenderFactory } from '../harness.ts'
 import { measured, onPostgres, onRabbitmq } from './headrace.ts'
 import { consuming, onServer, publishing } from './rounds.ts'
 import { newDatabase, postgresql, rabbitmq } from './servers.ts'
@@ -7,8 +7,8 @@ import { newDatabase, postgresql, rabbitmq } from './servers.ts'
 const messages = 15_000
 const sizes = [8, 32, 128, 512, 2_048]
 
-function curve(name: string, open: (size: number | undefined) => Opening): Comparison {
-  const contenders: Record<string, Opening> = { 'self-tuned': open(undefined) }
+function curve(name: string, open: (size: number | undefined) => ContenderFactory): Comparison {
+  const contenders: Record<string, ContenderFactory> = { 'self-tuned': open(undefined) }
   for (const size of sizes) contenders[String(size)] = open(size)
   const fixed: FigureOptions<string>[] = sizes.map((size) => ({ name: `${name} ${size}`, of: String(size) }))
   return comparison({ unit: 'messages/s', contenders, figures: [{ name: `${name} self-tuned`, of: 'self-tuned' }, ...fixed] })

@@ -3,7 +3,7 @@ import pg from 'pg'
 import { postgres } from 'headrace/postgres'
 import { createInbox, inboxSchema, type Queue } from 'headrace/queue'
 import { createCoordinator } from 'headrace/transaction'
-import { comparison, inLanes, type Opening } from '../harness.ts'
+import { comparison, inLanes, type ContenderFactory } from '../harness.ts'
 import { keys, Meter, type Order, orderOf } from './contender.ts'
 import { onPostgres, onRabbitmq, publishersAtOnce, topic } from './headrace.ts'
 import { bullmq } from './job-queues.ts'
@@ -22,7 +22,7 @@ interface Places {
   readonly broker?: Shared
 }
 
-function exactlyOnce({ database, broker }: Places, keyCount: number): Opening {
+function exactlyOnce({ database, broker }: Places, keyCount: number): ContenderFactory {
   return async () => {
     const url = await newDatabase(await database.enter())
     const queue: Queue = broker === undefined ? await onPostgres(url) : await onRabbitmq(await broker.enter())
@@ -74,7 +74,7 @@ function exactlyOnce({ database, broker }: Places, keyCount: number): Opening {
   }
 }
 
-function withBull(database: Shared, redis: Shared): Opening {
+function withBull(database: Shared, redis: Shared): ContenderFactory {
   return async () => {
     const url = await newDatabase(await database.enter())
     const pool = new pg.Pool({ connectionString: url, max: connections })

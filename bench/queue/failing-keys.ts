@@ -17,7 +17,7 @@ import { postgresQueue } from 'headrace/postgres'
 import { createQueue, type Delivery, type Queue } from 'headrace/queue'
 import { rabbitmqQueue } from 'headrace/rabbitmq'
 import { sqliteQueue } from 'headrace/sqlite'
-import { comparison, type Opening } from '../harness.ts'
+import { comparison, type ContenderFactory } from '../harness.ts'
 import { postgresql, rabbitmq, type Shared } from './servers.ts'
 
 const keys = 10_000
@@ -74,7 +74,7 @@ async function healthyRate(queue: Queue, topic: string, messages: number, failin
 const limits = { inFlightMax: publishedAtOnce * 2, onFull: 'wait', onError: () => {} } as const
 
 /** A contender with a queue of its own; a server is shared. */
-function contender(open: (url: string, directory: string) => Queue, messages: number, failing: boolean, server?: Shared): Opening {
+function contender(open: (url: string, directory: string) => Queue, messages: number, failing: boolean, server?: Shared): ContenderFactory {
   return async ({ directory, quick }) => {
     const url = (await server?.enter()) ?? ''
     const queue = open(url, directory)

@@ -1,6 +1,6 @@
 /** What an idle queue adds: from the call of publish to the handler, one message at a time, with pauses. */
 import path from 'node:path'
-import { comparison, type Opening, recordLatencies } from '../harness.ts'
+import { comparison, type ContenderFactory, recordLatencies } from '../harness.ts'
 import type { Queue } from 'headrace/queue'
 import { orderOf } from './contender.ts'
 import { onPostgres, onRabbitmq, onSqlite, topic } from './headrace.ts'
@@ -34,7 +34,7 @@ export async function idleConsumer(queue: Queue) {
   return { consumption, measure }
 }
 
-function idle(open: (directory: string, url: string) => Promise<Queue>, server?: Shared): Opening {
+function idle(open: (directory: string, url: string) => Promise<Queue>, server?: Shared): ContenderFactory {
   return async ({ directory }) => {
     const queue = await open(directory, (await server?.enter()) ?? '')
     const { consumption, measure } = await idleConsumer(queue)

@@ -5,7 +5,7 @@
  */
 import path from 'node:path'
 import type { Queue } from 'headrace/queue'
-import { comparison, type Opening } from '../harness.ts'
+import { comparison, type ContenderFactory } from '../harness.ts'
 import { orderOf } from './contender.ts'
 import { onPostgres, onRabbitmq, onSqlite, topic } from './headrace.ts'
 import { postgresql, rabbitmq, type Shared } from './servers.ts'
@@ -22,7 +22,7 @@ const backlog = 30_000
 
 const wait = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
-function joining(open: (directory: string, url: string) => Promise<Queue>, apartMs: number, server?: Shared): Opening {
+function joining(open: (directory: string, url: string) => Promise<Queue>, apartMs: number, server?: Shared): ContenderFactory {
   return async ({ directory }) => {
     const url = (await server?.enter()) ?? ''
     const queues = await Promise.all(Array.from({ length: consumers }, () => open(directory, url)))

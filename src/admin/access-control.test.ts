@@ -8,8 +8,8 @@ import { fastify as createFastify } from 'fastify'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { temporaryFolder } from '../../test/support/apps.ts'
 import { captureWarnings } from '../../test/support/warnings.ts'
-import { askAdmin } from './request.ts'
-import { type GuardOptions, guard } from './access-control.ts'
+import { fetchAdmin } from './request.ts'
+import { type GuardOptions, guardAdminRoutes } from './access-control.ts'
 import { writeAdminKey } from './admin-key.ts'
 
 const token = 'a-token-of-some-length'
@@ -22,11 +22,11 @@ beforeEach(() => {
   return () => void vi.unstubAllEnvs()
 })
 
-async function guarded(options: GuardOptions = {}, { host = '127.0.0.1', port: wanted = 0 } = {}) {
+async function startGuardedServer(options: GuardOptions = {}, { host = '127.0.0.1', port: wanted = 0 } = {}) {
   const server = createFastify()
   onTestFinished(() => server.close())
   await server.register(async (scope) => {
-    guard(scope, options)
+    guardAdminRoutes(scope, options)
     scope.setErrorHandler((error: Error, _request, reply) => reply.code(403).send(error.message))
     scope.get('/admin/host', async () => host)
   })
@@ -38,46 +38,46 @@ async function guarded(options: GuardOptions = {}, { host = '127.0.0.1', port: w
     port,
     file,
     bearer: () => ({ authorization: `Bearer ${readFileSync(file, 'utf8').trim()}` }),
-    async ask(headers: Record<string, string> = {}) {
+    async send(headers: Record<string, string> = {}) {
       const sent = request({ host: '127.0.0.1', port, path: '/admin/host', headers, agent: false }).end()
-      const [answer] = (await once(sent, 'response')) as [IncomingMessage]
-      return { status: answer.statusCode, text: await text(answer) }
+      const [response] = (await once(sent, 'response')) as [IncomingMessage]
+      return { status: response.statusCode, text: await text(response) }
     },
   }
 }
 
 describe('without a token', () => {
   it('refuses this machine without the key, and says what to send, but no path of the user', async () => {
-    const { ask, bearer, port } = await guarded()
-    expect(await ask()).toEqual({
+    const { send, bearer, port } = await startGuardedServer()
+    expect(await send()).toEqual({
       status: 403,
       text: `Send 'Authorization: Bearer KEY'. The user who runs the node has the key in $XDG_STATE_HOME/headrace/admin-${port}.key.`,
     })
     for (const authorization of ['Bearer ', `${bearer().authorization}x`, bearer().authorization.slice('Bearer '.length)])
-      expect((await ask({ authorization })).status).toBe(403)
-    expect((await ask(bearer())).status).toBe(200)
-    expect((await ask({ authorization: bearer().authorization.replace('Bearer', 'bearer') })).status).toBe(200)
+      expect((await send({ authorization })).status).toBe(403)
+    expect((await send(bearer())).status).toBe(200)
+    expect((await send({ authorization: bearer().authorization.replace('Bearer', 'bearer') })).status).toBe(200)
   })
 
   it('counts only loopback names in Host, even with the key', async () => {
-    const { ask, bearer, port } = await guarded()
+    const { send, bearer, port } = await startGuardedServer()
     for (const host of ['localhost', `LocalHost:${port}`, `127.0.0.1:${port}`, '127.8.9.10', `[::1]:${port}`])
-      expect((await ask({ ...bearer(), host })).status, host).toBe(200)
+      expect((await send({ ...bearer(), host })).status, host).toBe(200)
     for (const host of ['shop.example', `localhost.example:${port}`, '127.0.0.1.example', 'example@localhost', '0.0.0.0', '[::2]'])
-      expect((await ask({ ...bearer(), host })).status, host).toBe(403)
+      expect((await send({ ...bearer(), host })).status, host).toBe(403)
   })
 
   it('refuses another machine, a proxy and a web page, even with the key', async () => {
-    const { server, ask, bearer } = await guarded()
+    const { server, send, bearer } = await startGuardedServer()
     const from = async (remoteAddress: string) => (await server.inject({ url: '/admin/host', headers: bearer(), remoteAddress })).statusCode
     for (const address of ['::1', '::ffff:127.0.0.1']) expect(await from(address), address).toBe(200)
     for (const address of ['10.0.0.1', '::2', 'fe80::1', '::ffff:10.0.0.1']) expect(await from(address), address).toBe(403)
     for (const field of ['forwarded', 'x-forwarded-for', 'x-real-ip', 'via', 'origin', 'sec-fetch-site'])
-      expect((await ask({ ...bearer(), [field]: 'x' })).status, field).toBe(403)
+      expect((await send({ ...bearer(), [field]: 'x' })).status, field).toBe(403)
   })
 
   it('keeps a new key for each start in a private file, for as long as it listens', async () => {
-    const first = await guarded()
+    const first = await startGuardedServer()
     const before = first.bearer()
     expect([statSync(folder).mode & 0o777, statSync(first.file).mode & 0o777]).toEqual([0o700, 0o600])
     await first.server.close()
@@ -86,74 +86,74 @@ describe('without a token', () => {
     const other = join(temporaryFolder(), 'other')
     writeFileSync(other, 'mine')
     symlinkSync(other, first.file)
-    const second = await guarded({}, { port: first.port })
-    expect([(await second.ask(before)).status, (await second.ask(second.bearer())).status]).toEqual([403, 200])
+    const second = await startGuardedServer({}, { port: first.port })
+    expect([(await second.send(before)).status, (await second.send(second.bearer())).status]).toEqual([403, 200])
     expect(readFileSync(other, 'utf8')).toBe('mine')
   })
 
   it('takes the key that another process on its port has written since', async () => {
-    const { ask, bearer, port } = await guarded()
+    const { send, bearer, port } = await startGuardedServer()
     const before = bearer()
     writeAdminKey({ address: '127.0.0.1', port })
-    expect([(await ask(before)).status, (await ask(bearer())).status]).toEqual([403, 200])
+    expect([(await send(before)).status, (await send(bearer())).status]).toEqual([403, 200])
   })
 
   it('believes no key that others can have written or read, and writes a new one in its place', async () => {
-    const { ask, bearer, file } = await guarded()
+    const { send, bearer, file } = await startGuardedServer()
     const spoilers = [() => chmodSync(file, 0o644), () => rmSync(folder, { recursive: true })]
     if (process.geteuid?.() === 0) spoilers.push(() => chownSync(file, 65_534, 65_534))
     for (const spoil of spoilers) {
       const before = bearer()
       spoil()
-      expect([(await ask(before)).status, (await ask(before)).status, (await ask(bearer())).status]).toEqual([403, 403, 200])
+      expect([(await send(before)).status, (await send(before)).status, (await send(bearer())).status]).toEqual([403, 403, 200])
     }
   })
 
   it('starts where the key cannot be written, stays closed, and says what to do', async () => {
     writeFileSync(folder, '')
     const warnings = captureWarnings(/^HEADRACE_ADMIN_KEY$/)
-    const { ask, port } = await guarded()
-    for (const said of [(await ask()).text, warnings[0]]) expect(said).toContain('with XDG_STATE_HOME set')
-    expect([(await ask()).status, (await askAdmin(`http://127.0.0.1:${port}/admin/host`)).status]).toEqual([403, 403])
+    const { send, port } = await startGuardedServer()
+    for (const message of [(await send()).text, warnings[0]]) expect(message).toContain('with XDG_STATE_HOME set')
+    expect([(await send()).status, (await fetchAdmin(`http://127.0.0.1:${port}/admin/host`)).status]).toEqual([403, 403])
   })
 })
 
 describe('with a token', () => {
   it('lets in whoever has it, from anywhere, and nobody else', async () => {
-    const { server, ask } = await guarded({ token })
+    const { server, send } = await startGuardedServer({ token })
     const headers = { authorization: `Bearer ${token}`, host: 'shop.example', via: 'proxy' }
     expect((await server.inject({ url: '/admin/host', headers, remoteAddress: '10.0.0.1' })).statusCode).toBe(200)
-    expect([(await ask()).status, (await ask({ authorization: `Bearer ${token}x` })).status]).toEqual([403, 403])
+    expect([(await send()).status, (await send({ authorization: `Bearer ${token}x` })).status]).toEqual([403, 403])
     expect(existsSync(folder)).toBe(false)
   })
 
   it('refuses one that could be guessed', async () => {
-    await expect(guarded({ token: 'short' })).rejects.toThrow('at least 16')
+    await expect(startGuardedServer({ token: 'short' })).rejects.toThrow('at least 16')
   })
 })
 
 describe('the user of a node', () => {
   it('finds its key under each name of the machine, also beside the token of other nodes', async () => {
-    const { port } = await guarded()
+    const { port } = await startGuardedServer()
     for (const host of ['127.0.0.1', 'localhost', '0.0.0.0'])
-      for (const given of [undefined, token])
-        expect((await askAdmin(`http://${host}:${port}/admin/host`, { token: given })).status, host).toBe(200)
+      for (const sentToken of [undefined, token])
+        expect((await fetchAdmin(`http://${host}:${port}/admin/host`, { token: sentToken })).status, host).toBe(200)
   })
 
   it('tells nodes apart that have one port at different addresses', async () => {
-    const { port } = await guarded()
-    await guarded({}, { host: '127.0.0.2', port })
-    for (const host of ['127.0.0.1', '127.0.0.2']) expect(await (await askAdmin(`http://${host}:${port}/admin/host`)).text()).toBe(host)
+    const { port } = await startGuardedServer()
+    await startGuardedServer({}, { host: '127.0.0.2', port })
+    for (const host of ['127.0.0.1', '127.0.0.2']) expect(await (await fetchAdmin(`http://${host}:${port}/admin/host`)).text()).toBe(host)
   })
 
   it('sends the key to nobody else, and nothing that is no key', async () => {
-    const { port } = await guarded()
-    const other = createServer(({ headers }, answer) => answer.end(headers.authorization ?? 'nothing'))
+    const { port } = await startGuardedServer()
+    const other = createServer(({ headers }, response) => response.end(headers.authorization ?? 'nothing'))
     onTestFinished(() => void other.close())
     await once(other.listen(port, '127.0.0.3'), 'listening')
-    const heard = async () => (await askAdmin(`http://127.0.0.3:${port}/admin/host`)).text()
-    expect(await heard()).toBe('nothing')
+    const fetchHost = async () => (await fetchAdmin(`http://127.0.0.3:${port}/admin/host`)).text()
+    expect(await fetchHost()).toBe('nothing')
     writeFileSync(join(folder, `admin-${port}-127.0.0.3.key`), 'a secret of another kind')
-    expect(await heard()).toBe('nothing')
+    expect(await fetchHost()).toBe('nothing')
   })
 })

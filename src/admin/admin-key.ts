@@ -15,7 +15,7 @@ import type { AddressInfo } from 'node:net'
 import { homedir } from 'node:os'
 import { isAbsolute, join } from 'node:path'
 import { isLoopback } from '../std/net/loopback.ts'
-import { makeFolder, readPrivateFile, tighten, writeFile } from '../std/os/private-files.ts'
+import { makeFolder, readPrivateFile, restrictAccess, writeFile } from '../std/os/private-files.ts'
 
 export type Listener = Pick<AddressInfo, 'address' | 'port'>
 
@@ -28,35 +28,35 @@ export function loopbacksOf({ address, port }: Listener): Listener[] {
 }
 
 /** The file as a person types it. It tells a stranger no name of a user or a folder. */
-export function keyFileInWords(listener: Listener): string {
-  return `${stateHome() === null ? '~/.local/state' : '$XDG_STATE_HOME'}/headrace/${nameOf(listener)}`
+export function keyFileDisplayPath(listener: Listener): string {
+  return `${stateHome() === null ? '~/.local/state' : '$XDG_STATE_HOME'}/headrace/${keyFileName(listener)}`
 }
 
 /** Writes a new key, and returns it. Throws what the file system does. */
 export function writeAdminKey(listener: Listener): string {
   makeFolder(folder())
-  tighten(folder())
+  restrictAccess(folder())
   const key = randomBytes(32).toString('base64url')
   // A new file has nothing of the old one: neither its mode, nor its owner, nor a link.
-  const fresh = `${fileOf(listener)}.${randomBytes(6).toString('hex')}`
+  const temporaryFile = `${keyFilePath(listener)}.${randomBytes(6).toString('hex')}`
   try {
-    writeFile(fresh, `${key}\n`)
-    renameSync(fresh, fileOf(listener))
+    writeFile(temporaryFile, `${key}\n`)
+    renameSync(temporaryFile, keyFilePath(listener))
     return key
   } finally {
-    rmSync(fresh, { force: true })
+    rmSync(temporaryFile, { force: true })
   }
 }
 
 /** The key that opens a node: never one that somebody else has put there, or can read. */
-export function validAdminKey(listener: Listener): string | null {
-  return keyIn(readPrivateFile(fileOf(listener)) ?? '')
+export function readTrustedAdminKey(listener: Listener): string | null {
+  return parseKey(readPrivateFile(keyFilePath(listener)) ?? '')
 }
 
 /** The key to send, also from the folder of another user, as root may. Null when there is none. */
 export function readAdminKey(listener: Listener): string | null {
   try {
-    return keyIn(readFileSync(fileOf(listener), 'utf8'))
+    return parseKey(readFileSync(keyFilePath(listener), 'utf8'))
   } catch {
     return null
   }
@@ -64,19 +64,19 @@ export function readAdminKey(listener: Listener): string | null {
 
 export function removeAdminKey(listener: Listener, key: string): void {
   try {
-    if (readAdminKey(listener) === key) rmSync(fileOf(listener))
+    if (readAdminKey(listener) === key) rmSync(keyFilePath(listener))
   } catch {
     // A key that stays opens nothing.
   }
 }
 
 function stateHome(): string | null {
-  const given = process.env['XDG_STATE_HOME'] ?? ''
-  return isAbsolute(given) ? given : null
+  const configured = process.env['XDG_STATE_HOME'] ?? ''
+  return isAbsolute(configured) ? configured : null
 }
 
-const keyIn = (text: string): string | null => (keyPattern.test(text.trim()) ? text.trim() : null)
+const parseKey = (text: string): string | null => (keyPattern.test(text.trim()) ? text.trim() : null)
 const folder = (): string => join(stateHome() ?? join(homedir(), '.local', 'state'), 'headrace')
-const fileOf = (listener: Listener): string => join(folder(), nameOf(listener))
-const nameOf = ({ address, port }: Listener): string =>
+const keyFilePath = (listener: Listener): string => join(folder(), keyFileName(listener))
+const keyFileName = ({ address, port }: Listener): string =>
   address === '127.0.0.1' ? `admin-${port}.key` : `admin-${port}-${address === '::1' ? 'ipv6' : address}.key`

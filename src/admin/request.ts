@@ -11,9 +11,9 @@ export interface AdminRequest {
 }
 
 /** `url` is that of the route. Rejects as `fetch` does. */
-export async function askAdmin(url: string, { token, body, ...request }: AdminRequest = {}): Promise<Response> {
-  const ask = (at: string, secret: string | undefined): Promise<Response> =>
-    fetch(at, {
+export async function fetchAdmin(url: string, { token, body, ...request }: AdminRequest = {}): Promise<Response> {
+  const send = (target: string, secret: string | undefined): Promise<Response> =>
+    fetch(target, {
       ...request,
       ...(body !== undefined && { body }),
       headers: {
@@ -21,20 +21,20 @@ export async function askAdmin(url: string, { token, body, ...request }: AdminRe
         ...(body !== undefined && { 'content-type': 'application/json' }),
       },
     })
-  const own = ownNode(url)
-  if (own === null) return ask(url, token)
+  const local = findLocalNode(url)
+  if (local === null) return send(url, token)
   if (token !== undefined) {
     // The environment may have the token of other nodes.
-    const answer = await ask(url, token)
-    if (answer.status !== 403) return answer
-    await answer.body?.cancel()
+    const response = await send(url, token)
+    if (response.status !== 403) return response
+    await response.body?.cancel()
   }
-  return ask(own.url, own.key)
+  return send(local.url, local.key)
 }
 
 /** The key for a url, and the url by the address of that key: a name may lead to somebody else. */
-function ownNode(given: string): { readonly url: string; readonly key: string } | null {
-  const url = new URL(given)
+function findLocalNode(urlText: string): { readonly url: string; readonly key: string } | null {
+  const url = new URL(urlText)
   if (url.protocol !== 'http:') return null
   const host = url.hostname.replace(/^\[|\]$/g, '')
   const addresses = host === 'localhost' ? ['127.0.0.1', '::1'] : host === '0.0.0.0' ? ['127.0.0.1'] : [host]

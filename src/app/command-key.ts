@@ -7,10 +7,10 @@ import type { AnyCommand, Identity } from './command.ts'
 const keyBytesMax = 512
 
 /** What `key()` of the command gives for a checked input. Throws 'key-invalid', and 'handler-failed' when it throws. */
-export function keyOf(command: AnyCommand, value: unknown, from: Identity): string {
+export function keyOf(command: AnyCommand, value: unknown, identity: Identity): string {
   let key: unknown
   try {
-    key = command.options.key(value, from)
+    key = command.options.key(value, identity)
   } catch (error) {
     throw new HeadraceError('handler-failed', `key() of command '${command.name}' failed: ${errorMessage(error)}`, { cause: error })
   }

@@ -9,7 +9,8 @@ const good = { input: z.object({ n: z.number() }), key: ({ n }: { readonly n: nu
 const run = () => accept()
 const make = (definition: object, name = 'thing.do'): unknown =>
   (command as (name: string, definition: object) => unknown)(name, definition)
-const ask = (definition: object, name = 'thing.get'): unknown => (query as (name: string, definition: object) => unknown)(name, definition)
+const defineQuery = (definition: object, name = 'thing.get'): unknown =>
+  (query as (name: string, definition: object) => unknown)(name, definition)
 
 function refusal(action: () => unknown): HeadraceError {
   try {
@@ -78,13 +79,13 @@ describe('a command', () => {
 describe('a query', () => {
   it('needs a name, a schema and a load, and sensible options', () => {
     const fine = { input: z.object({}), load: () => 1 }
-    expect(ask(fine)).toMatchObject({ kind: 'query', name: 'thing.get' })
+    expect(defineQuery(fine)).toMatchObject({ kind: 'query', name: 'thing.get' })
     for (const definition of [{}, { input: z.object({}) }, { load: () => 1 }, { ...fine, databases: { a: {} } }])
-      expect(refusal(() => ask(definition)).code).toBe('app-invalid')
+      expect(refusal(() => defineQuery(definition)).code).toBe('app-invalid')
     for (const option of [{ timeoutMs: 0 }, { timeoutMs: '5' }, { ttlMs: -1, key: () => 'k' }, { key: 'k' }])
-      expect(refusal(() => ask({ ...fine, ...option })).code).toBe('option-invalid')
-    expect(refusal(() => ask({ ...fine, timeout: 5 })).message).toContain("did you mean 'timeoutMs'?")
-    expect(refusal(() => ask(fine, 'Bad')).code).toBe('app-invalid')
+      expect(refusal(() => defineQuery({ ...fine, ...option })).code).toBe('option-invalid')
+    expect(refusal(() => defineQuery({ ...fine, timeout: 5 })).message).toContain("did you mean 'timeoutMs'?")
+    expect(refusal(() => defineQuery(fine, 'Bad')).code).toBe('app-invalid')
   })
 })
 

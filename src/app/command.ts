@@ -8,10 +8,10 @@
  *   command, in order of position per key.
  */
 import type { StandardSchemaV1 } from '@standard-schema/spec'
-import { checkNames, checkWhole } from '../std/options/bounds.ts'
+import { checkNames, checkInteger } from '../std/options/bounds.ts'
 import type { Database, DatabaseHandle } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { nearest } from '../std/text/nearest-word.ts'
+import { nearestWord } from '../std/text/nearest-word.ts'
 import { type MessageHeaders, type Priority, sharedPartitions } from '../queue/contract.ts'
 import type { Optional } from '../std/options/optional.ts'
 import { limitTable } from './options.ts'
@@ -45,7 +45,7 @@ export interface AcceptOptions {
   readonly invalidates?: readonly string[] | undefined
 }
 
-const acceptNames = ['emit', 'invalidates']
+const acceptOptionNames = ['emit', 'invalidates']
 
 export interface Rejected<Code extends string> {
   readonly accepted: false
@@ -63,7 +63,7 @@ export function accept(): Accepted<null>
 export function accept<Result>(result: Result, options?: AcceptOptions): Accepted<Result>
 export function accept(result: unknown = null, options?: AcceptOptions): Accepted<unknown> {
   if (options === undefined) return { accepted: true, result }
-  checkNames('accept()', options, acceptNames)
+  checkNames('accept()', options, acceptOptionNames)
   const { emit = [], invalidates = [] } = options
   return { accepted: true, result, events: emit, invalidates }
 }
@@ -106,16 +106,16 @@ export type OnDeadLetter = 'skip' | 'block'
 export interface CommandOptions<
   Schema extends StandardSchemaV1,
   H extends Handles,
-  Who extends StandardSchemaV1 = StandardSchemaV1,
+  CallerSchema extends StandardSchemaV1 = StandardSchemaV1,
   Code extends string = string,
   T extends Tables = Tables,
 > {
   /** The shape of the input: any Standard Schema (zod, valibot, arktype …). */
   readonly input: Schema
   /** Who may send it: the shape of what `identify` of the app tells of a caller. Others are refused with 401 or 403. Default: everybody. */
-  readonly caller?: Who | undefined
+  readonly caller?: CallerSchema | undefined
   /** What orders commands: the same key is applied strictly in order. 1 to 512 bytes. */
-  readonly key: (input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<Who>>) => string | number
+  readonly key: (input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<CallerSchema>>) => string | number
   /** The tables that `run` reads and writes. Commands that declare only tables are batched, and `run` may be called more than once. */
   readonly tables?: T | undefined
   /** The databases on which the handlers run any SQL. With `run`, such commands run one after the other for the whole app. */
@@ -139,11 +139,11 @@ export interface CommandOptions<
   readonly timeoutMs?: number | undefined
   /** Keys of queries whose cached answers this command makes old, as the `key` of the query builds them. They fall before the outcome goes out. Where only the decision knows them: accept(result, { invalidates }). */
   readonly invalidates?:
-    | ((input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<Who>>) => readonly string[])
+    | ((input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<CallerSchema>>) => readonly string[])
     | undefined
 }
 
-export interface BatchHandlers<Input, H extends Handles, State, Answer extends Decision, Caller = unknown> {
+export interface BatchHandlers<Input, H extends Handles, State, BatchDecision extends Decision, Caller = unknown> {
   /** Once per batch: reads what the whole batch needs to know. */
   readonly load: (batch: readonly Submitted<Input, Caller>[], databases: Databases<H>) => Promise<State> | State
   /**
@@ -151,11 +151,11 @@ export interface BatchHandlers<Input, H extends Handles, State, Answer extends D
    * for the commands that follow. Pure: no I/O, no clock, no randomness; reject
    * before the first change.
    */
-  readonly decide: (state: State, input: Input, command: Submitted<Input, Caller>) => Answer
+  readonly decide: (state: State, input: Input, command: Submitted<Input, Caller>) => BatchDecision
   /** Once per batch that has an accepted command: writes all changes, as sets of rows. */
   readonly save: (
     state: State,
-    accepted: readonly Applied<Input, ResultOf<Answer>, Caller>[],
+    accepted: readonly Applied<Input, ResultOf<BatchDecision>, Caller>[],
     databases: Databases<H>,
   ) => Promise<void> | void
 }
@@ -166,9 +166,9 @@ export interface RunContext<Input, H extends Handles, Caller = unknown> extends 
   readonly signal: AbortSignal
 }
 
-export interface RunHandler<Input, H extends Handles, Answer extends Decision, Caller = unknown> {
+export interface RunHandler<Input, H extends Handles, RunDecision extends Decision, Caller = unknown> {
   /** Runs one command; what it changed is undone when it rejects or throws. */
-  readonly run: (context: RunContext<Input, H, Caller>) => Promise<Answer> | Answer
+  readonly run: (context: RunContext<Input, H, Caller>) => Promise<RunDecision> | RunDecision
 }
 
 /** What `run` gets when its command declares `tables`. */
@@ -176,8 +176,8 @@ export interface TableContext<Input, H extends Handles, T extends Tables, Caller
   readonly tables: TableWriters<T>
 }
 
-export type ResultOf<Answer> = Answer extends Accepted<infer Result> ? Result : never
-export type CodeOf<Answer> = Answer extends Rejected<infer Code> ? Code : never
+export type ResultOf<MaybeAccepted> = MaybeAccepted extends Accepted<infer Result> ? Result : never
+export type CodeOf<MaybeRejected> = MaybeRejected extends Rejected<infer Code> ? Code : never
 
 /** A command as an app registers it. The type parameters carry its input, result and rejection codes. */
 export interface Command<Name extends string = string, Input = never, Output = unknown, Result = unknown, Code extends string = string> {
@@ -202,10 +202,10 @@ export const isName = (name: string): boolean => name.length <= 64 && namePatter
 
 /** What a caller hears who names a command that is not among the `known` ones. */
 export function unknownCommand(name: string, known: readonly string[]): HeadraceError {
-  const proposal = nearest(name, known)
+  const suggestion = nearestWord(name, known)
   return new HeadraceError(
     'command-unknown',
-    `There is no command ${JSON.stringify(name.slice(0, 80))}${proposal === null ? '' : `; did you mean '${proposal}'?`}`,
+    `There is no command ${JSON.stringify(name.slice(0, 80))}${suggestion === null ? '' : `; did you mean '${suggestion}'?`}`,
   )
 }
 
@@ -227,24 +227,24 @@ export function command<
   const Name extends string,
   Schema extends StandardSchemaV1,
   State,
-  Answer extends Decision,
+  HandlerDecision extends Decision,
   H extends Handles = Record<never, DatabaseHandle>,
-  Who extends StandardSchemaV1 = StandardSchemaV1,
+  CallerSchema extends StandardSchemaV1 = StandardSchemaV1,
   Code extends string = never,
   T extends Tables = Record<never, never>,
 >(
   name: Name,
   // One signature: of two, the compiler tells what is wrong with either, and buries a missing key.
-  definition: CommandOptions<Schema, H, Who, Code, T> &
+  definition: CommandOptions<Schema, H, CallerSchema, Code, T> &
     (
-      | (BatchHandlers<StandardSchemaV1.InferOutput<Schema>, H, State, Answer, StandardSchemaV1.InferOutput<Who>> & {
+      | (BatchHandlers<StandardSchemaV1.InferOutput<Schema>, H, State, HandlerDecision, StandardSchemaV1.InferOutput<CallerSchema>> & {
           readonly run?: undefined
         })
       | {
           /** Runs one command. Its writes take effect only if it returns `accept()`. */
           readonly run: (
-            context: TableContext<StandardSchemaV1.InferOutput<Schema>, H, T, StandardSchemaV1.InferOutput<Who>>,
-          ) => Promise<Answer> | Answer
+            context: TableContext<StandardSchemaV1.InferOutput<Schema>, H, T, StandardSchemaV1.InferOutput<CallerSchema>>,
+          ) => Promise<HandlerDecision> | HandlerDecision
           readonly load?: undefined
         }
     ),
@@ -252,8 +252,8 @@ export function command<
   Name,
   StandardSchemaV1.InferInput<Schema>,
   StandardSchemaV1.InferOutput<Schema>,
-  ResultOf<Answer>,
-  CodeOf<Answer> | NoInfer<Code>
+  ResultOf<HandlerDecision>,
+  CodeOf<HandlerDecision> | NoInfer<Code>
 >
 export function command(
   name: string,
@@ -278,8 +278,8 @@ export function command(
   checkCommandOptions(name, options)
   checkTables(`command '${name}'`, options.tables)
   checkConstraints(name, options.constraints)
-  for (const [handler, given] of Object.entries({ load, decide, save, run })) {
-    if (given !== undefined && typeof given !== 'function')
+  for (const [handler, value] of Object.entries({ load, decide, save, run })) {
+    if (value !== undefined && typeof value !== 'function')
       throw new HeadraceError('app-invalid', `The ${handler} of command '${name}' is not a function.`)
   }
   if (run !== undefined && load === undefined && decide === undefined && save === undefined) {
@@ -307,9 +307,9 @@ function checkCommandOptions(
 ): void {
   checkCaller(`command '${name}'`, caller)
   checkDatabases(`command '${name}'`, databases)
-  if (retries !== undefined) checkWhole(`retries of command '${name}'`, retries, 0, retriesMax)
+  if (retries !== undefined) checkInteger(`retries of command '${name}'`, retries, 0, retriesMax)
   if (timeoutMs !== undefined)
-    checkWhole(`timeoutMs of command '${name}'`, timeoutMs, limitTable.handlerTimeoutMs.min, limitTable.handlerTimeoutMs.max)
+    checkInteger(`timeoutMs of command '${name}'`, timeoutMs, limitTable.handlerTimeoutMs.min, limitTable.handlerTimeoutMs.max)
   if (onDeadLetter !== undefined && onDeadLetter !== 'skip' && onDeadLetter !== 'block') {
     throw new HeadraceError(
       'option-invalid',

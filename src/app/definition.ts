@@ -78,12 +78,12 @@ export interface Definition {
 }
 
 /** Throws 'app-invalid', 'option-unknown', 'option-invalid' and 'topic-invalid'. */
-export function checkedDefinition(given: AppDefinition, environment: Readonly<Record<string, string | undefined>>): Definition {
-  const options = resolveOptions(given, environment)
-  const { name, identify, rates, home, queue, events } = given
+export function checkedDefinition(appDefinition: AppDefinition, environment: Readonly<Record<string, string | undefined>>): Definition {
+  const options = resolveOptions(appDefinition, environment)
+  const { name, identify, rates, home, queue, events } = appDefinition
   checkName('app', name)
-  const commands = uniqueByName('command', given.commands)
-  const queries = uniqueByName('query', given.queries ?? [])
+  const commands = uniqueByName('command', appDefinition.commands)
+  const queries = uniqueByName('query', appDefinition.queries ?? [])
   const databases = databasesOf([
     ...[...commands.values()].flatMap(({ options }) => databasesIn(options)),
     ...[...queries.values()].flatMap(({ definition }) => databasesIn(definition)),
@@ -92,7 +92,7 @@ export function checkedDefinition(given: AppDefinition, environment: Readonly<Re
   return Object.freeze({
     name,
     options,
-    deprecations: deprecationsOf(given, environment),
+    deprecations: deprecationsOf(appDefinition, environment),
     commands,
     queries,
     identify: identify === undefined ? null : checkedIdentify(identify),
@@ -100,34 +100,37 @@ export function checkedDefinition(given: AppDefinition, environment: Readonly<Re
     databases,
     home: homeOf(databases, home),
     namesHome: home !== undefined,
-    ...sourceOf(queue === undefined ? 'none' : queue),
+    ...commandSourceOf(queue === undefined ? 'none' : queue),
     ...(events === undefined ? { events: null } : checkedEvents(events)),
   })
 }
 
-function homeOf(databases: readonly DatabaseHandle[], given: DatabaseHandle | undefined): string | null {
-  const possible = (isOnePostgres(databases) ? databases : databases.filter(({ engine }) => engine === 'sqlite')).map(({ name }) => name)
+function homeOf(databases: readonly DatabaseHandle[], home: DatabaseHandle | undefined): string | null {
+  const candidates = (isOnePostgres(databases) ? databases : databases.filter(({ engine }) => engine === 'sqlite')).map(({ name }) => name)
   if (isOnePostgres(databases) && new Set(databases.map(({ options }) => options['headraceSchema'])).size > 1)
-    throw new HeadraceError('app-invalid', `${possible.join(' and ')} are the same PostgreSQL database. Give them the same headraceSchema.`)
-  if (given === undefined) return possible.length === 1 || isOnePostgres(databases) ? (possible[0] ?? null) : null
-  if (possible.includes(given.name)) return given.name
+    throw new HeadraceError(
+      'app-invalid',
+      `${candidates.join(' and ')} are the same PostgreSQL database. Give them the same headraceSchema.`,
+    )
+  if (home === undefined) return candidates.length === 1 || isOnePostgres(databases) ? (candidates[0] ?? null) : null
+  if (candidates.includes(home.name)) return home.name
   throw new HeadraceError(
     'app-invalid',
-    `home must be one of the app's SQLite databases, or its only PostgreSQL database${possible.length === 0 ? '. The app has neither, so omit home' : ` (${possible.join(', ')})`}.`,
+    `home must be one of the app's SQLite databases, or its only PostgreSQL database${candidates.length === 0 ? '. The app has neither, so omit home' : ` (${candidates.join(', ')})`}.`,
   )
 }
 
 /** Whether the app has one PostgreSQL database and no other, under however many names. */
 function isOnePostgres(databases: readonly DatabaseHandle[]): boolean {
-  const places = new Set(databases.map(({ options }) => options['url'] ?? options['pool']))
-  return places.size === 1 && databases.every(({ engine }) => engine === 'postgres')
+  const servers = new Set(databases.map(({ options }) => options['url'] ?? options['pool']))
+  return servers.size === 1 && databases.every(({ engine }) => engine === 'postgres')
 }
 
 /** Where commands come from, as a definition has it. Throws 'option-invalid'. */
-export function sourceOf(given: QueueEngine | LogEngine | 'none'): Required<Pick<Definition, 'queue' | 'log'>> {
-  if (given === 'none') return { queue: null, log: null }
-  checkEngine(given)
-  return isLog(given) ? { queue: null, log: given } : { queue: given, log: null }
+export function commandSourceOf(engine: QueueEngine | LogEngine | 'none'): Required<Pick<Definition, 'queue' | 'log'>> {
+  if (engine === 'none') return { queue: null, log: null }
+  checkEngine(engine)
+  return isLog(engine) ? { queue: null, log: engine } : { queue: engine, log: null }
 }
 
 function checkEngine(engine: QueueEngine | LogEngine): void {
@@ -169,8 +172,8 @@ function uniqueByName<T extends { readonly kind: string; readonly name: string }
 function databasesOf(handles: readonly DatabaseHandle[]): DatabaseHandle[] {
   const byName = new Map<string, DatabaseHandle>()
   for (const handle of handles) {
-    const known = byName.get(handle.name)
-    if (known !== undefined && known !== handle)
+    const existing = byName.get(handle.name)
+    if (existing !== undefined && existing !== handle)
       throw new HeadraceError('app-invalid', `Two databases are named '${handle.name}'. Define it once and use that handle everywhere.`)
     byName.set(handle.name, handle)
   }

@@ -10,7 +10,7 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
 import type { Rejected } from './command.ts'
 import type { Limits } from './options.ts'
-import { withinTime } from './user-code-timeout.ts'
+import { withUserCodeTimeout } from './user-code-timeout.ts'
 
 export interface CallerRequest {
   /** The header fields that the app asked for, as far as they were sent. */
@@ -28,10 +28,10 @@ export interface IdentifyOptions {
    * data for the handlers, up to 4 KiB as JSON. Null refuses a request that does
    * not say who is calling (401), and reject('code') one whose caller may not call (403).
    */
-  readonly check: (given: CallerRequest) => Known | Promise<Known>
+  readonly check: (request: CallerRequest) => IdentifyResult | Promise<IdentifyResult>
 }
 
-type Known = { readonly tenant: string; readonly caller?: unknown } | Rejected<string> | null
+type IdentifyResult = { readonly tenant: string; readonly caller?: unknown } | Rejected<string> | null
 
 const tenantPattern = /^[\x21-\x2e\x30-\x7e]{1,128}$/
 const callerBytesMax = 4 * 1024
@@ -47,7 +47,7 @@ export function checkTenant(tenant: string): void {
 }
 
 /** A caller as JSON text; empty for none. Throws 'parameter-invalid'. */
-export function callerText(caller: unknown): string {
+export function serializeCaller(caller: unknown): string {
   if (caller === undefined || caller === null) return ''
   const text = JSON.stringify(caller) as string | undefined
   if (text !== undefined && Buffer.byteLength(text) <= callerBytesMax) return text
@@ -60,16 +60,19 @@ export function callerText(caller: unknown): string {
 }
 
 /** Throws 'option-unknown' and 'app-invalid'. */
-export function checkedIdentify(given: IdentifyOptions): IdentifyOptions {
-  checkNames('identify', given, ['headers', 'check'])
-  const { headers, check } = given
+export function checkedIdentify(options: IdentifyOptions): IdentifyOptions {
+  checkNames('identify', options, ['headers', 'check'])
+  const { headers, check } = options
   if (typeof check !== 'function')
     throw new HeadraceError('app-invalid', 'identify has no check function. Add check({ headers }), which identifies the caller.')
   if (!Array.isArray(headers)) throw new HeadraceError('app-invalid', "identify needs headers, such as ['authorization'].")
   const names = headers.map((name) => String(name).toLowerCase())
-  const odd = names.find((name) => !headerPattern.test(name))
-  if (odd !== undefined)
-    throw new HeadraceError('app-invalid', `The headers of identify include ${JSON.stringify(odd)}, which is not a valid header name.`)
+  const invalidName = names.find((name) => !headerPattern.test(name))
+  if (invalidName !== undefined)
+    throw new HeadraceError(
+      'app-invalid',
+      `The headers of identify include ${JSON.stringify(invalidName)}, which is not a valid header name.`,
+    )
   return Object.freeze({ headers: Object.freeze(names), check })
 }
 
@@ -85,20 +88,20 @@ export function identityRule({
 }
 
 /** Asks the app who is calling. Throws 'caller-unknown', 'caller-refused', and 'identify-failed' for a check that throws, hangs or answers something else. */
-export async function identified(
+export async function identifyCaller(
   { check }: Pick<IdentifyOptions, 'check'>,
   timeoutMs: number,
   headers: CallerRequest['headers'],
   request?: unknown,
 ): Promise<Sender> {
-  let known: Known
+  let result: IdentifyResult
   try {
-    known = await withinTime('check of identify', timeoutMs, () =>
+    result = await withUserCodeTimeout('check of identify', timeoutMs, () =>
       check(request === undefined ? { headers } : { headers, request: request as FastifyRequest }),
     )
-    if (known !== null && 'tenant' in known) {
-      checkTenant(known.tenant)
-      return { tenant: known.tenant, caller: callerText(known.caller) }
+    if (result !== null && 'tenant' in result) {
+      checkTenant(result.tenant)
+      return { tenant: result.tenant, caller: serializeCaller(result.caller) }
     }
   } catch (cause) {
     throw new HeadraceError('identify-failed', `The app's identify failed: ${errorMessage(cause)}`, {
@@ -106,7 +109,7 @@ export async function identified(
       retryAfterMs: 1_000,
     })
   }
-  if (known === null) throw new HeadraceError('caller-unknown')
-  if (known.accepted === false) throw new HeadraceError('caller-refused', known.detail, { details: { reason: known.code } })
+  if (result === null) throw new HeadraceError('caller-unknown')
+  if (result.accepted === false) throw new HeadraceError('caller-refused', result.detail, { details: { reason: result.code } })
   throw new HeadraceError('identify-failed', 'The check function of identify must return { tenant, caller }, null, or reject(…).')
 }

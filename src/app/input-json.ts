@@ -5,7 +5,7 @@ import { errorMessage } from '../std/errors/thrown.ts'
 import type { Limits } from './options.ts'
 
 /** Throws 'body-too-deep', 'body-missing' and 'input-invalid'. */
-export function inputText(owner: string, input: unknown, { jsonDepthMax }: Pick<Limits, 'jsonDepthMax'>): string {
+export function serializeInput(owner: string, input: unknown, { jsonDepthMax }: Pick<Limits, 'jsonDepthMax'>): string {
   if (jsonDepth(input, jsonDepthMax) > jsonDepthMax)
     throw new HeadraceError('body-too-deep', `The input of ${owner} is nested more than ${jsonDepthMax} levels deep.`)
   let text: string | undefined

@@ -4,8 +4,8 @@
  */
 import { checkNames, checkOrder, type NumberOption, numberOption as number } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { deprecationsIn, renamed } from '../std/options/deprecation.ts'
-import { type OldLimits, oldLimits, spelled } from '../deprecated/app/options.ts'
+import { deprecationMessages, renameOldOptions } from '../std/options/deprecation.ts'
+import { type OldLimits, oldLimits, respellOptions } from '../deprecated/app/options.ts'
 import type { Optional } from '../std/options/optional.ts'
 
 /** Every limit of the write path, with its unit in its name. */
@@ -127,7 +127,7 @@ export interface ResolvedOptions extends Limits {
 }
 
 /** What `defineApp` may be given. */
-const appNames = [
+const appOptionNames = [
   ...['name', 'commands', 'queries', 'identify', 'rates', 'home', 'queue', 'events'],
   ...['dataDir', 'nodeName', 'linkHost', ...Object.keys(limitTable)],
 ]
@@ -147,14 +147,14 @@ export type Environment = Readonly<Record<string, string | undefined>>
 /** The numbers of a table: what the code gives, then the environment, then the default. Throws 'option-invalid'. */
 export function resolveNumbers<Table extends Readonly<Record<string, NumberOption>>>(
   table: Table,
-  given: object,
+  options: object,
   environment: Environment,
 ): { [K in keyof Table]: number } {
   const values = {} as { [K in keyof Table]: number }
   for (const name of Object.keys(table) as (keyof Table & string)[]) {
     const { default: defaultValue, min, max } = table[name] as NumberOption
     const variable = environmentName(name)
-    const fromCode = (given as Record<string, unknown>)[name]
+    const fromCode = (options as Record<string, unknown>)[name]
     const fromEnvironment = environment[variable]
     const value = fromCode ?? (fromEnvironment === undefined || fromEnvironment === '' ? defaultValue : Number(fromEnvironment))
     if (typeof value !== 'number' || !Number.isSafeInteger(value) || value < min || value > max) {
@@ -174,34 +174,34 @@ export function resolveNumbers<Table extends Readonly<Record<string, NumberOptio
  * the default. Throws 'option-unknown' and 'option-invalid'.
  */
 export function resolveOptions(options: AppOptions, environment: Environment): ResolvedOptions {
-  const given = renamed('of the app', options, oldLimits)
-  checkNames('The app', given, appNames)
-  const limits = resolveNumbers(limitTable, given, renamed('in the environment', environment, oldVariables))
+  const normalized = renameOldOptions('of the app', options, oldLimits)
+  checkNames('The app', normalized, appOptionNames)
+  const limits = resolveNumbers(limitTable, normalized, renameOldOptions('in the environment', environment, oldVariables))
   checkOrder(limits, 'batchCommandsMax', 'memoryCommandsMax')
   checkOrder(limits, 'retryBaseMs', 'retryMaxMs')
-  const named = given.dataDir ?? environment['HEADRACE_DATA_DIR']
-  const dataDir = named ?? 'data'
+  const configuredDir = normalized.dataDir ?? environment['HEADRACE_DATA_DIR']
+  const dataDir = configuredDir ?? 'data'
   if (typeof dataDir !== 'string' || dataDir === '' || dataDir.includes('\0')) {
     throw new HeadraceError('option-invalid', 'dataDir must be the path of a directory.')
   }
   return Object.freeze({
     ...limits,
     dataDir,
-    isDataDirDefault: named === undefined,
-    nodeName: nameIn('nodeName', given.nodeName, environment),
-    linkHost: addressIn(nameIn('linkHost', given.linkHost, environment)),
+    isDataDirDefault: configuredDir === undefined,
+    nodeName: resolveNameOption('nodeName', normalized.nodeName, environment),
+    linkHost: checkedLinkHost(resolveNameOption('linkHost', normalized.linkHost, environment)),
   })
 }
 
-const oldVariables = spelled(oldLimits, environmentName)
+const oldVariables = respellOptions(oldLimits, environmentName)
 
 /** A line for each old name among the options of an app. */
-export function deprecationsOf(given: AppOptions, environment: Environment): string[] {
-  return [...deprecationsIn('of the app', given, oldLimits), ...deprecationsIn('in the environment', environment, oldVariables)]
+export function deprecationsOf(options: AppOptions, environment: Environment): string[] {
+  return [...deprecationMessages('of the app', options, oldLimits), ...deprecationMessages('in the environment', environment, oldVariables)]
 }
 
 /** Throws 'option-invalid' for what names no machine. */
-function addressIn(linkHost: string | undefined): string | undefined {
+function checkedLinkHost(linkHost: string | undefined): string | undefined {
   if (linkHost !== '0.0.0.0' && linkHost !== '::') return linkHost
   throw new HeadraceError(
     'option-invalid',
@@ -210,8 +210,8 @@ function addressIn(linkHost: string | undefined): string | undefined {
 }
 
 /** A name that may be left out. Throws 'option-invalid'. */
-function nameIn(option: 'nodeName' | 'linkHost', given: unknown, environment: Environment): string | undefined {
-  const name = given ?? (environment[environmentName(option)] || undefined)
+function resolveNameOption(option: 'nodeName' | 'linkHost', value: unknown, environment: Environment): string | undefined {
+  const name = value ?? (environment[environmentName(option)] || undefined)
   if (name === undefined || (typeof name === 'string' && /^[\w.:-]{1,128}$/.test(name))) return name
   throw new HeadraceError('option-invalid', `${option} must have 1 to 128 letters, digits and . : _ -, not ${JSON.stringify(name)}.`)
 }

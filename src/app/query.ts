@@ -1,6 +1,6 @@
 /** A query: one kind of read, outside of any transaction, on committed data. */
 import type { StandardSchemaV1 } from '@standard-schema/spec'
-import { checkNames, checkWhole } from '../std/options/bounds.ts'
+import { checkNames, checkInteger } from '../std/options/bounds.ts'
 import type { DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { checkCaller, checkDatabases, checkName, type Handles, type Identity } from './command.ts'
@@ -11,12 +11,12 @@ export interface QueryDefinition<
   Schema extends StandardSchemaV1,
   H extends Handles,
   Result,
-  Who extends StandardSchemaV1 = StandardSchemaV1,
+  CallerSchema extends StandardSchemaV1 = StandardSchemaV1,
 > {
   /** The shape of the input: any Standard Schema. `headrace/client` sends what JSON can hold; in a plain address such as `?page=2` each field is a text. */
   readonly input: Schema
   /** Who may ask: the shape of what `identify` of the app tells of a caller. Others are refused with 401 or 403. Default: everybody. */
-  readonly caller?: Who | undefined
+  readonly caller?: CallerSchema | undefined
   /** The tables that `load` reads with `get` and `find`. It gets them in one object with the databases. */
   readonly tables?: Tables | undefined
   /** The databases on which `load` runs any SQL that only reads. */
@@ -28,7 +28,9 @@ export interface QueryDefinition<
    * All who have the same key get the same answer: when `load` looks at who
    * asks, the key must take that as its second parameter.
    */
-  readonly key?: ((input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<Who>>) => string) | undefined
+  readonly key?:
+    | ((input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<CallerSchema>>) => string)
+    | undefined
   /** How long a cached answer may stand at most, for changes made by other programs, in milliseconds. Default: 60,000. */
   readonly ttlMs?: number | undefined
   /** One line for /openapi.json. */
@@ -39,7 +41,7 @@ export interface QueryDefinition<
   readonly load: (
     input: StandardSchemaV1.InferOutput<Schema>,
     databases: { readonly [K in keyof H]: ReadDatabase },
-    from: Identity<StandardSchemaV1.InferOutput<Who>>,
+    from: Identity<StandardSchemaV1.InferOutput<CallerSchema>>,
   ) => Promise<Result> | Result
 }
 
@@ -48,15 +50,15 @@ export interface TableQueryDefinition<
   Schema extends StandardSchemaV1,
   H extends Handles,
   Result,
-  Who extends StandardSchemaV1,
+  CallerSchema extends StandardSchemaV1,
   T extends Tables,
-> extends Omit<QueryDefinition<Schema, H, Result, Who>, 'load'> {
+> extends Omit<QueryDefinition<Schema, H, Result, CallerSchema>, 'load'> {
   readonly tables?: T | undefined
   /** Reads the result, which must be plain data that JSON can hold. */
   readonly load: (
     input: StandardSchemaV1.InferOutput<Schema>,
     sources: { readonly [K in keyof H]: ReadDatabase } & ([keyof T] extends [never] ? unknown : TableReaders<T>),
-    from: Identity<StandardSchemaV1.InferOutput<Who>>,
+    from: Identity<StandardSchemaV1.InferOutput<CallerSchema>>,
   ) => Promise<Result> | Result
 }
 
@@ -76,7 +78,7 @@ export interface Query<Name extends string = string, Input = never, Output = unk
 export type AnyQuery = Query<string, any, any, any>
 
 /** Life of a cached answer whose query does not say, in milliseconds: the default of the cache. */
-export const answerTtlMs = 60_000
+export const resultTtlMsDefault = 60_000
 /** Longest life of a cached answer, in milliseconds: a year. */
 const ttlMsMax = 365 * 86_400_000
 
@@ -86,14 +88,14 @@ export function query<
   Schema extends StandardSchemaV1,
   Result,
   H extends Handles = Record<never, DatabaseHandle>,
-  Who extends StandardSchemaV1 = StandardSchemaV1,
+  CallerSchema extends StandardSchemaV1 = StandardSchemaV1,
   T extends Tables = Record<never, never>,
 >(
   name: Name,
-  definition: TableQueryDefinition<Schema, H, Result, Who, T>,
+  definition: TableQueryDefinition<Schema, H, Result, CallerSchema, T>,
 ): Query<Name, StandardSchemaV1.InferInput<Schema>, StandardSchemaV1.InferOutput<Schema>, Result>
-export function query(name: string, given: object): AnyQuery {
-  const definition = given as QueryDefinition<StandardSchemaV1, Handles, unknown>
+export function query(name: string, rawDefinition: object): AnyQuery {
+  const definition = rawDefinition as QueryDefinition<StandardSchemaV1, Handles, unknown>
   checkName('query', name)
   checkNames(`query '${name}'`, definition, ['input', 'caller', 'tables', 'databases', 'key', 'ttlMs', 'summary', 'timeoutMs', 'load'])
   if (typeof definition.input?.['~standard']?.validate !== 'function') {
@@ -109,15 +111,15 @@ export function query(name: string, given: object): AnyQuery {
   checkCaller(`query '${name}'`, caller)
   checkDatabases(`query '${name}'`, databases)
   checkTables(`query '${name}'`, tables)
-  const shared = Object.keys(tables ?? {}).find((each) => Object.hasOwn(databases ?? {}, each))
-  if (shared !== undefined)
+  const duplicateName = Object.keys(tables ?? {}).find((each) => Object.hasOwn(databases ?? {}, each))
+  if (duplicateName !== undefined)
     throw new HeadraceError(
       'app-invalid',
-      `Query '${name}' has a table and a database that are both named '${shared}'. Rename one of them.`,
+      `Query '${name}' has a table and a database that are both named '${duplicateName}'. Rename one of them.`,
     )
   if (timeoutMs !== undefined)
-    checkWhole(`timeoutMs of query '${name}'`, timeoutMs, limitTable.queryTimeoutMs.min, limitTable.queryTimeoutMs.max)
-  if (ttlMs !== undefined) checkWhole(`ttlMs of query '${name}'`, ttlMs, 1, ttlMsMax)
+    checkInteger(`timeoutMs of query '${name}'`, timeoutMs, limitTable.queryTimeoutMs.min, limitTable.queryTimeoutMs.max)
+  if (ttlMs !== undefined) checkInteger(`ttlMs of query '${name}'`, ttlMs, 1, ttlMsMax)
   if (key !== undefined && typeof key !== 'function')
     throw new HeadraceError('option-invalid', `key of query '${name}' must be a function.`)
   if (typeof definition.load !== 'function') {

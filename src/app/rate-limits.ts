@@ -1,5 +1,5 @@
 /** How often commands may come: rates of an app, or of one of its commands. The owner counts them (`owner/admission/rate-limiter.ts`). */
-import { checkNames, checkWhole } from '../std/options/bounds.ts'
+import { checkNames, checkInteger } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 
 /** So many commands in so many seconds: all of them at once, or one after the other. */
@@ -30,10 +30,10 @@ export function checkRates(owner: string, rates: Rates | undefined): void {
   checkNames(`rates of ${owner}`, rates, ['tenant', 'key'])
   for (const [name, rate] of Object.entries(rates) as [string, Rate | undefined][]) {
     if (rate === undefined) continue
-    const full = `rates.${name} of ${owner}`
-    if (typeof rate !== 'object' || rate === null) refuse(full)
-    checkNames(full, rate, ['commands', 'seconds'])
-    checkWhole(`commands in ${full}`, rate.commands, 1, commandsMax)
-    checkWhole(`seconds in ${full}`, rate.seconds, 1, secondsMax)
+    const label = `rates.${name} of ${owner}`
+    if (typeof rate !== 'object' || rate === null) refuse(label)
+    checkNames(label, rate, ['commands', 'seconds'])
+    checkInteger(`commands in ${label}`, rate.commands, 1, commandsMax)
+    checkInteger(`seconds in ${label}`, rate.seconds, 1, secondsMax)
   }
 }

@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest'
 import { z } from 'zod'
 import { codeOf, errorOf } from '../../test/support/apps.ts'
-import { validated } from './validate.ts'
+import { validateInput } from './validate.ts'
 
-const check = async (schema: z.ZodType, input: unknown): Promise<unknown> => validated('the test', schema, input, 10_000)
+const check = async (schema: z.ZodType, input: unknown): Promise<unknown> => validateInput('the test', schema, input, 10_000)
 
 it('runs an async check of zod once, so that no rejection of it is left unheard', async () => {
   let calls = 0
@@ -32,14 +32,14 @@ it('answers at once for a schema without such checks, also one that contains its
     },
   })
   expect(await codeOf(check(tree, { name: '{', children: [] }))).toBe('handler-failed')
-  expect(validated('the test', tree, { name: '1', children: [] }, 10_000)).toEqual({ name: '1', children: [] })
+  expect(validateInput('the test', tree, { name: '1', children: [] }, 10_000)).toEqual({ name: '1', children: [] })
 })
 
 it('finds a check that takes time behind hundreds of objects', async () => {
   let checks = 0
   const events = Array.from({ length: 200 }, (_, n) => z.object({ n: z.literal(n), about: z.object({}) }))
   const schema = z.object({ event: z.union(events), user: z.object({ name: z.string().refine(async () => ++checks > 0) }) })
-  await validated('the test', schema, { event: { n: 0, about: {} }, user: { name: 'ann' } }, 10_000)
+  await validateInput('the test', schema, { event: { n: 0, about: {} }, user: { name: 'ann' } }, 10_000)
   expect(checks).toBe(1)
 })
 
@@ -56,5 +56,5 @@ it('answers for a schema that makes new ones without end', () => {
       },
     })
   }
-  expect(validated('the test', filter(), { not: {} }, 10_000)).toEqual({ not: {} })
+  expect(validateInput('the test', filter(), { not: {} }, 10_000)).toEqual({ not: {} })
 })

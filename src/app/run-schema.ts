@@ -7,7 +7,7 @@
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { isThenable } from '../std/async/thenable.ts'
 
-type Answer<Output> = StandardSchemaV1.Result<Output> | Promise<StandardSchemaV1.Result<Output>>
+type SchemaResult<Output> = StandardSchemaV1.Result<Output> | Promise<StandardSchemaV1.Result<Output>>
 
 interface Zod<Output> {
   safeParseAsync(
@@ -17,7 +17,7 @@ interface Zod<Output> {
 
 /** How deep a schema is looked into, and into how many shapes of objects below its first levels: the getters of a shape can make new schemas without end. */
 const depthMax = 64
-const depthFree = 8
+const uncountedDepthMax = 8
 const shapesMax = 256
 
 interface Search {
@@ -25,24 +25,24 @@ interface Search {
   shapes: number
 }
 
-const takesTime = new WeakMap<object, boolean>()
+const isAsyncBySchema = new WeakMap<object, boolean>()
 
 /** Throws, or rejects with, what the schema does. */
-export function answerOf<Output>(schema: StandardSchemaV1<unknown, Output>, value: unknown): Answer<Output> {
+export function runSchema<Output>(schema: StandardSchemaV1<unknown, Output>, value: unknown): SchemaResult<Output> {
   const standard = schema['~standard']
   if (standard.vendor !== 'zod' || !('safeParseAsync' in schema)) return standard.validate(value)
-  let isSlow = takesTime.get(schema)
-  if (isSlow === undefined) {
-    isSlow = hasAsyncFunction(schema, { seen: new Set(), shapes: 0 }, 0)
-    takesTime.set(schema, isSlow)
+  let isAsync = isAsyncBySchema.get(schema)
+  if (isAsync === undefined) {
+    isAsync = hasAsyncFunction(schema, { seen: new Set(), shapes: 0 }, 0)
+    isAsyncBySchema.set(schema, isAsync)
   }
-  if (isSlow)
+  if (isAsync)
     return (schema as Zod<Output>).safeParseAsync(value).then((result) => (result.success ? { value: result.data } : result.error))
-  const answer = standard.validate(value)
-  if (!isThenable(answer)) return answer
+  const validation = standard.validate(value)
+  if (!isThenable(validation)) return validation
   // A promise that rejects says nothing: zod answers so for a check that throws at once, too.
-  return answer.then((result) => {
-    takesTime.set(schema, true)
+  return validation.then((result) => {
+    isAsyncBySchema.set(schema, true)
     return result
   })
 }
@@ -55,6 +55,6 @@ function hasAsyncFunction(part: unknown, search: Search, depth: number): boolean
   const { _zod, _def } = part as { readonly _zod?: { readonly def?: object }; readonly _def?: object }
   // The getter of a default calls code of the app.
   const definition = (_zod?.def ?? _def ?? part) as Record<string, unknown>
-  if (depth > depthFree && 'shape' in definition && ++search.shapes > shapesMax) return false
+  if (depth > uncountedDepthMax && 'shape' in definition && ++search.shapes > shapesMax) return false
   return Object.keys(definition).some((name) => name !== 'defaultValue' && hasAsyncFunction(definition[name], search, depth + 1))
 }

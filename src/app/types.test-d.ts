@@ -83,9 +83,9 @@ describe('a load / decide / save command', () => {
   })
 
   it('answers with its own result or one of its own codes', () => {
-    const answer = app.submit(buy, { sku: 'a' })
-    expectTypeOf(answer).resolves.toEqualTypeOf<Outcome<{ orderId: string; left: number }, 'too-many' | 'sold-out'>>()
-    void answer.then((outcome) => {
+    const submitted = app.submit(buy, { sku: 'a' })
+    expectTypeOf(submitted).resolves.toEqualTypeOf<Outcome<{ orderId: string; left: number }, 'too-many' | 'sold-out'>>()
+    void submitted.then((outcome) => {
       if (outcome.status === 'committed') expectTypeOf(outcome.result.orderId).toEqualTypeOf<string>()
       else if (outcome.status === 'rejected') expectTypeOf(outcome.code).toEqualTypeOf<'too-many' | 'sold-out'>()
       else expectTypeOf(outcome.detail).toEqualTypeOf<string>()
@@ -122,7 +122,7 @@ describe('a load / decide / save command', () => {
     // @ts-expect-error both forms at once
     command('a', { input, key: ({ sku }) => sku, run: () => accept(), load: () => 1, decide: () => accept(), save: () => undefined })
     // @ts-expect-error a key is no object
-    command('a', { input, key: (given) => given, run: () => accept() })
+    command('a', { input, key: (value) => value, run: () => accept() })
     // @ts-expect-error there is no such field in the input
     command('a', { input, key: ({ id }) => id, run: () => accept() })
   })

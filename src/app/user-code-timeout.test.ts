@@ -1,12 +1,12 @@
 import { expect, it } from 'vitest'
-import { answerInSocket, standStill } from '../../test/support/process-pause.ts'
-import { withinTime } from './user-code-timeout.ts'
+import { bufferedResponse, blockEventLoop } from '../../test/support/process-pause.ts'
+import { withUserCodeTimeout } from './user-code-timeout.ts'
 
 it('what came while the process stood still has come in time', async () => {
-  const arriving = await answerInSocket()
-  const answer = withinTime('question', 50, () => arriving.read())
+  const arriving = await bufferedResponse()
+  const result = withUserCodeTimeout('question', 50, () => arriving.read())
   arriving.send()
-  standStill(100)
-  expect(await answer).toBe('here')
+  blockEventLoop(100)
+  expect(await result).toBe('here')
   arriving.close()
 })

@@ -2,16 +2,16 @@ import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { codeOf } from '../../test/support/apps.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { validated } from './validate.ts'
+import { validateInput } from './validate.ts'
 
 test.each([
   ['stopping', 'handler-failed'],
   ['fenced', 'handler-failed'],
   ['command-unknown', 'handler-failed'],
   ['overloaded', 'overloaded'],
-] as const)("a schema that hears '%s' of another app fails with '%s'", async (heard, told) => {
+] as const)("a schema that hears '%s' of another app fails with '%s'", async (thrownCode, expectedCode) => {
   const schema = z.string().refine(async () => {
-    throw new HeadraceError(heard)
+    throw new HeadraceError(thrownCode)
   })
-  expect(await codeOf(Promise.resolve(validated('c', schema, 'x', 60_000)))).toBe(told)
+  expect(await codeOf(Promise.resolve(validateInput('c', schema, 'x', 60_000)))).toBe(expectedCode)
 })

@@ -3,15 +3,15 @@ import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { isThenable } from '../std/async/thenable.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
-import { answerOf } from './run-schema.ts'
+import { runSchema } from './run-schema.ts'
 import type { AnyCommand } from './command.ts'
-import { withinTime } from './user-code-timeout.ts'
+import { withUserCodeTimeout } from './user-code-timeout.ts'
 
 /** Issues told to the caller; a hostile input could make thousands. */
 const issuesMax = 20
 
 /** What an owner says of itself, and nodes act on. From a schema it is about another app. */
-const ofOwners: ReadonlySet<string> = new Set(['owner-changed', 'stopping', 'fenced', 'storage-failed', 'command-unknown'])
+const ownerErrorCodes: ReadonlySet<string> = new Set(['owner-changed', 'stopping', 'fenced', 'storage-failed', 'command-unknown'])
 
 /**
  * The value that the schema makes of `input`; a promise only when the schema has
@@ -19,35 +19,35 @@ const ofOwners: ReadonlySet<string> = new Set(['owner-changed', 'stopping', 'fen
  * issues, each with a path and a message, 'handler-failed' when the schema
  * itself throws, and 'handler-timeout' when it does not answer within `ms`.
  */
-export function validated<Output>(
+export function validateInput<Output>(
   owner: string,
   schema: StandardSchemaV1<unknown, Output>,
   input: unknown,
   ms: number,
 ): Output | Promise<Output> {
-  return ask(`schema of ${owner}`, schema, input, ms, (result) => outputOf(owner, result))
+  return runSchemaWithTimeout(`schema of ${owner}`, schema, input, ms, (result) => outputOf(owner, result))
 }
 
 /** What `read` makes of the answer of a schema. What a check of the app throws is no fault of the caller. */
-function ask<Output>(
+function runSchemaWithTimeout<Output>(
   what: string,
   schema: StandardSchemaV1<unknown, Output>,
   value: unknown,
   ms: number,
   read: (result: StandardSchemaV1.Result<Output>) => Output,
 ): Output | Promise<Output> {
-  const failed = (error: unknown): never => {
-    throw HeadraceError.is(error) && !ofOwners.has(error.code)
+  const rethrow = (error: unknown): never => {
+    throw HeadraceError.is(error) && !ownerErrorCodes.has(error.code)
       ? error
       : new HeadraceError('handler-failed', `The ${what} failed: ${errorMessage(error)}`, { cause: error })
   }
-  let answer: ReturnType<(typeof schema)['~standard']['validate']>
+  let validation: ReturnType<(typeof schema)['~standard']['validate']>
   try {
-    answer = answerOf(schema, value)
+    validation = runSchema(schema, value)
   } catch (error) {
-    return failed(error)
+    return rethrow(error)
   }
-  return isThenable(answer) ? withinTime(what, ms, () => answer).then(read, failed) : read(answer)
+  return isThenable(validation) ? withUserCodeTimeout(what, ms, () => validation).then(read, rethrow) : read(validation)
 }
 
 function outputOf<Output>(owner: string, result: StandardSchemaV1.Result<Output>): Output {
@@ -63,8 +63,8 @@ function outputOf<Output>(owner: string, result: StandardSchemaV1.Result<Output>
 }
 
 /** The input of a command, checked; `timeoutMs` where the command sets none of its own. */
-export function validInput({ name, options }: AnyCommand, input: unknown, timeoutMs: number): unknown {
-  return validated(`command '${name}'`, options.input, input, options.timeoutMs ?? timeoutMs)
+export function validateCommandInput({ name, options }: AnyCommand, input: unknown, timeoutMs: number): unknown {
+  return validateInput(`command '${name}'`, options.input, input, options.timeoutMs ?? timeoutMs)
 }
 
 /**
@@ -73,10 +73,10 @@ export function validInput({ name, options }: AnyCommand, input: unknown, timeou
  * rejects with, 'caller-unknown' when nobody told and the schema wants somebody,
  * and 'caller-refused' for a caller who does not fit.
  */
-export function validCaller(owner: string, schema: StandardSchemaV1 | undefined, text: string, ms: number): unknown {
+export function validateCaller(owner: string, schema: StandardSchemaV1 | undefined, text: string, ms: number): unknown {
   const caller: unknown = text === '' ? null : JSON.parse(text)
   if (schema === undefined) return caller
-  return ask(`caller schema of ${owner}`, schema, caller, ms, (result) => {
+  return runSchemaWithTimeout(`caller schema of ${owner}`, schema, caller, ms, (result) => {
     if (result.issues === undefined) return result.value
     throw text === ''
       ? new HeadraceError('caller-unknown', `The ${owner} requires an authenticated caller.`)

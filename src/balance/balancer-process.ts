@@ -7,16 +7,16 @@ import { pause } from '../std/async/backoff.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
-import { late, within } from '../std/async/timeout.ts'
+import { timedOut, withTimeout } from '../std/async/timeout.ts'
 
 /** Longest time for a check, in milliseconds. */
 const checkTimeoutMs = 30_000
 /** nginx answers with its whole configuration. */
-const answerLengthMax = 64 * 1024 * 1024
+const checkOutputBytesMax = 64 * 1024 * 1024
 /** Longest time until a program that was started takes requests. */
 const startTimeoutMs = 15_000
 /** How often it is looked whether it does. */
-const startLookMs = 20
+const startPollMs = 20
 /** Longest time in which a program finishes what it has; then it is killed. */
 const stopTimeoutMs = 30_000
 /** Longest wait for the last output of a program that has ended, in milliseconds. */
@@ -43,9 +43,9 @@ export function findProgram(name: string): string {
 }
 
 /** Runs a program to its end, and gives its standard output. Throws 'balancer-refused' with what it wrote, when it ends with anything but 0. */
-export function ask(program: string, args: readonly string[], what: string): Promise<string> {
+export function runProgram(program: string, args: readonly string[], what: string): Promise<string> {
   return new Promise((resolve, reject) => {
-    execFile(program, args, { timeout: checkTimeoutMs, maxBuffer: answerLengthMax }, (error, stdout, stderr) => {
+    execFile(program, args, { timeout: checkTimeoutMs, maxBuffer: checkOutputBytesMax }, (error, stdout, stderr) => {
       if (error === null) resolve(stdout)
       else reject(new HeadraceError('balancer-refused', `${what}:\n${(stderr + stdout).trim() || error.message}`))
     })
@@ -58,21 +58,24 @@ export function ask(program: string, args: readonly string[], what: string): Pro
  * It has a group of its own: Ctrl-C is for this process, which then asks it to finish.
  * The group ends with the program: workers of nginx would keep the port without their master.
  */
-const leash = '(read -r _ <&3 || kill -TERM $$) >/dev/null 2>&1 & exec "$@" 3<&-'
+const watchdogScript = '(read -r _ <&3 || kill -TERM $$) >/dev/null 2>&1 & exec "$@" 3<&-'
 
-export class RunningProgram {
+export class BalancerProcess {
   /** Resolves when it ends without having been told to. */
   readonly failure: Promise<Error>
   readonly #name: string
   readonly #child: ChildProcess
-  readonly #ended: Promise<unknown>
-  readonly #life = new Lifetime()
+  readonly #exited: Promise<unknown>
+  readonly #lifetime = new Lifetime()
   #output = ''
-  #hasEnded = false
+  #hasExited = false
 
   constructor(path: string, name: string, args: readonly string[]) {
     this.#name = name
-    const child = spawn('/bin/sh', ['-c', leash, name, path, ...args], { stdio: ['ignore', 'pipe', 'pipe', 'pipe'], detached: true })
+    const child = spawn('/bin/sh', ['-c', watchdogScript, name, path, ...args], {
+      stdio: ['ignore', 'pipe', 'pipe', 'pipe'],
+      detached: true,
+    })
     this.#child = child
     for (const stream of [child.stdout, child.stderr]) {
       stream?.setEncoding('utf8').on('data', (text: string) => {
@@ -80,17 +83,17 @@ export class RunningProgram {
       })
     }
     child.stdio[3]?.on('error', () => {})
-    this.#ended = this.#end()
+    this.#exited = this.#waitForExit()
     this.failure = new Promise((resolve) => {
-      const tell = (): void => {
-        if (!this.#life.isOver) resolve(new HeadraceError('balancer-refused', `${name} exited:\n${this.#output.trim()}`))
+      const reportExit = (): void => {
+        if (!this.#lifetime.isClosed) resolve(new HeadraceError('balancer-refused', `${name} exited:\n${this.#output.trim()}`))
       }
-      this.#ended.then(tell, tell)
+      this.#exited.then(reportExit, reportExit)
     })
   }
 
   /** Resolves when nothing of it runs, and its output is read. */
-  async #end(): Promise<void> {
+  async #waitForExit(): Promise<void> {
     const child = this.#child
     const closed = new Promise((resolve) => child.once('close', resolve))
     try {
@@ -101,8 +104,8 @@ export class RunningProgram {
       // It could not be started, or its group has ended.
       this.#output ||= errorMessage(error)
     }
-    await within(closed, outputMsMax)
-    this.#hasEnded = true
+    await withTimeout(closed, outputMsMax)
+    this.#hasExited = true
   }
 
   /** Sends a signal, such as the one that loads a configuration. */
@@ -111,31 +114,31 @@ export class RunningProgram {
   }
 
   /** Resolves as soon as `isReady` says so. Throws 'balancer-refused' when the program ends before, or takes too long. */
-  async ready(isReady: () => Promise<boolean> | boolean): Promise<void> {
+  async waitUntilReady(isReady: () => Promise<boolean> | boolean): Promise<void> {
     const endAt = performance.now() + startTimeoutMs
     while (!(await isReady())) {
-      if (this.#hasEnded) throw await this.failure
+      if (this.#hasExited) throw await this.failure
       if (performance.now() > endAt)
         throw new HeadraceError(
           'balancer-refused',
           `${this.#name} is not accepting requests after ${startTimeoutMs} ms:\n${this.#output.trim()}`,
         )
-      await pause(startLookMs)
+      await pause(startPollMs)
     }
   }
 
   /** Asks it to finish what it has, by the signal that means this to the program, and waits for its end. */
   stop(signal: NodeJS.Signals): Promise<void> {
-    return this.#life.close(async () => {
+    return this.#lifetime.close(async () => {
       this.#child.kill(signal)
-      if ((await within(this.#ended, stopTimeoutMs)) === late) this.#child.kill('SIGKILL')
-      await this.#ended
+      if ((await withTimeout(this.#exited, stopTimeoutMs)) === timedOut) this.#child.kill('SIGKILL')
+      await this.#exited
     })
   }
 }
 
 /** Sees to it that a file goes when this process ends, also by SIGKILL. Returns what ends the watch. */
-export function removeAtEnd(file: string): () => void {
+export function removeOnExit(file: string): () => void {
   const watcher = spawn('/bin/sh', ['-c', 'trap "" HUP INT TERM; read -r _ || rm -f -- "$0"', file], {
     stdio: ['pipe', 'ignore', 'ignore'],
     detached: true,

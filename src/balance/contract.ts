@@ -8,7 +8,7 @@ export interface Target {
   /** Where it answers GET /readyz, when that is another port. */
   readonly check?: Endpoint | undefined
   /** False when it answers what it has, and gets nothing new: it leaves, or gives no sign of life. */
-  readonly open: boolean
+  readonly acceptsRequests: boolean
   /** Its share of the requests, beside the other nodes. */
   readonly weight: number
 }
@@ -17,7 +17,7 @@ export interface Target {
 export type Algorithm = 'least-connections' | 'round-robin' | `hash:${string}`
 
 /** What a configuration is made of. */
-export interface Shape {
+export interface BalancerSettings {
   /** The backend of HAProxy, or the upstream of nginx. */
   readonly name: string
   readonly algorithm: Algorithm
@@ -26,7 +26,7 @@ export interface Shape {
 }
 
 /** Bytes that hold the head of any request which the nodes take: they count neither separators nor what a balancer notes of each field. */
-export const headBytes = ({ headerBytesMax }: Shape): number => Math.ceil(headerBytesMax / 1024 + 16) * 1024
+export const headerBufferBytes = ({ headerBytesMax }: BalancerSettings): number => Math.ceil(headerBytesMax / 1024 + 16) * 1024
 
 /** Where something listens. */
 export interface Endpoint {
@@ -41,7 +41,7 @@ export interface Balancer {
    * nothing has changed. Throws 'balancer-refused' or 'balancer-unreachable'; the
    * balancer then goes on as before, and the next call tries again.
    */
-  follow(targets: readonly Target[]): Promise<void>
+  setTargets(targets: readonly Target[]): Promise<void>
   /** Lets go of it. A program that was started here finishes what it has, and ends. */
   close(): Promise<void>
   /** Resolves when a program that was started here ends by itself; never for one that was running. */

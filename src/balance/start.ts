@@ -12,14 +12,14 @@ import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
-import { addressOf } from '../std/net/address.ts'
-import type { Algorithm, Balancer, Endpoint, Shape, Target } from './contract.ts'
-import { type ListedNode, type Listing, Nodes } from './node-discovery.ts'
+import { formatAddress } from '../std/net/address.ts'
+import type { Algorithm, Balancer, Endpoint, BalancerSettings, Target } from './contract.ts'
+import { type ListedNode, type Listing, NodeDiscovery } from './node-discovery.ts'
 
 /** Between two looks at the list of the nodes, in milliseconds. */
-const lookMs = 500
+const pollMs = 500
 /** Header fields that are let through, in bytes: what a node takes by default, and what it can be told to take. */
-const headerBytes = { least: 16 * 1024, most: 1024 * 1024 }
+const headerBytesRange = { min: 16 * 1024, max: 1024 * 1024 }
 
 export interface BalanceOptions {
   readonly program: 'haproxy' | 'nginx'
@@ -28,7 +28,7 @@ export interface BalanceOptions {
   /** As the nodes were started with. */
   readonly adminToken?: string | undefined
   /** Where a program that is started takes requests. Default: a free port of this machine alone. */
-  readonly place?: Endpoint | undefined
+  readonly endpoint?: Endpoint | undefined
   /** The runtime socket of a HAProxy that runs, or the file that a running nginx includes: then none is started. */
   readonly running?: { readonly socket: string } | { readonly include: string; readonly config?: string | undefined } | undefined
   /** The backend of HAProxy, or the upstream of nginx. Default: headrace. */
@@ -40,10 +40,10 @@ export interface BalanceOptions {
   /** Hears the nodes when they have changed, and the balancer has taken the change. */
   readonly onNodes?: (nodes: readonly ListedNode[]) => void
   /** Hears what is wrong when it begins, and null when all is well again. */
-  readonly onTrouble?: (trouble: Error | null) => void
+  readonly onProblem?: (problem: Error | null) => void
 }
 
-export interface Balance {
+export interface RunningBalancer {
   /** Where requests go to; null when the program was running, and only its owner knows. */
   readonly url: string | null
   /** Resolves when the program that was started ends by itself. */
@@ -53,64 +53,70 @@ export interface Balance {
 }
 
 /** Resolves when the balancer has its nodes. Throws 'nodes-unreachable', 'admin-refused' and the errors that begin with 'balancer-'. */
-export async function startBalancer(options: BalanceOptions): Promise<Balance> {
-  const { running, place: given } = options
-  const nodes = new Nodes(options.nodes, options.adminToken)
+export async function startBalancer(options: BalanceOptions): Promise<RunningBalancer> {
+  const { running, endpoint: configured } = options
+  const nodes = new NodeDiscovery(options.nodes, options.adminToken)
   const listing = await nodes.list()
-  const first = listing.nodes
-  const place = running === undefined ? (given ?? { host: '127.0.0.1', port: await freePort() }) : null
-  const balancer = await open(options, shapeOf(options, listing), place, targetsOf(first, options.weights))
-  const life = new Lifetime()
-  const close = (): Promise<void> => life.close(() => life.settled().then(() => balancer.close()))
+  const initialNodes = listing.nodes
+  const endpoint = running === undefined ? (configured ?? { host: '127.0.0.1', port: await freePort() }) : null
+  const balancer = await openBalancer(options, settingsOf(options, listing), endpoint, targetsOf(initialNodes, options.weights))
+  const lifetime = new Lifetime()
+  const close = (): Promise<void> => lifetime.close(() => lifetime.settled().then(() => balancer.close()))
   try {
-    options.onNodes?.(first)
+    options.onNodes?.(initialNodes)
   } catch (error) {
     await close()
     throw error
   }
-  life.every(lookMs, 'busy', rounds(balancer, nodes, first, options, life))
-  return { url: place === null ? null : `http://${addressOf(place)}`, failure: balancer.failure, close }
+  lifetime.every(pollMs, 'busy', createPoll(balancer, nodes, initialNodes, options, lifetime))
+  return { url: endpoint === null ? null : `http://${formatAddress(endpoint)}`, failure: balancer.failure, close }
 }
 
 /**
  * A configuration for somebody who starts the program by other means: with the
  * nodes of this moment, or ready to be followed, when `running` says by what.
  */
-export async function configurationOf(options: BalanceOptions, place: Endpoint): Promise<string> {
+export async function configurationOf(options: BalanceOptions, endpoint: Endpoint): Promise<string> {
   const { program, running, nodes, adminToken, weights } = options
-  const listing = nodes.length === 0 ? null : await new Nodes(nodes, adminToken).list()
-  const shape = shapeOf(options, listing)
-  if (listing?.trouble) options.onTrouble?.(listing.trouble)
+  const listing = nodes.length === 0 ? null : await new NodeDiscovery(nodes, adminToken).list()
+  const settings = settingsOf(options, listing)
+  if (listing?.problem) options.onProblem?.(listing.problem)
   const targets = targetsOf(listing?.nodes ?? [], weights)
   if (program === 'haproxy') {
     const { configuration } = await import('./haproxy/configuration.ts')
     return configuration(
-      shape,
-      place,
+      settings,
+      endpoint,
       running !== undefined && 'socket' in running ? running.socket : '/run/headrace-haproxy.sock',
       targets,
     )
   }
   const { server, upstream } = await import('./nginx/configuration.ts')
   const include = running !== undefined && 'include' in running ? running.include : null
-  return `${include === null ? upstream(shape, targets) : `include ${include};\n`}\n${server(shape, place, include)}`
+  return `${include === null ? upstream(settings, targets) : `include ${include};\n`}\n${server(settings, endpoint, include)}`
 }
 
-function shapeOf({ name = 'headrace', algorithm = 'least-connections' }: BalanceOptions, listing: Listing | null): Shape {
-  const { least, most } = headerBytes
-  return { name, algorithm, headerBytesMax: Math.min(Math.max(listing?.headerBytesMax ?? least, least), most) }
+function settingsOf({ name = 'headrace', algorithm = 'least-connections' }: BalanceOptions, listing: Listing | null): BalancerSettings {
+  const { min, max } = headerBytesRange
+  return { name, algorithm, headerBytesMax: Math.min(Math.max(listing?.headerBytesMax ?? min, min), max) }
 }
 
-async function open(options: BalanceOptions, shape: Shape, place: Endpoint | null, targets: readonly Target[]): Promise<Balancer> {
+async function openBalancer(
+  options: BalanceOptions,
+  settings: BalancerSettings,
+  endpoint: Endpoint | null,
+  targets: readonly Target[],
+): Promise<Balancer> {
   const { program, running } = options
   if (program === 'haproxy') {
     const { adoptHaproxy, startHaproxy } = await import('./haproxy/engine.ts')
-    if (place !== null) return startHaproxy(shape, place, targets)
-    if (running !== undefined && 'socket' in running) return taken(adoptHaproxy(running.socket, shape.name), targets)
+    if (endpoint !== null) return startHaproxy(settings, endpoint, targets)
+    if (running !== undefined && 'socket' in running) return initializeAdopted(adoptHaproxy(running.socket, settings.name), targets)
   } else {
     const { adoptNginx, startNginx } = await import('./nginx/engine.ts')
-    if (place !== null) return startNginx(shape, place, targets)
-    if (running !== undefined && 'include' in running) return taken(adoptNginx(running.include, shape, running.config), targets)
+    if (endpoint !== null) return startNginx(settings, endpoint, targets)
+    if (running !== undefined && 'include' in running)
+      return initializeAdopted(adoptNginx(running.include, settings, running.config), targets)
   }
   throw new HeadraceError(
     'option-invalid',
@@ -119,9 +125,9 @@ async function open(options: BalanceOptions, shape: Shape, place: Endpoint | nul
 }
 
 /** A program that runs must take the nodes at once, or its owner is to hear why not. */
-async function taken(balancer: Balancer, targets: readonly Target[]): Promise<Balancer> {
+async function initializeAdopted(balancer: Balancer, targets: readonly Target[]): Promise<Balancer> {
   try {
-    await balancer.follow(targets)
+    await balancer.setTargets(targets)
     return balancer
   } catch (error) {
     await balancer.close()
@@ -130,53 +136,59 @@ async function taken(balancer: Balancer, targets: readonly Target[]): Promise<Ba
 }
 
 /** Gives what makes one round: it asks for the nodes, and tells the balancer. */
-function rounds(
+function createPoll(
   balancer: Balancer,
-  nodes: Nodes,
-  first: readonly ListedNode[],
-  { weights, onNodes, onTrouble }: BalanceOptions,
-  life: Lifetime,
+  nodes: NodeDiscovery,
+  initialNodes: readonly ListedNode[],
+  { weights, onNodes, onProblem }: BalanceOptions,
+  lifetime: Lifetime,
 ): () => Promise<void> {
-  let known = first
-  let taken = first
-  let trouble: string | null = null
+  let known = initialNodes
+  let applied = initialNodes
+  let lastProblem: string | null = null
   return async () => {
     let error: Error | null = null
     try {
       const listing = await nodes.list()
       known = listing.nodes
-      error = listing.trouble
+      error = listing.problem
     } catch (cause) {
       error = cause as Error
     }
-    if (life.isOver) return
+    if (lifetime.isClosed) return
     try {
       // Also when no node answers: the balancer may have been started anew by others, or a node have died.
-      await balancer.follow(targetsOf(known, weights))
-      if (textOf(taken) !== textOf(known)) onNodes?.(known)
-      taken = known
+      await balancer.setTargets(targetsOf(known, weights))
+      if (describeNodes(applied) !== describeNodes(known)) onNodes?.(known)
+      applied = known
     } catch (cause) {
       error = cause as Error
     }
-    if ((error?.message ?? null) === trouble) return
-    trouble = error?.message ?? null
-    onTrouble?.(error)
+    if ((error?.message ?? null) === lastProblem) return
+    lastProblem = error?.message ?? null
+    onProblem?.(error)
   }
 }
 
-const textOf = (nodes: readonly ListedNode[]): string => nodes.map(({ name, url, state }) => `${name} ${url} ${state}`).join('\n')
+const describeNodes = (nodes: readonly ListedNode[]): string => nodes.map(({ name, url, state }) => `${name} ${url} ${state}`).join('\n')
 
 /** A node that was started anew on its old address is listed twice for a while, and counts as the better of the two. */
 function targetsOf(nodes: readonly ListedNode[], weights: BalanceOptions['weights'] = {}): Target[] {
   // When all seem gone, nobody could tell: they lost their database, and wait for it with their callers.
-  const open: ReadonlySet<ListedNode['state']> = new Set([nodes.some(({ state }) => state === 'ready') ? 'ready' : 'gone'])
+  const acceptingStates: ReadonlySet<ListedNode['state']> = new Set([nodes.some(({ state }) => state === 'ready') ? 'ready' : 'gone'])
   const targets = new Map<string, Target>()
   for (const node of nodes) {
     const { host, port, url, state } = node
-    const address = addressOf(node)
-    const { check } = nodes.findLast((each) => each.state !== 'gone' && addressOf(each) === address) ?? node
+    const address = formatAddress(node)
+    const { check } = nodes.findLast((each) => each.state !== 'gone' && formatAddress(each) === address) ?? node
     const weight = weights[address] ?? weights[new URL(url).host] ?? 1
-    targets.set(address, { host, port, check, weight, open: open.has(state) || targets.get(address)?.open === true })
+    targets.set(address, {
+      host,
+      port,
+      check,
+      weight,
+      acceptsRequests: acceptingStates.has(state) || targets.get(address)?.acceptsRequests === true,
+    })
   }
   return [...targets.values()]
 }

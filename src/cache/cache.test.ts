@@ -1,10 +1,10 @@
 import { runInNewContext } from 'node:vm'
 import { afterEach, describe, expect, it, vi } from 'vitest'
-import { rounds } from '../../test/support/sample.ts'
+import { repeatCount } from '../../test/support/sample.ts'
 import { deferred } from '../std/async/deferred.ts'
 import { createRandom } from '../std/random.ts'
 import { testSeed } from '../testing/seed.ts'
-import { keepsNothingOld } from './test-support/coherence-harness.ts'
+import { assertNoStaleReads } from './test-support/coherence-harness.ts'
 import { type Cache, type CacheOptions, createCache, type Load, cached } from './index.ts'
 
 const open: Cache[] = []
@@ -30,19 +30,19 @@ function gate<T>(): {
   readonly fail: (error: unknown, call?: number) => void
   readonly floors: number[]
 } {
-  const answers: ReturnType<typeof deferred<T>>[] = []
+  const pendingLoads: ReturnType<typeof deferred<T>>[] = []
   const floors: number[] = []
   return {
     load: ({ floor }) => {
       floors.push(floor)
-      const answer = deferred<T>()
-      answers.push(answer)
-      return answer.promise
+      const pendingLoad = deferred<T>()
+      pendingLoads.push(pendingLoad)
+      return pendingLoad.promise
     },
-    calls: () => answers.length,
-    begun: (count = 1) => expect.poll(() => answers.length, { interval: 1 }).toBeGreaterThanOrEqual(count),
-    end: (value, call = answers.length) => answers[call - 1]?.resolve(value),
-    fail: (error, call = answers.length) => answers[call - 1]?.reject(error),
+    calls: () => pendingLoads.length,
+    begun: (count = 1) => expect.poll(() => pendingLoads.length, { interval: 1 }).toBeGreaterThanOrEqual(count),
+    end: (value, call = pendingLoads.length) => pendingLoads[call - 1]?.resolve(value),
+    fail: (error, call = pendingLoads.length) => pendingLoads[call - 1]?.reject(error),
     floors,
   }
 }
@@ -65,10 +65,10 @@ it('clear() lets all keys fall, with those of its namespaces, and keeps loads th
   expect([cache.getSync('a'), users.getSync('a')]).toEqual([2, undefined])
 })
 
-it('no value from before a write outlives its acknowledgement', () => keepsNothingOld([createCache()], true))
+it('no value from before a write outlives its acknowledgement', () => assertNoStaleReads([createCache()], true))
 
 it('no stale value is served once a write that made it old is acknowledged', () =>
-  keepsNothingOld([createCache({ ttlMs: 1, staleMs: 60_000 })], true))
+  assertNoStaleReads([createCache({ ttlMs: 1, staleMs: 60_000 })], true))
 
 describe('get', () => {
   it('loads once and then answers from memory', async () => {
@@ -84,10 +84,10 @@ describe('get', () => {
   it('loads once for all who ask at the same time', async () => {
     const cache = cacheOf()
     const { load, calls, begun, end } = gate<number>()
-    const asked = Array.from({ length: 1_000 }, () => cache.get('a', load))
+    const gets = Array.from({ length: 1_000 }, () => cache.get('a', load))
     await begun()
     end(7)
-    expect(new Set(await Promise.all(asked))).toEqual(new Set([7]))
+    expect(new Set(await Promise.all(gets))).toEqual(new Set([7]))
     expect(calls()).toBe(1)
     expect(cache.stats()).toMatchObject({ joined: 999, waiting: 0, loading: 0 })
   })
@@ -107,10 +107,10 @@ describe('get', () => {
   it('gives the error of the load to all who wait, and tries again for the next', async () => {
     const cache = cacheOf()
     const { load, begun, fail, end } = gate<number>()
-    const asked = [cache.get('a', load), cache.get('a', load)]
+    const gets = [cache.get('a', load), cache.get('a', load)]
     await begun()
     fail(new Error('database is gone'))
-    for (const one of await Promise.allSettled(asked))
+    for (const one of await Promise.allSettled(gets))
       expect(one).toMatchObject({ status: 'rejected', reason: { message: 'database is gone' } })
     const next = cache.get('a', load)
     await begun(2)
@@ -161,9 +161,9 @@ describe('get', () => {
       const cache = cacheOf()
       for (const value of await Promise.all([cache.get('joined', made), cache.get('joined', made)])) spoil(value)
       spoil(await cache.get('loaded', made))
-      const given = made()
-      await cache.set('set', given)
-      spoil(given)
+      const original = made()
+      await cache.set('set', original)
+      spoil(original)
       for (const key of ['joined', 'loaded', 'set', 'joined', 'loaded', 'set']) {
         spoil(await cache.get<Value>(key, () => Promise.reject(new Error('no hit'))))
         spoil(cache.getSync(key))
@@ -228,7 +228,7 @@ describe('get', () => {
 describe('versions and floors', () => {
   it('never stores what was loaded before an invalidation came', async () => {
     const cache = cacheOf()
-    for (let round = 0; round < rounds({ some: 20, all: 200 }); round++) {
+    for (let round = 0; round < repeatCount({ some: 20, all: 200 }); round++) {
       const key = `key-${round}`
       const { load, begun, end } = gate<string>()
       const before = cache.get(key, load)
@@ -243,7 +243,7 @@ describe('versions and floors', () => {
 
   it('never stores what was loaded before a command raised the floor', async () => {
     const cache = cacheOf()
-    for (let round = 0; round < rounds({ some: 20, all: 200 }); round++) {
+    for (let round = 0; round < repeatCount({ some: 20, all: 200 }); round++) {
       const key = `key-${round}`
       const { load, begun, end, floors } = gate<string>()
       const before = cache.get(key, load)
@@ -276,11 +276,11 @@ describe('versions and floors', () => {
   it('stores what was loaded before the raise when its version shows that it is new enough', async () => {
     const cache = cacheOf()
     const { load, begun, end } = gate<ReturnType<typeof cached<string>>>()
-    const asked = cache.get<string>('a', load as unknown as Load<string>)
+    const getting = cache.get<string>('a', load as unknown as Load<string>)
     await begun()
     await cache.invalidate('a', 5)
     end(cached('read at 5', { version: 5 }))
-    expect(await asked).toBe('read at 5')
+    expect(await getting).toBe('read at 5')
     expect(cache.getSync('a')).toBe('read at 5')
   })
 
@@ -371,10 +371,10 @@ describe('versions and floors', () => {
   it('loads a key that is written all the time at most twice at once', async () => {
     const cache = cacheOf()
     const { load, begun, end, calls } = gate<string>()
-    const asked = [cache.get('a', load)]
+    const gets = [cache.get('a', load)]
     for (let version = 1; version <= 50; version++) {
       await cache.invalidate('a', version)
-      asked.push(cache.get('a', load), cache.get('a', load))
+      gets.push(cache.get('a', load), cache.get('a', load))
     }
     await begun(2)
     expect(calls()).toBe(2)
@@ -382,8 +382,8 @@ describe('versions and floors', () => {
     await begun(3)
     end('second', 2)
     end('third', 3)
-    const answers = await Promise.all(asked)
-    expect(answers.at(-1)).toBe('third')
+    const values = await Promise.all(gets)
+    expect(values.at(-1)).toBe('third')
     expect(calls()).toBe(3)
     expect(cache.getSync('a')).toBe('third')
   })
@@ -422,12 +422,12 @@ describe('set', () => {
   it('is not undone by a load that began before it', async () => {
     const cache = cacheOf()
     const { load, begun, end } = gate<string>()
-    const asked = cache.get('a', load)
+    const getting = cache.get('a', load)
     await begun()
     void cache.set('a', 'set')
     expect(cache.getSync('a')).toBe('set')
     end('loaded before')
-    await asked
+    await getting
     expect(cache.getSync('a')).toBe('set')
   })
 })
@@ -799,7 +799,7 @@ describe('early refresh', () => {
       return cached('old', { version: 9 })
     })
     const { load, begun, end } = gate<ReturnType<typeof cached<string>>>()
-    const asked = [10, 11, 12].map((minVersion) => cache.get('a', load, { minVersion }))
+    const gets = [10, 11, 12].map((minVersion) => cache.get('a', load, { minVersion }))
     await begun(2)
     await cache.invalidate('a', 9)
     clock += 995
@@ -808,7 +808,7 @@ describe('early refresh', () => {
       await begun(n)
       end(cached('new', { version: 12 }), n)
     }
-    expect(await Promise.all(asked)).toEqual(['new', 'new', 'new'])
+    expect(await Promise.all(gets)).toEqual(['new', 'new', 'new'])
   })
 })
 
@@ -817,15 +817,15 @@ describe('getMany', () => {
     const cache = cacheOf()
     await cache.get('a', () => 'A')
     const { load, begun, end } = gate<string>()
-    const underWay = cache.get('b', load)
+    const inFlight = cache.get('b', load)
     await begun()
     const loadMany = vi.fn(
       (keys: readonly string[]) => new Map(keys.filter((key) => key !== 'none').map((key) => [key, key.toUpperCase()])),
     )
-    const asked = cache.getMany(['a', 'b', 'c', 'd', 'c', 'none'], loadMany)
+    const getting = cache.getMany(['a', 'b', 'c', 'd', 'c', 'none'], loadMany)
     await expect.poll(() => loadMany).toHaveBeenCalled()
     end('B')
-    expect(await asked).toEqual(
+    expect(await getting).toEqual(
       new Map([
         ['a', 'A'],
         ['b', 'B'],
@@ -833,7 +833,7 @@ describe('getMany', () => {
         ['d', 'D'],
       ]),
     )
-    expect(await underWay).toBe('B')
+    expect(await inFlight).toBe('B')
     expect(loadMany).toHaveBeenCalledTimes(1)
     expect(loadMany.mock.calls[0]?.[0]).toEqual(['c', 'd', 'none'])
     expect(cache.getSync('d')).toBe('D')
@@ -847,7 +847,7 @@ describe('getMany', () => {
     await begun(3)
     await cache.invalidateTag('red')
     clock += 1
-    const loadMany = vi.fn((asked: readonly string[]) => new Map(asked.map((key) => [key, cached('new', { tags: ['red'] })])))
+    const loadMany = vi.fn((keys: readonly string[]) => new Map(keys.map((key) => [key, cached('new', { tags: ['red'] })])))
     const after = cache.getMany(keys, loadMany)
     for (const call of [1, 2, 3]) end(cached('old', { tags: ['red'] }), call)
     expect(await Promise.all(before)).toEqual(['old', 'old', 'old'])
@@ -860,7 +860,7 @@ describe('getMany', () => {
     await cache.invalidate('a', 4)
     const begun = deferred<ReadonlyMap<string, number>>()
     const go = deferred<void>()
-    const asked = cache.getMany(['a', 'b'], async (keys, { floors }) => {
+    const getting = cache.getMany(['a', 'b'], async (keys, { floors }) => {
       begun.resolve(floors)
       await go.promise
       return new Map(keys.map((key) => [key, 'old']))
@@ -873,7 +873,7 @@ describe('getMany', () => {
     )
     await cache.invalidate('b', 9)
     go.resolve()
-    expect(await asked).toEqual(
+    expect(await getting).toEqual(
       new Map([
         ['a', 'old'],
         ['b', 'old'],

@@ -1,8 +1,8 @@
 /** A cache: L1 in process, a store that processes share, a bus between them; any of the three can be left out. */
-import { savedHotKeys, saveHotKeys } from '../deprecated/cache/hot-keys.ts'
+import { loadHotKeys, saveHotKeys } from '../deprecated/cache/hot-keys.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { within } from '../std/async/timeout.ts'
-import { Core } from './shared-state.ts'
+import { withTimeout } from '../std/async/timeout.ts'
+import { CacheCore } from './shared-state.ts'
 import type { HotKey } from './hot-keys.ts'
 import { checkNamespace, type CacheOptions, type NamespaceOptions, namespaceNames } from './options.ts'
 import { Namespace } from './namespace.ts'
@@ -13,12 +13,12 @@ import { Tiers } from './tiers.ts'
 const mainNamespace = 'main'
 
 export class Cache extends Namespace {
-  readonly #core: Core
+  readonly #core: CacheCore
   readonly #tiers: Tiers
   readonly #namespaces = new Map<string, Namespace>()
 
   /** @internal */
-  constructor(options: CacheOptions, core: Core, tiers: Tiers) {
+  constructor(options: CacheOptions, core: CacheCore, tiers: Tiers) {
     super(mainNamespace, core, tiers, namespaceOptionsOf(options), null)
     this.#core = core
     this.#tiers = tiers
@@ -28,18 +28,18 @@ export class Cache extends Namespace {
   /** Keys of their own, with defaults of their own, in the same memory. Asked for again without options, it is the same one. */
   namespace(name: string, options?: NamespaceOptions): Namespace {
     checkNamespace(name)
-    const known = this.#namespaces.get(name)
-    if (known !== undefined) {
+    const existing = this.#namespaces.get(name)
+    if (existing !== undefined) {
       if (options !== undefined)
         throw new HeadraceError(
           'option-invalid',
           `The cache namespace '${name}' already has options. Pass the options only in the first call of namespace().`,
         )
-      return known
+      return existing
     }
-    const made = new Namespace(name, this.#core, this.#tiers, options ?? {}, this.settings)
-    this.#namespaces.set(name, made)
-    return made
+    const created = new Namespace(name, this.#core, this.#tiers, options ?? {}, this.settings)
+    this.#namespaces.set(name, created)
+    return created
   }
 
   /** Joins the bus and makes itself known to the store. Not needed: gets work at once, and without L2 until then. Rejects with what is wrong with either. */
@@ -65,7 +65,7 @@ export class Cache extends Namespace {
 
   /** @deprecated Keep what `hotKeys()` returns in a place of your own. */
   savedHotKeys(): Promise<HotKey[]> {
-    return savedHotKeys(this.#tiers)
+    return loadHotKeys(this.#tiers)
   }
 
   /** Lets all keys fall, also those of the namespaces that this process uses. As `namespace(…).clear()`. */
@@ -76,15 +76,15 @@ export class Cache extends Namespace {
 
   /** Ends all waiting with 'cache-closed', gives back the leases of its loads, and closes the store and the bus. */
   close(): Promise<void> {
-    const { life, limits, deadlines } = this.#core
-    return life.close(async () => {
+    const { life: lifetime, limits, deadlines } = this.#core
+    return lifetime.close(async () => {
       const error = this.#core.closedError()
       for (const { local } of this.#namespaces.values()) {
         local.flights.close(error)
         local.flush()
       }
       // Other processes would wait for a lease until it runs out.
-      if (this.#tiers.shared) await within(life.settled(), limits.storeTimeoutMs)
+      if (this.#tiers.shared) await withTimeout(lifetime.settled(), limits.storeTimeoutMs)
       await this.#tiers.close()
       deadlines.close()
     })
@@ -93,16 +93,16 @@ export class Cache extends Namespace {
 
 /** What of the cache's options its main namespace takes, serializer and freezing included; numbers pass to all namespaces. */
 function namespaceOptionsOf(options: CacheOptions): NamespaceOptions {
-  const own: Record<string, unknown> = {}
+  const picked: Record<string, unknown> = {}
   for (const name of namespaceNames) {
     const value = (options as Record<string, unknown>)[name]
-    if (value !== undefined) own[name] = value
+    if (value !== undefined) picked[name] = value
   }
-  return own
+  return picked
 }
 
 /** Makes a cache. Throws 'option-unknown' and 'option-invalid'. */
 export function createCache(options: CacheOptions = {}): Cache {
-  const core = new Core(options)
+  const core = new CacheCore(options)
   return new Cache(options, core, new Tiers(core, options))
 }

@@ -29,7 +29,7 @@ export interface StoreRead {
   readonly belowMs: number
 }
 
-export const nothingStored: StoreRead = Object.freeze({ entry: null, floor: 0, belowMs: 0 })
+export const emptyRead: StoreRead = Object.freeze({ entry: null, floor: 0, belowMs: 0 })
 
 export const floorKeepMsDefault = 600_000
 
@@ -103,7 +103,7 @@ export interface CacheStore {
   readonly push: boolean
   /** Largest body it takes, in bytes. */
   readonly bodyBytesMax: number
-  /** Reads one key; `nothingStored` when it is not there. */
+  /** Reads one key; `emptyRead` when it is not there. */
   read(key: string): Promise<StoreRead>
   /** Asks for the right to load a key. */
   lease(request: LeaseRequest): Promise<LeaseAnswer>

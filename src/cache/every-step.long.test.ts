@@ -1,7 +1,7 @@
 /** The calls of a cache against close(), their signal, and a connection that is cut or silent, at every step, on every store. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { sampled } from '../../test/support/sample.ts'
-import { atEveryStep, type Scene, type Strike } from '../../test/support/every-step.ts'
+import { injectAtEveryStep, type Scenario, type Fault } from '../../test/support/every-step.ts'
 import { type Server, serverMissing, startMemcached, startRedis } from '../dev-servers/test-support/servers.ts'
 import { type Cache, type CacheOptions, createCache } from './index.ts'
 import { memcachedCache } from './memcached/store.ts'
@@ -46,7 +46,7 @@ const calls: Record<string, Call> = {
 
 let prefixes = 0
 
-function scene({ tiers }: Engine, server: Server | undefined, { run, drops }: Call, strike: Strike): Scene {
+function scene({ tiers }: Engine, server: Server | undefined, { run, drops }: Call, fault: Fault): Scenario {
   return {
     ...(server === undefined ? {} : { port: server.port }),
     async open(port) {
@@ -61,7 +61,7 @@ function scene({ tiers }: Engine, server: Server | undefined, { run, drops }: Ca
         }
       }
       await directly((cache) => cache.set('old', 'old', { tags: ['t'] }))
-      const timeoutMs = strike.startsWith('silence') ? 500 : 5_000
+      const timeoutMs = fault.startsWith('silence') ? 500 : 5_000
       const cache = createCache({ ...tiers(port, { prefix, timeoutMs }), storeTimeoutMs: timeoutMs, hardTimeoutMs: 20_000 })
       return {
         call: (signal) => run(cache, signal),
@@ -78,11 +78,11 @@ function scene({ tiers }: Engine, server: Server | undefined, { run, drops }: Ca
 
 for (const [name, engine] of Object.entries(engines)) {
   const missing = engine.server === undefined ? null : serverMissing(engine.server)
-  const strikes: Strike[] = engine.server === undefined ? ['close', 'abort'] : ['close', 'abort', 'cut', 'silence', 'silence-and-close']
+  const faults: Fault[] = engine.server === undefined ? ['close', 'abort'] : ['close', 'abort', 'cut', 'silence', 'silence-and-close']
   const cases = Object.entries(calls)
-    .flatMap(([what, call]) => strikes.map((strike) => ({ what, call, strike })))
+    .flatMap(([what, call]) => faults.map((fault) => ({ what, call, strike: fault })))
     // Writes take no signal.
-    .filter(({ call, strike }) => !(call.drops && strike === 'abort'))
+    .filter(({ call, strike: fault }) => !(call.drops && fault === 'abort'))
 
   describe.skipIf(missing !== null)(`a cache in ${name}${missing === null ? '' : ` (${missing})`}`, () => {
     let server: Server | undefined
@@ -91,9 +91,9 @@ for (const [name, engine] of Object.entries(engines)) {
     })
     afterAll(() => server?.stop())
 
-    for (const { what, call, strike } of sampled(cases, engine.server === undefined ? 3 : 1))
-      it(`${what}, with '${strike}' at every step`, { timeout: 900_000 }, async () => {
-        await atEveryStep(strike, scene(engine, server, call, strike))
+    for (const { what, call, strike: fault } of sampled(cases, engine.server === undefined ? 3 : 1))
+      it(`${what}, with '${fault}' at every step`, { timeout: 900_000 }, async () => {
+        await injectAtEveryStep(fault, scene(engine, server, call, fault))
       })
   })
 }

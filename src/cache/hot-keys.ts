@@ -23,7 +23,7 @@ const halveAfter = 65_536
 export class HotKeys {
   readonly #max: number
   /** Namespace → key → place in the lists below. */
-  readonly #places = new Map<string, Map<string, number>>()
+  readonly #indexes = new Map<string, Map<string, number>>()
   readonly #names: { readonly namespace: string; readonly key: string }[] = []
   /** In a list of its own, since the least of them is looked for at every key that is not followed. */
   readonly #counts: Uint32Array
@@ -35,44 +35,44 @@ export class HotKeys {
   }
 
   note(namespace: string, key: string): void {
-    let places = this.#places.get(namespace)
-    if (places === undefined) {
-      places = new Map()
-      this.#places.set(namespace, places)
+    let indexes = this.#indexes.get(namespace)
+    if (indexes === undefined) {
+      indexes = new Map()
+      this.#indexes.set(namespace, indexes)
     }
-    const place = places.get(key) ?? this.#follow(places, namespace, key)
-    this.#counts[place] = (this.#counts[place] as number) + 1
+    const index = indexes.get(key) ?? this.#track(indexes, namespace, key)
+    this.#counts[index] = (this.#counts[index] as number) + 1
     if (++this.#total >= halveAfter) this.#halve()
   }
 
   /** The hottest first. */
   top(count = this.#max): HotKey[] {
     return this.#names
-      .map((name, place) => ({ ...name, share: (this.#counts[place] as number) / Math.max(this.#total, 1) }))
+      .map((name, index) => ({ ...name, share: (this.#counts[index] as number) / Math.max(this.#total, 1) }))
       .filter(({ share }) => share > 0)
       .sort((a, b) => b.share - a.share)
       .slice(0, count)
   }
 
   /** Takes a free place, or that of the least counted key, whose count the newcomer inherits. */
-  #follow(places: Map<string, number>, namespace: string, key: string): number {
-    let place = this.#names.length
-    if (place === this.#max) {
-      place = 0
+  #track(indexes: Map<string, number>, namespace: string, key: string): number {
+    let index = this.#names.length
+    if (index === this.#max) {
+      index = 0
       const counts = this.#counts
       for (let other = 1; other < counts.length; other++) {
-        if ((counts[other] as number) < (counts[place] as number)) place = other
+        if ((counts[other] as number) < (counts[index] as number)) index = other
       }
-      const gone = this.#names[place]
-      if (gone !== undefined) this.#places.get(gone.namespace)?.delete(gone.key)
+      const evicted = this.#names[index]
+      if (evicted !== undefined) this.#indexes.get(evicted.namespace)?.delete(evicted.key)
     }
-    this.#names[place] = { namespace, key }
-    places.set(key, place)
-    return place
+    this.#names[index] = { namespace, key }
+    indexes.set(key, index)
+    return index
   }
 
   #halve(): void {
     this.#total = Math.floor(this.#total / 2)
-    for (let place = 0; place < this.#counts.length; place++) this.#counts[place] = (this.#counts[place] as number) >>> 1
+    for (let index = 0; index < this.#counts.length; index++) this.#counts[index] = (this.#counts[index] as number) >>> 1
   }
 }

@@ -8,54 +8,54 @@
  */
 import type { Change } from './contract.ts'
 import { hash32 } from '../std/hash.ts'
-import { Copies } from './defensive-copies.ts'
-import type { Core } from './shared-state.ts'
-import { type Content, Entry } from './l1/entry.ts'
-import { Flights } from './loading/in-flight-loads.ts'
-import type { Flight, Stale } from './loading/single-flight.ts'
-import { Floors } from './invalidation/version-floors.ts'
-import { entryBytes, measure, stringBytes } from './l1/size-and-freeze.ts'
-import { everyTag, type Seal, sealsFloor, sealsHold, Tags } from './invalidation/tags.ts'
+import { DefensiveCopies } from './defensive-copies.ts'
+import type { CacheCore } from './shared-state.ts'
+import { type EntryContent, Entry } from './l1/entry.ts'
+import { InFlightLoads } from './loading/in-flight-loads.ts'
+import type { Flight, StaleValue } from './loading/single-flight.ts'
+import { VersionFloors } from './invalidation/version-floors.ts'
+import { entryOverheadBytes, measure, stringBytes } from './l1/size-and-freeze.ts'
+import { allKeysTag, type TagSnapshot, highestTagFloor, areTagsValid, Tags } from './invalidation/tags.ts'
 
-export class Local {
+export class LocalState {
   readonly namespace: string
   readonly index = new Map<string, Entry>()
-  readonly floors: Floors
+  readonly floors: VersionFloors
   readonly tags: Tags
-  readonly flights = new Flights()
+  readonly flights = new InFlightLoads()
   /** How often it was emptied. */
   flushes = 0
-  readonly #core: Core
+  readonly #core: CacheCore
   readonly #freeze: boolean
-  readonly #keepBelow: boolean
+  readonly #retainsBelowFloor: boolean
   readonly #sharedTags: boolean
   readonly #seed: number
 
   /** `keepBelow`: entries below their floor are kept, since a get may ask for them. `sharedTags`: the marks of tags are made by a shared store. */
   constructor(
     namespace: string,
-    core: Core,
+    core: CacheCore,
     options: { readonly freeze: boolean; readonly keepBelow: boolean; readonly sharedTags: boolean },
   ) {
     this.namespace = namespace
     this.#core = core
     this.#freeze = options.freeze
-    this.#keepBelow = options.keepBelow
+    this.#retainsBelowFloor = options.keepBelow
     this.#sharedTags = options.sharedTags
     this.#seed = hash32(namespace)
-    this.floors = new Floors(core.limits.floorsMax)
-    this.tags = new Tags(core.limits.tagsMax, new Floors(core.limits.floorsMax), core.now)
+    this.floors = new VersionFloors(core.limits.floorsMax)
+    this.tags = new Tags(core.limits.tagsMax, new VersionFloors(core.limits.floorsMax), core.now)
   }
 
   /** Whether the entry may be served without further thought, but for its time. */
   holds(entry: Entry): boolean {
-    return entry.belowSince === 0 && (entry.seals === null || sealsHold(entry.seals, entry.version))
+    return entry.belowSince === 0 && (entry.seals === null || areTagsValid(entry.seals, entry.version))
   }
 
   /** The entry as a stale value, unless an invalidation without a version has dropped it. */
-  staleOf(entry: Entry, now: number): Stale | null {
+  staleOf(entry: Entry, now: number): StaleValue | null {
     let belowSince = entry.belowSince
-    if (entry.seals !== null && belowSince === 0 && !sealsHold(entry.seals, entry.version)) {
+    if (entry.seals !== null && belowSince === 0 && !areTagsValid(entry.seals, entry.version)) {
       if (entry.seals.some(({ mark, stamp }) => mark.stamp !== stamp)) return null
       entry.fall(now)
       belowSince = now
@@ -64,27 +64,31 @@ export class Local {
   }
 
   /** The version that a load which begins now must reach. */
-  floorOf(key: string, seals: readonly Seal[]): number {
-    return Math.max(this.floors.get(key), sealsFloor(seals))
+  floorOf(key: string, snapshots: readonly TagSnapshot[]): number {
+    return Math.max(this.floors.get(key), highestTagFloor(snapshots))
   }
 
   /** Whether the result of a flight is still good to store. */
-  storable(flight: Flight, version: number, seals: readonly Seal[]): boolean {
+  storable(flight: Flight, version: number, snapshots: readonly TagSnapshot[]): boolean {
     return (
-      !flight.cut && !flight.overtaken && version >= flight.raisedTo && version >= this.floors.get(flight.key) && sealsHold(seals, version)
+      !flight.cut &&
+      !flight.overtaken &&
+      version >= flight.raisedTo &&
+      version >= this.floors.get(flight.key) &&
+      areTagsValid(snapshots, version)
     )
   }
 
   /** Puts a value in L1, unless a newer one is there and fresh: a row that is gone has no version. `force` is for a value that the caller sets without a version, or that the store has taken. */
-  put(key: string, content: Content, earlyRefresh: number, force = false): void {
+  put(key: string, content: EntryContent, earlyRefresh: number, force = false): void {
     if (!this.#core.l1) return
     const { pool, stats } = this.#core
     const old = this.index.get(key)
     if (old !== undefined && !force && old.version > content.version && this.holds(old) && this.#core.now() < old.freshUntil) return
     const { bytes, isPlain } = measure(content.value, this.#freeze)
-    const size = entryBytes + stringBytes(key) + bytes
-    const kept = isPlain ? content : { ...content, value: this.forMany(content.value) }
-    const entry = new Entry(this.index, key, old?.hash ?? (hash32(key) ^ this.#seed) >>> 0, size, kept, earlyRefresh, !this.#core.bypass)
+    const size = entryOverheadBytes + stringBytes(key) + bytes
+    const stored = isPlain ? content : { ...content, value: this.forMany(content.value) }
+    const entry = new Entry(this.index, key, old?.hash ?? (hash32(key) ^ this.#seed) >>> 0, size, stored, earlyRefresh, !this.#core.bypass)
     this.index.set(key, entry)
     if (old === undefined ? pool.add(entry) : pool.replace(old, entry)) return
     stats.tooLarge++
@@ -92,14 +96,14 @@ export class Local {
   }
 
   /** A value as it is kept for several readers, of whom none is to change it for the others. */
-  readonly forMany = (value: unknown): unknown => (this.#freeze ? Copies.of(value) : value)
+  readonly forMany = (value: unknown): unknown => (this.#freeze ? DefensiveCopies.of(value) : value)
 
   apply({ kind, name, version }: Change): void {
-    if (kind === 'tag') this.flights.overtake(name)
+    if (kind === 'tag') this.flights.overtakeSets(name)
     if (kind === 'key') {
       if (version === null) this.#cut(name)
       else this.raise(name, version)
-    } else if (name === everyTag) {
+    } else if (name === allKeysTag) {
       this.flush()
     } else if (version === null) {
       this.#core.stats.cuts++
@@ -116,7 +120,7 @@ export class Local {
     this.flights.raise(key, version)
     const entry = this.index.get(key)
     if (entry === undefined || entry.version >= version) return
-    if (!this.#keepBelow) this.drop(entry)
+    if (!this.#retainsBelowFloor) this.drop(entry)
     else entry.fall(this.#core.now())
   }
 
@@ -138,14 +142,14 @@ export class Local {
   }
 
   /** The marks as they stand when there is no shared store to ask. */
-  seal(tags: readonly string[]): readonly Seal[] {
-    if (tags.length === 0) return none
-    const seals = this.tags.sealed(tags)
+  seal(tags: readonly string[]): readonly TagSnapshot[] {
+    if (tags.length === 0) return noSnapshots
+    const snapshots = this.tags.sealed(tags)
     if (this.tags.full) {
       this.flush()
       return this.tags.sealed(tags)
     }
-    return seals
+    return snapshots
   }
 
   /** Empties L1 and lets no load under way fill it: anything may have been missed. Floors stay, since they only grow. */
@@ -159,4 +163,4 @@ export class Local {
   }
 }
 
-const none: readonly Seal[] = Object.freeze([])
+const noSnapshots: readonly TagSnapshot[] = Object.freeze([])

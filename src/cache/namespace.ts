@@ -5,14 +5,14 @@
  */
 import type { Change } from './contract.ts'
 import { getNames } from './options.ts'
-import { unknownName } from '../std/options/option-names.ts'
+import { findUnknownName } from '../std/options/option-names.ts'
 import { checkNames } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { BatchLoad, type Load, type Loaded, type Loader, type LoadMany } from './loading/load-context.ts'
-import { handedOut } from './defensive-copies.ts'
-import type { Core } from './shared-state.ts'
-import { type Content, type Entry, isDueEarly } from './l1/entry.ts'
-import { Flight, takesStale } from './loading/single-flight.ts'
+import { BatchLoader, type Load, type LoadResult, type Loader, type LoadMany } from './loading/load-context.ts'
+import { valueForReader } from './defensive-copies.ts'
+import type { CacheCore } from './shared-state.ts'
+import { type EntryContent, type Entry, shouldRefreshEarly } from './l1/entry.ts'
+import { Flight, acceptsStale } from './loading/single-flight.ts'
 import { sampleEvery } from './hot-keys.ts'
 import {
   checkKey,
@@ -26,34 +26,34 @@ import {
   type Settings,
   ttlOf,
 } from './options.ts'
-import { Local } from './local-state.ts'
-import { PatternWarnings } from './wildcard-warning.ts'
+import { LocalState } from './local-state.ts'
+import { WildcardWarnings } from './wildcard-warning.ts'
 import { Filler } from './loading/fill.ts'
 import { frequencyMax } from './l1/s3-fifo.ts'
-import type { Shared } from './l2/shared-namespace.ts'
-import { everyTag, sealsHold } from './invalidation/tags.ts'
+import type { SharedNamespace } from './l2/shared-namespace.ts'
+import { allKeysTag, areTagsValid } from './invalidation/tags.ts'
 import type { Tiers } from './tiers.ts'
 import { type WarmOptions, type WarmReport, warm } from './warm-up.ts'
 
 export class Namespace {
   readonly name: string
-  readonly #core: Core
-  readonly #local: Local
+  readonly #core: CacheCore
+  readonly #local: LocalState
   readonly #index: Map<string, Entry>
   readonly #settings: Settings
   readonly #tiers: Tiers
-  readonly #shared: Shared | null
+  readonly #shared: SharedNamespace | null
   readonly #filler: Filler
-  readonly #patterns = new PatternWarnings()
-  #untilSample = 1
+  readonly #wildcardWarnings = new WildcardWarnings()
+  #getsUntilSample = 1
 
   /** @internal Made by `cache.namespace()`. */
-  constructor(name: string, core: Core, tiers: Tiers, options: NamespaceOptions, base: Settings | null) {
+  constructor(name: string, core: CacheCore, tiers: Tiers, options: NamespaceOptions, base: Settings | null) {
     this.name = name
     this.#core = core
     this.#tiers = tiers
     this.#settings = resolveNamespace(options, base)
-    this.#local = new Local(name, core, {
+    this.#local = new LocalState(name, core, {
       freeze: options.freeze ?? true,
       keepBelow: this.#settings.staleAfterRaiseMs > 0,
       sharedTags: tiers.shared,
@@ -69,7 +69,7 @@ export class Namespace {
   }
 
   /** @internal */
-  get local(): Local {
+  get local(): LocalState {
     return this.#local
   }
 
@@ -92,13 +92,13 @@ export class Namespace {
         return Promise.resolve(entry.value as T)
       }
       // A call with an unknown option continues as a miss, which rejects it.
-      if (this.#serves(entry, options, now) && (options === undefined || unknownName(options, getNames) === undefined)) {
+      if (this.#canServe(entry, options, now) && (options === undefined || findUnknownName(options, getNames) === undefined)) {
         this.#countHit(entry)
         if (now >= entry.calmUntil) this.#refreshEarly(entry, load, options, now)
-        return Promise.resolve(handedOut(entry.value) as T)
+        return Promise.resolve(valueForReader(entry.value) as T)
       }
     }
-    return this.#miss(key, { load }, options) as Promise<T>
+    return this.#handleMiss(key, { load }, options) as Promise<T>
   }
 
   /** The value of a key if L1 has it, fresh and at or above its floor; else undefined. Never waits, never loads. */
@@ -107,9 +107,9 @@ export class Namespace {
     if (entry === undefined) return undefined
     const now = this.#core.hitNow()
     const isPlain = now < entry.plainUntil
-    if (!isPlain && !this.#serves(entry, undefined, now)) return undefined
+    if (!isPlain && !this.#canServe(entry, undefined, now)) return undefined
     this.#countHit(entry)
-    return (isPlain ? entry.value : handedOut(entry.value)) as T
+    return (isPlain ? entry.value : valueForReader(entry.value)) as T
   }
 
   /** The values of many keys; those that are nowhere are loaded with one call. What does not exist is left out. */
@@ -122,18 +122,18 @@ export class Namespace {
     const now = this.#core.now()
     for (const key of new Set(keys)) {
       const entry = this.#index.get(key)
-      if (entry === undefined || !this.#serves(entry, options, now)) {
+      if (entry === undefined || !this.#canServe(entry, options, now)) {
         misses.push(key)
         continue
       }
       this.#countHit(entry)
-      result.set(key, handedOut(entry.value) as T)
+      result.set(key, valueForReader(entry.value) as T)
     }
     if (misses.length > 0) {
-      const batch = new BatchLoad(this.#core, load as LoadMany<unknown>)
+      const batch = new BatchLoader(this.#core, load as LoadMany<unknown>)
       const loaders = misses.map((key) => batch.loaderOf(key))
-      const answers = await Promise.all(misses.map((key, place) => this.#miss(key, loaders[place] as Loader, options)))
-      for (const [place, key] of misses.entries()) result.set(key, answers[place] as T)
+      const values = await Promise.all(misses.map((key, index) => this.#handleMiss(key, loaders[index] as Loader, options)))
+      for (const [index, key] of misses.entries()) result.set(key, values[index] as T)
     }
     for (const [key, value] of result) {
       if (value === undefined) result.delete(key)
@@ -152,7 +152,7 @@ export class Namespace {
     for (const tag of tags) checkKey('tag', tag)
     const { version } = options
     if (version !== undefined) checkVersion(version)
-    this.#core.life.check()
+    this.#core.life.throwIfClosed()
     const change: Change = { kind: 'key', name: key, version: version ?? null }
     const changes = this.#shared?.afterSets(change)?.changes ?? [change]
     for (const each of changes) this.#local.apply(each)
@@ -160,22 +160,27 @@ export class Namespace {
     if (version !== undefined && version < this.#local.floors.get(key)) return this.#tiers.deliver(this.#local, [change])
     const freshMs = ttlOf(value, { ttlMs, negativeTtlMs: this.#settings.negativeTtlMs })
     if (this.#shared === null) {
-      const seals = this.#local.seal(tags)
-      this.#keep(key, { value, version: version ?? this.#local.floorOf(key, seals), loadMs: 0, seals }, freshMs, version === undefined)
+      const snapshots = this.#local.seal(tags)
+      this.#storeInL1(
+        key,
+        { value, version: version ?? this.#local.floorOf(key, snapshots), loadMs: 0, seals: snapshots },
+        freshMs,
+        version === undefined,
+      )
       return this.#tiers.deliver(this.#local, [change])
     }
     // Stands in for a load, so that an invalidation on the way keeps the value out of L1.
-    const flight = this.#local.flights.watch(key, tags, this.#core)
-    let current: Loaded | null = null
+    const flight = this.#local.flights.trackSet(key, tags, this.#core)
+    let current: LoadResult | null = null
     try {
       const content = await this.#shared.set({ flight, version: change.version, changes }, value, freshMs, this.#settings)
       if (content !== null && this.#local.storable(flight, content.version, content.seals)) current = content
     } finally {
       // A read of the store that was under way may have brought the old value in the meantime.
       for (const each of changes) if (each.version === null) this.#local.apply(each)
-      this.#local.flights.ended(flight)
+      this.#local.flights.remove(flight)
     }
-    if (current !== null) this.#keep(key, current, freshMs, true)
+    if (current !== null) this.#storeInL1(key, current, freshMs, true)
   }
 
   /**
@@ -199,7 +204,7 @@ export class Namespace {
 
   /** Lets all keys of the namespace fall, as `invalidate` does with one. */
   clear(): Promise<void> {
-    return this.#change([{ kind: 'tag', name: everyTag, version: null }])
+    return this.#change([{ kind: 'tag', name: allKeysTag, version: null }])
   }
 
   /** Many invalidations in one: one message to the store and one to the bus. */
@@ -208,20 +213,20 @@ export class Namespace {
       checkKey(kind, name)
       if (version !== null) checkVersion(version)
     }
-    for (const change of changes) this.#patterns.check(change, this.#local)
+    for (const change of changes) this.#wildcardWarnings.check(change, this.#local)
     return this.#change(changes)
   }
 
   async #change(changes: readonly Change[]): Promise<void> {
-    this.#core.life.check()
+    this.#core.life.throwIfClosed()
     const waits: Promise<void>[] = []
-    const atOnce = changes.filter((change) => {
-      const behind = this.#shared?.afterSets(change) ?? null
-      for (const each of behind?.changes ?? [change]) this.#local.apply(each)
-      if (behind !== null) waits.push(this.#tiers.deliver(this.#local, behind.changes, behind.stored))
-      return behind === null
+    const immediate = changes.filter((change) => {
+      const ordered = this.#shared?.afterSets(change) ?? null
+      for (const each of ordered?.changes ?? [change]) this.#local.apply(each)
+      if (ordered !== null) waits.push(this.#tiers.deliver(this.#local, ordered.changes, ordered.stored))
+      return ordered === null
     })
-    if (atOnce.length > 0) waits.push(this.#tiers.deliver(this.#local, atOnce))
+    if (immediate.length > 0) waits.push(this.#tiers.deliver(this.#local, immediate))
     await Promise.all(waits)
   }
 
@@ -235,18 +240,18 @@ export class Namespace {
     return warm((key, signal) => this.get(key, load, { signal }), keys, options, this.#core)
   }
 
-  #keep(key: string, content: Omit<Content, 'freshUntil'>, freshMs: number, force: boolean): void {
+  #storeInL1(key: string, content: Omit<EntryContent, 'freshUntil'>, freshMs: number, force: boolean): void {
     if (freshMs === 0) return
     const timed = { ...content, freshUntil: this.#core.now() + freshMs }
     this.#local.put(key, this.#shared === null ? timed : this.#shared.forL1(timed), this.#settings.earlyRefresh, force)
   }
 
   /** Whether L1 may answer with this entry. */
-  #serves(entry: Entry, options: GetOptions | undefined, now: number): boolean {
+  #canServe(entry: Entry, options: GetOptions | undefined, now: number): boolean {
     return (
       now < entry.freshUntil &&
       entry.belowSince === 0 &&
-      (entry.seals === null || sealsHold(entry.seals, entry.version)) &&
+      (entry.seals === null || areTagsValid(entry.seals, entry.version)) &&
       (options === undefined || options.minVersion === undefined || entry.version >= options.minVersion) &&
       this.#core.trusted()
     )
@@ -255,24 +260,24 @@ export class Namespace {
   #countHit(entry: Entry): void {
     if (entry.frequency < frequencyMax) entry.frequency++
     this.#core.stats.hits++
-    if (--this.#untilSample === 0) this.#sample(entry.key)
+    if (--this.#getsUntilSample === 0) this.#sample(entry.key)
   }
 
   #sample(key: string): void {
     // A random distance, so that a program that asks in a fixed round is not seen from one side only.
-    this.#untilSample = 1 + Math.floor(this.#core.random() * 2 * sampleEvery)
+    this.#getsUntilSample = 1 + Math.floor(this.#core.random() * 2 * sampleEvery)
     this.#core.hot?.note(this.name, key)
   }
 
   #refreshEarly(entry: Entry, load: Load<unknown>, options: GetOptions | undefined, now: number): void {
     const settings = resolveGet(this.#settings, options)
-    if (!isDueEarly(entry.freshUntil, entry.loadMs, settings.earlyRefresh, now, this.#core.random)) return
-    if (now < entry.retryAt || this.#local.flights.underWay(entry.key)) return
+    if (!shouldRefreshEarly(entry.freshUntil, entry.loadMs, settings.earlyRefresh, now, this.#core.random)) return
+    if (now < entry.retryAt || this.#local.flights.isLoading(entry.key)) return
     if (this.#filler.start(entry.key, { load }, settings, 'refresh') instanceof Flight) this.#core.stats.early++
   }
 
   /** No fresh value in L1: join the load under way or start one, and take a stale value if the settings say so. */
-  #miss(key: string, loader: Loader, options: GetOptions | undefined): Promise<unknown> {
+  #handleMiss(key: string, loader: Loader, options: GetOptions | undefined): Promise<unknown> {
     const { stats, now: clock } = this.#core
     let settings: Settings
     try {
@@ -280,41 +285,41 @@ export class Namespace {
       settings = resolveGet(this.#settings, options)
       for (const tag of settings.tags) checkKey('tag', tag)
     } catch (error) {
-      loader.passes?.()
+      loader.onSkip?.()
       return Promise.reject(error)
     }
     stats.misses++
-    if (--this.#untilSample === 0) this.#sample(key)
+    if (--this.#getsUntilSample === 0) this.#sample(key)
     const now = clock()
     const entry = this.#index.get(key)
-    const stale = entry === undefined ? null : this.#filler.staleAtOnce(entry, now)
-    const needMs = Math.max(settings.staleMs, settings.staleIfErrorMs)
+    const stale = entry === undefined ? null : this.#filler.staleIfTrusted(entry, now)
+    const staleWindowMs = Math.max(settings.staleMs, settings.staleIfErrorMs)
     const serveStale = (value: unknown): Promise<unknown> => {
       stats.stale++
-      return Promise.resolve(handedOut(value))
+      return Promise.resolve(valueForReader(value))
     }
-    if (stale !== null && entry !== undefined && now < entry.retryAt && takesStale(stale, settings, needMs, now)) {
-      loader.passes?.()
+    if (stale !== null && entry !== undefined && now < entry.retryAt && acceptsStale(stale, settings, staleWindowMs, now)) {
+      loader.onSkip?.()
       return serveStale(stale.value)
     }
-    const flight = this.#join(key, loader, settings)
+    const flight = this.#joinOrStart(key, loader, settings)
     if (!(flight instanceof Flight)) {
-      const left = stale ?? this.#filler.staleUnasked(key)
-      return left !== null && takesStale(left, settings, needMs, now) ? serveStale(left.value) : Promise.reject(flight)
+      const fallback = stale ?? this.#filler.staleWithoutStore(key)
+      return fallback !== null && acceptsStale(fallback, settings, staleWindowMs, now) ? serveStale(fallback.value) : Promise.reject(flight)
     }
     if (stale !== null) {
       if (flight.stale === null) flight.offer(stale)
-      if (settings.softTimeoutMs === 0 && takesStale(stale, settings, settings.staleMs, now)) return serveStale(stale.value)
+      if (settings.softTimeoutMs === 0 && acceptsStale(stale, settings, settings.staleMs, now)) return serveStale(stale.value)
     }
-    return flight.wait(settings, () => this.#join(key, loader, settings))
+    return flight.wait(settings, () => this.#joinOrStart(key, loader, settings))
   }
 
-  #join(key: string, loader: Loader, settings: Settings): Flight | HeadraceError {
-    const joined = this.#local.flights.joinable(key, settings.minVersion, this.#core.trusted())
-    const answer = joined === null ? this.#filler.start(key, loader, settings, 'miss') : (this.#core.admit(false) ?? joined)
+  #joinOrStart(key: string, loader: Loader, settings: Settings): Flight | HeadraceError {
+    const joined = this.#local.flights.findJoinable(key, settings.minVersion, this.#core.trusted())
+    const flight = joined === null ? this.#filler.start(key, loader, settings, 'miss') : (this.#core.admit(false) ?? joined)
     if (joined !== null) this.#core.stats.joined++
-    if (joined !== null || !(answer instanceof Flight)) loader.passes?.()
-    return answer
+    if (joined !== null || !(flight instanceof Flight)) loader.onSkip?.()
+    return flight
   }
 }
 

@@ -2,7 +2,7 @@
  * The options of the cache: one definition that gives type, default, bounds and
  * documentation. Unknown names are refused with the nearest known one.
  */
-import { checkBounds, checkNames, checkWhole, numberOption as whole } from '../std/options/bounds.ts'
+import { checkBounds, checkNames, checkInteger, numberOption as whole } from '../std/options/bounds.ts'
 import type { Optional } from '../std/options/optional.ts'
 import { type CacheBus, type CacheStore, floorKeepMsDefault } from './contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -138,56 +138,56 @@ export const namespaceNames = [...Object.keys(getTable), 'tags', 'serializer', '
 const cacheNames = [...namespaceNames, ...Object.keys(limitTable), 'name', 'l1', 'store', 'bus', 'whenBusLost', 'now', 'random']
 const setNames = ['version', 'ttlMs', 'tags']
 
-export function resolveLimits(given: CacheOptions): Limits {
-  checkNames('The cache', given, cacheNames)
-  if (given.whenBusLost !== undefined && given.whenBusLost !== 'serve' && given.whenBusLost !== 'bypass') {
-    throw new HeadraceError('option-invalid', `whenBusLost must be 'serve' or 'bypass', not ${JSON.stringify(given.whenBusLost)}.`)
+export function resolveLimits(options: CacheOptions): Limits {
+  checkNames('The cache', options, cacheNames)
+  if (options.whenBusLost !== undefined && options.whenBusLost !== 'serve' && options.whenBusLost !== 'bypass') {
+    throw new HeadraceError('option-invalid', `whenBusLost must be 'serve' or 'bypass', not ${JSON.stringify(options.whenBusLost)}.`)
   }
-  return checkBounds(limitTable, given)
+  return checkBounds(limitTable, options)
 }
 
-export function resolveNamespace(given: NamespaceOptions, base: Settings | null): Settings {
-  checkNames('The cache namespace', given, namespaceNames)
+export function resolveNamespace(options: NamespaceOptions, base: Settings | null): Settings {
+  checkNames('The cache namespace', options, namespaceNames)
   return Object.freeze({
-    ...checkBounds(getTable, given, base ?? {}),
-    tags: checkTags(given.tags ?? base?.tags ?? []),
+    ...checkBounds(getTable, options, base ?? {}),
+    tags: checkTags(options.tags ?? base?.tags ?? []),
     minVersion: 0,
     signal: undefined,
   })
 }
 
 /** The settings of one get: those of the namespace, and what the call says. Throws 'option-unknown' and 'option-invalid'. */
-export function resolveGet(base: Settings, given: GetOptions | undefined): Settings {
-  if (given === undefined) return base
-  checkNames('get()', given, getNames)
-  const { tags, minVersion, signal } = given
+export function resolveGet(base: Settings, options: GetOptions | undefined): Settings {
+  if (options === undefined) return base
+  checkNames('get()', options, getNames)
+  const { tags, minVersion, signal } = options
   if (minVersion !== undefined && (!Number.isSafeInteger(minVersion) || minVersion < 0)) {
     throw new HeadraceError('option-invalid', `minVersion must be a whole number from 0 to 2^53 - 1, not ${String(minVersion)}.`)
   }
   return {
-    ...checkBounds(getTable, given, base),
+    ...checkBounds(getTable, options, base),
     tags: tags === undefined ? base.tags : checkTags([...base.tags, ...tags]),
     minVersion: minVersion ?? 0,
     signal,
   }
 }
 
-export function resolveSet(base: Settings, given: SetOptions): { readonly ttlMs: number; readonly tags: readonly string[] } {
-  checkNames('set()', given, setNames)
+export function resolveSet(base: Settings, options: SetOptions): { readonly ttlMs: number; readonly tags: readonly string[] } {
+  checkNames('set()', options, setNames)
   return {
-    ttlMs: checkBounds(getTable, given.ttlMs === undefined ? {} : { ttlMs: given.ttlMs }, base).ttlMs,
-    tags: given.tags === undefined ? base.tags : checkTags([...base.tags, ...given.tags]),
+    ttlMs: checkBounds(getTable, options.ttlMs === undefined ? {} : { ttlMs: options.ttlMs }, base).ttlMs,
+    tags: options.tags === undefined ? base.tags : checkTags([...base.tags, ...options.tags]),
   }
 }
 
 /** What a load says of its value. */
-export function checkAbout(given: About): About {
-  checkNames('cached()', given, ['version', 'ttlMs', 'tags'])
-  const { version, ttlMs, tags = [] } = given
+export function checkLoadMetadata(options: About): About {
+  checkNames('cached()', options, ['version', 'ttlMs', 'tags'])
+  const { version, ttlMs, tags = [] } = options
   if (version !== undefined) checkVersion(version)
-  if (ttlMs !== undefined) checkWhole('ttlMs', ttlMs, 0, yearMs)
+  if (ttlMs !== undefined) checkInteger('ttlMs', ttlMs, 0, yearMs)
   for (const tag of checkTags(tags)) checkKey('tag', tag)
-  return given
+  return options
 }
 
 const tagsPerEntryMax = 32
@@ -205,20 +205,20 @@ export function ttlOf(value: unknown, settings: Pick<Settings, 'ttlMs' | 'negati
 
 const keyBytesMax = 512
 
-export function checkKey(what: 'key' | 'tag', key: unknown): asserts key is string {
+export function checkKey(kind: 'key' | 'tag', key: unknown): asserts key is string {
   if (typeof key !== 'string')
-    throw new HeadraceError('cache-key-invalid', `A cache ${what} must be a string, not ${key === null ? 'null' : typeof key}.`)
-  if (key === '') throw new HeadraceError('cache-key-invalid', `A cache ${what} must not be empty.`)
+    throw new HeadraceError('cache-key-invalid', `A cache ${kind} must be a string, not ${key === null ? 'null' : typeof key}.`)
+  if (key === '') throw new HeadraceError('cache-key-invalid', `A cache ${kind} must not be empty.`)
   if (key.length > keyBytesMax || (key.length > keyBytesMax / 3 && Buffer.byteLength(key) > keyBytesMax)) {
     throw new HeadraceError(
       'cache-key-invalid',
-      `The cache ${what} ${JSON.stringify(key.slice(0, 40))}… is longer than ${keyBytesMax} bytes: use a digest of it.`,
+      `The cache ${kind} ${JSON.stringify(key.slice(0, 40))}… is longer than ${keyBytesMax} bytes: use a digest of it.`,
     )
   }
   if (hasLoneSurrogate(key))
     throw new HeadraceError(
       'cache-key-invalid',
-      `The cache ${what} ${JSON.stringify(key.slice(0, 40))} has an unpaired surrogate, so two keys could become one in UTF-8.`,
+      `The cache ${kind} ${JSON.stringify(key.slice(0, 40))} has an unpaired surrogate, so two keys could become one in UTF-8.`,
     )
 }
 

@@ -65,7 +65,7 @@ interface Message {
 /** The other end of the pipe. */
 class Process {
   readonly #child: ChildProcess
-  readonly #open = new Map<number, { resolve: (answer: unknown) => void; reject: (error: Error) => void }>()
+  readonly #open = new Map<number, { resolve: (result: unknown) => void; reject: (error: Error) => void }>()
   readonly #events: string[] = []
   readonly #listeners = new Set<() => void>()
   #ids = 0
@@ -74,17 +74,17 @@ class Process {
     this.#child = spawn(process.execPath, ['--input-type=module', '-e', program.replace('"URL"', JSON.stringify(url))], {
       stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
     })
-    this.#child.on('message', (message: Message) => this.#hear(message))
+    this.#child.on('message', (message: Message) => this.#onMessage(message))
     this.#child.on('exit', (code, signal) => {
       for (const { reject } of this.#open.values()) reject(new Error(`the process ended with ${signal ?? code}`))
     })
   }
 
-  ask<T>(verb: 'get' | 'write' | 'nearby', input: Readonly<Record<string, unknown>>): Promise<T> {
+  call<T>(method: 'get' | 'write' | 'nearby', input: Readonly<Record<string, unknown>>): Promise<T> {
     const id = this.#ids++
     return new Promise<T>((resolve, reject) => {
-      this.#open.set(id, { resolve: resolve as (answer: unknown) => void, reject })
-      this.#child.send({ id, verb, input })
+      this.#open.set(id, { resolve: resolve as (result: unknown) => void, reject })
+      this.#child.send({ id, verb: method, input })
     })
   }
 
@@ -96,7 +96,7 @@ class Process {
     this.#child.kill(signal)
   }
 
-  #hear({ id, answer, error, event }: Message): void {
+  #onMessage({ id, answer: result, error, event }: Message): void {
     if (event !== undefined) {
       this.#events.push(event)
       for (const wake of this.#listeners) wake()
@@ -105,7 +105,7 @@ class Process {
     if (id === undefined) return
     const open = this.#open.get(id)
     this.#open.delete(id)
-    if (error === undefined) open?.resolve(answer)
+    if (error === undefined) open?.resolve(result)
     else open?.reject(new Error(error))
   }
 }
@@ -136,8 +136,8 @@ describe.skipIf(missing !== null)(`a cache in processes of their own${missing ==
     for (let round = 0; round < 5; round++) {
       const key = `cold-${round}`
       await admin.set(`truth:${key}`, 7)
-      const answers = await Promise.all(processes.map((one) => one.ask('get', { key, count: 1_000, loadMs: 50 })))
-      expect(answers).toEqual([[7], [7], [7], [7]])
+      const results = await Promise.all(processes.map((one) => one.call('get', { key, count: 1_000, loadMs: 50 })))
+      expect(results).toEqual([[7], [7], [7], [7]])
       expect(await admin.get(`loads:${key}`)).toBe('1')
     }
   })
@@ -146,38 +146,38 @@ describe.skipIf(missing !== null)(`a cache in processes of their own${missing ==
     for (let round = 0; round < 200; round++) {
       const key = `written-${round}`
       const plain = round % 2 === 0
-      const before = first().ask<number[]>('get', { key, loadMs: 5, plain })
+      const before = first().call<number[]>('get', { key, loadMs: 5, plain })
       await first().until(`read ${key}`)
-      const version = await second().ask<number>('write', { key, plain })
-      const answers = await Promise.all(processes.map((one) => one.ask<number[]>('get', { key, plain })))
-      expect(answers).toEqual([[version], [version], [version], [version]])
+      const version = await second().call<number>('write', { key, plain })
+      const results = await Promise.all(processes.map((one) => one.call<number[]>('get', { key, plain })))
+      expect(results).toEqual([[version], [version], [version], [version]])
       await before
-      expect(await first().ask('nearby', { key })).toBe(version)
+      expect(await first().call('nearby', { key })).toBe(version)
     }
   })
 
   it('does not wait for a process that was paused, and serves nothing old when that goes on', async () => {
     const key = 'paused'
-    await third().ask('get', { key })
-    expect(await third().ask('nearby', { key })).toBe(0)
+    await third().call('get', { key })
+    expect(await third().call('nearby', { key })).toBe(0)
     third().signal('SIGSTOP')
     const began = performance.now()
-    const version = await first().ask('write', { key })
+    const version = await first().call('write', { key })
     expect(performance.now() - began).toBeLessThan(trustMs + slackMs)
     third().signal('SIGCONT')
-    const nearby = await third().ask('nearby', { key })
+    const nearby = await third().call('nearby', { key })
     expect([null, version]).toContain(nearby)
-    expect(await third().ask('get', { key })).toEqual([version])
+    expect(await third().call('get', { key })).toEqual([version])
   })
 
   it('takes over from a process that was killed while it loaded, within a lease', async () => {
     const key = 'killed'
     await admin.set(`truth:${key}`, 5)
     fourth()
-      .ask('get', { key, loadMs: 60_000 })
+      .call('get', { key, loadMs: 60_000 })
       .catch(() => {})
     await fourth().until(`read ${key}`)
-    const waiting = first().ask('get', { key, loadMs: 0 })
+    const waiting = first().call('get', { key, loadMs: 0 })
     fourth().signal('SIGKILL')
     const began = performance.now()
     expect(await waiting).toEqual([5])

@@ -3,9 +3,9 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vites
 import { redisCache } from './redis/store.ts'
 import { type Server, serverMissing, startRedis } from '../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
-import { Breaker } from './l2/circuit-breaker.ts'
+import { CircuitBreaker } from './l2/circuit-breaker.ts'
 import { type Cache, type CacheOptions, createCache } from './index.ts'
-import { Ring } from './l2/rendezvous-hash.ts'
+import { RendezvousHash } from './l2/rendezvous-hash.ts'
 
 const missing = serverMissing('redis')
 
@@ -16,7 +16,7 @@ describe('the ring', () => {
     fc.assert(
       fc.property(fc.string(), fc.integer({ min: 1, max: 8 }), (key, count) => {
         const names = stores(count)
-        expect(new Ring([...names].reverse(), String).of(key)).toBe(new Ring(names, String).of(key))
+        expect(new RendezvousHash([...names].reverse(), String).of(key)).toBe(new RendezvousHash(names, String).of(key))
       }),
     )
   })
@@ -25,9 +25,9 @@ describe('the ring', () => {
     fc.assert(
       fc.property(fc.string(), fc.integer({ min: 2, max: 8 }), fc.nat(), (key, count, which) => {
         const names = stores(count)
-        const before = new Ring(names, String).of(key)
+        const before = new RendezvousHash(names, String).of(key)
         const gone = names[which % count] as string
-        const after = new Ring(
+        const after = new RendezvousHash(
           names.filter((name) => name !== gone),
           String,
         ).of(key)
@@ -38,7 +38,7 @@ describe('the ring', () => {
 
   it('spreads keys evenly: no store has a tenth more than its share', () => {
     for (const count of [2, 3, 5, 8]) {
-      const ring = new Ring(stores(count), String)
+      const ring = new RendezvousHash(stores(count), String)
       const counts = new Map<string, number>()
       const keys = 40_000
       for (let i = 0; i < keys; i++) {
@@ -53,25 +53,25 @@ describe('the ring', () => {
 describe('the breaker', () => {
   it('opens after failures in a row, lets one call through after its pause, and closes when that succeeds', () => {
     let now = 0
-    const breaker = new Breaker(3, 100, () => now)
+    const breaker = new CircuitBreaker(3, 100, () => now)
     for (let i = 0; i < 2; i++) {
-      expect(breaker.allows()).toBe(true)
-      expect(breaker.failed()).toBe(false)
+      expect(breaker.allowsCall()).toBe(true)
+      expect(breaker.recordFailure()).toBe(false)
     }
-    expect(breaker.succeeded()).toBe(false)
-    for (let i = 0; i < 3; i++) expect([breaker.allows(), breaker.failed()]).toEqual([true, i === 2])
-    expect(breaker.allows()).toBe(false)
+    expect(breaker.recordSuccess()).toBe(false)
+    for (let i = 0; i < 3; i++) expect([breaker.allowsCall(), breaker.recordFailure()]).toEqual([true, i === 2])
+    expect(breaker.allowsCall()).toBe(false)
     now = 99
-    expect(breaker.allows()).toBe(false)
+    expect(breaker.allowsCall()).toBe(false)
     now = 100
-    expect(breaker.allows()).toBe(true)
-    expect(breaker.allows()).toBe(false)
-    expect(breaker.failed()).toBe(false)
-    expect(breaker.allows()).toBe(false)
+    expect(breaker.allowsCall()).toBe(true)
+    expect(breaker.allowsCall()).toBe(false)
+    expect(breaker.recordFailure()).toBe(false)
+    expect(breaker.allowsCall()).toBe(false)
     now = 200
-    expect(breaker.allows()).toBe(true)
-    expect(breaker.succeeded()).toBe(true)
-    expect(breaker.allows()).toBe(true)
+    expect(breaker.allowsCall()).toBe(true)
+    expect(breaker.recordSuccess()).toBe(true)
+    expect(breaker.allowsCall()).toBe(true)
   })
 })
 
@@ -118,8 +118,8 @@ describe.skipIf(missing !== null)(`a cache over several servers${missing === nul
     expect(cache.stats().storeSkipped).toBeGreaterThan(0)
 
     // An invalidation of a key on a living server is not held up; one of the dead server is kept until it is back.
-    const answers = await Promise.allSettled(keys.map((key) => cache.invalidate(key, 2)))
-    const refused = answers.filter(({ status }) => status === 'rejected').length
+    const results = await Promise.allSettled(keys.map((key) => cache.invalidate(key, 2)))
+    const refused = results.filter(({ status }) => status === 'rejected').length
     expect(refused).toBe(loads)
     dead.resume()
     const read = (): Promise<string[]> => Promise.all(keys.map((key) => other.get(key, ({ floor }) => `loaded at ${floor}`)))

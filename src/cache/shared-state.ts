@@ -4,13 +4,13 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { Deadlines } from './loading/deadlines.ts'
 import type { Entry } from './l1/entry.ts'
-import { HitClock } from './l1/coarse-clock.ts'
+import { CoarseClock } from './l1/coarse-clock.ts'
 import { HotKeys } from './hot-keys.ts'
 import { type CacheOptions, type Limits, resolveLimits } from './options.ts'
 import { S3Fifo } from './l1/s3-fifo.ts'
 import { newStats } from './stats.ts'
 
-export class Core {
+export class CacheCore {
   readonly name: string
   readonly limits: Limits
   readonly stats = newStats()
@@ -34,9 +34,9 @@ export class Core {
     this.bus = options.bus ?? null
     this.bypass = this.bus !== null && options.whenBusLost === 'bypass'
     this.now = options.now ?? (() => performance.now())
-    const hitClock = new HitClock(this.now)
+    const coarseClock = new CoarseClock(this.now)
     // A clock that was handed in is asked each time.
-    this.hitNow = options.now !== undefined ? this.now : () => hitClock.now()
+    this.hitNow = options.now !== undefined ? this.now : () => coarseClock.now()
     this.random = options.random ?? Math.random
     this.hot = this.limits.hotKeysMax === 0 ? null : new HotKeys(this.limits.hotKeysMax)
     this.pool = new S3Fifo({ bytesMax: this.limits.bytesMax, entriesMax: this.limits.entriesMax }, (entry) => {
@@ -60,11 +60,11 @@ export class Core {
   }
 
   /** Refuses a load or a wait past its bound. */
-  admit(starts: boolean): HeadraceError | null {
-    if (this.life.isOver) return this.closedError()
+  admit(startsLoad: boolean): HeadraceError | null {
+    if (this.life.isClosed) return this.closedError()
     const { waitersMax } = this.limits
-    const refused = starts ? this.admitLoad() : null
-    if (refused !== null) return refused
+    const refusal = startsLoad ? this.admitLoad() : null
+    if (refusal !== null) return refusal
     if (this.stats.waiting >= waitersMax)
       return new HeadraceError('cache-busy', `The cache '${this.name}' already has ${waitersMax} gets waiting for loads (waitersMax).`, {
         retryAfterMs: 1_000,

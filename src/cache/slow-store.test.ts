@@ -9,7 +9,7 @@ import { redisCacheBus } from './redis/bus.ts'
 import { redisCache } from './redis/store.ts'
 
 const missing = serverMissing('redis')
-const patient = { storeTimeoutMs: 20_000, hardTimeoutMs: 20_000, loadTimeoutMs: 20_000 }
+const longTimeouts = { storeTimeoutMs: 20_000, hardTimeoutMs: 20_000, loadTimeoutMs: 20_000 }
 const soon = { timeout: 15_000, interval: 5 }
 const never = (): Promise<never> => new Promise(() => {})
 
@@ -33,7 +33,7 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
           return typeof its === 'function' ? its.bind(real) : its
         },
       })
-      const cache = createCache({ store, ...patient, ...more })
+      const cache = createCache({ store, ...longTimeouts, ...more })
       onTestFinished(() => cache.close())
       return cache
     }
@@ -53,12 +53,12 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
     let late = Promise.resolve()
     const counted = (store: CacheStore): Partial<CacheStore> => ({
       async lease(request) {
-        const answer = await store.lease(request)
-        if (answer.state !== 'wait') return answer
+        const result = await store.lease(request)
+        if (result.state !== 'wait') return result
         waits++
         open++
         await late
-        return { ...answer, filled: (forMs, signal) => answer.filled(forMs, signal).then(() => void open--) }
+        return { ...result, filled: (forMs, signal) => result.filled(forMs, signal).then(() => void open--) }
       },
     })
     let clock = 1
@@ -73,11 +73,11 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
     await expect.poll(() => open, soon).toBe(0)
     waits = 0
     await loading(other, 'late')
-    const answer = deferred<void>()
-    late = answer.promise
+    const mayReply = deferred<void>()
+    late = mayReply.promise
     const hasty = node(counted, { storeTimeoutMs: 100, l1: false })
     await expect.poll(() => hasty.get('late', () => 1).then(() => waits), soon).toBeGreaterThan(0)
-    answer.resolve()
+    mayReply.resolve()
     await expect.poll(() => open, soon).toBe(0)
   })
 
@@ -108,11 +108,11 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
 
   it('ends a call that waits for the store when it closes', async () => {
     const cache = nodes().node(() => ({ change: never }))
-    const heard = vi.fn()
-    cache.invalidate('k').catch(heard)
+    const listener = vi.fn()
+    cache.invalidate('k').catch(listener)
     await new Promise(setImmediate)
     await cache.close()
-    await expect.poll(() => heard.mock.calls[0]?.[0].code, soon).toBe('cache-unavailable')
+    await expect.poll(() => listener.mock.calls[0]?.[0].code, soon).toBe('cache-unavailable')
   })
 
   it('starts no third load of a key because a set has ended', async () => {
@@ -132,15 +132,15 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
     const writer = node(undefined, { bus: bus() })
     await writer.ready()
     await writer.set('k', 'old')
-    const [asked, answer] = [deferred<void>(), deferred<void>()]
+    const [requested, mayReply] = [deferred<void>(), deferred<void>()]
     let marks = 0
     const readersBus = bus()
     const reader = node(
       (store) => ({
         async mark(tag, stamp) {
           const mark = await store.mark(tag, stamp)
-          asked.resolve()
-          if (marks++ === 0) await answer.promise
+          requested.resolve()
+          if (marks++ === 0) await mayReply.promise
           return mark
         },
       }),
@@ -148,10 +148,10 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
     )
     await expect.poll(() => readersBus.trustedUntil(), soon).toBeGreaterThan(0)
     const before = reader.get('other', () => 1)
-    await asked.promise
+    await requested.promise
     await writer.clear()
     const after = reader.get('k', () => 'new')
-    answer.resolve()
+    mayReply.resolve()
     expect(await after).toBe('new')
     await before
   })
@@ -183,8 +183,8 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
       { breakerFailures: 1_000 },
     )
     await cache.invalidate('first').catch(() => {})
-    const triesAfterAnother = () => cache.invalidate('next').catch(() => seen.filter((name) => name === 'main:first').length)
-    await expect.poll(triesAfterAnother, { ...soon, interval: 20 }).toBeGreaterThan(1)
+    const attemptsAfterAnother = () => cache.invalidate('next').catch(() => seen.filter((name) => name === 'main:first').length)
+    await expect.poll(attemptsAfterAnother, { ...soon, interval: 20 }).toBeGreaterThan(1)
   })
 
   it('is ready once its bus is, though the first try to join has failed', async () => {

@@ -1,6 +1,6 @@
 import { Redis } from 'ioredis'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { rounds } from '../../test/support/sample.ts'
+import { repeatCount } from '../../test/support/sample.ts'
 import { redisCache } from './redis/store.ts'
 import { redisCacheBus } from './redis/bus.ts'
 import type { CacheStore } from './contract.ts'
@@ -39,8 +39,8 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
     redisCacheBus({ url: server.url, prefix: `b${prefix}:`, trustMs: quick ? trustMs : 20_000, timeoutMs: 20_000 })
 
   async function node(options: CacheOptions = {}): Promise<Cache> {
-    const patient = { storeTimeoutMs: 20_000, hardTimeoutMs: 20_000, loadTimeoutMs: 20_000 }
-    const cache = createCache({ store: store(), bus: bus(), ...patient, ...options })
+    const longTimeouts = { storeTimeoutMs: 20_000, hardTimeoutMs: 20_000, loadTimeoutMs: 20_000 }
+    const cache = createCache({ store: store(), bus: bus(), ...longTimeouts, ...options })
     open.push(cache)
     await expect.poll(() => cache.ready()).toBeUndefined()
     return cache
@@ -54,7 +54,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
   }
 
   /** A store that tells of one kind of call before it makes it. */
-  function watched(name: 'change' | 'fill' | 'mark', tell: (first: never) => unknown): CacheStore {
+  function watched(name: 'change' | 'fill' | 'mark', onCall: (first: never) => unknown): CacheStore {
     return new Proxy(store(), {
       get(target, property: keyof CacheStore) {
         const its = target[property]
@@ -62,7 +62,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
         const call = (its as (...values: unknown[]) => unknown).bind(target)
         if (property !== name) return call
         return async (...values: unknown[]) => {
-          await tell(values[0] as never)
+          await onCall(values[0] as never)
           return call(...values)
         }
       },
@@ -93,8 +93,8 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
         await new Promise((resolve) => setTimeout(resolve, 30))
         return 7
       }
-      const answers = await Promise.all(nodes.flatMap((cache) => Array.from({ length: 100 }, () => cache.get('a', load))))
-      expect(new Set(answers)).toEqual(new Set([7]))
+      const results = await Promise.all(nodes.flatMap((cache) => Array.from({ length: 100 }, () => cache.get('a', load))))
+      expect(new Set(results)).toEqual(new Set([7]))
       expect(loads).toBe(1)
     })
 
@@ -203,7 +203,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
   describe('invalidations', () => {
     it('keep what another node loaded before them out of every tier, with and without versions', async () => {
       const [reader, writer, third] = [await node(), await node(), await node()]
-      for (let round = 0; round < rounds({ some: 20, all: 200 }); round++) {
+      for (let round = 0; round < repeatCount({ some: 20, all: 200 }); round++) {
         const key = `key-${round}`
         let truth = 'old'
         const read = deferred<void>()
@@ -225,7 +225,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
 
     it('are in force on every node when they resolve', async () => {
       const [writer, ...readers] = [await node(), await node(), await node()]
-      for (let version = 1; version <= rounds({ some: 20, all: 100 }); version++) {
+      for (let version = 1; version <= repeatCount({ some: 20, all: 100 }); version++) {
         for (const reader of readers) await reader.get('a', () => cached(version - 1, { version: version - 1 }))
         await writer.invalidate('a', version)
         for (const reader of readers) expect(reader.getSync('a')).toBeUndefined()
@@ -383,12 +383,12 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
     })
 
     it('of a tag with a version are in force here at once, also when this node has never seen the tag', async () => {
-      const mayTell = deferred<void>()
-      const [one, other] = [await node({ store: watched('change', () => mayTell.promise) }), await node()]
+      const mayChange = deferred<void>()
+      const [one, other] = [await node({ store: watched('change', () => mayChange.promise) }), await node()]
       await other.set('price', 'old', { tags: ['shop'] })
       const invalidating = one.invalidateTag('shop', 7)
       expect(await one.get('price', () => 'new')).toBe('new')
-      mayTell.resolve()
+      mayChange.resolve()
       await invalidating
       for (const cache of [one, other]) expect(await cache.get('price', () => 'new')).toBe('new')
     })
@@ -434,15 +434,15 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
 
     it('behind a set that is being stored are in force here at once, and everywhere when they resolve', async () => {
       for (const version of [undefined, 7]) {
-        const [asked, mayStore] = [deferred<void>(), deferred<void>()]
+        const [requested, mayStore] = [deferred<void>(), deferred<void>()]
         const fill = async (): Promise<void> => {
-          asked.resolve()
+          requested.resolve()
           await mayStore.promise
         }
         const [one, other] = [await node({ store: watched('fill', fill) }), await node()]
         await other.set(`at ${version}`, 'older')
         const setting = one.set(`at ${version}`, 'old')
-        await asked.promise
+        await requested.promise
         const invalidating = one.invalidate(`at ${version}`, version)
         expect(await one.get(`at ${version}`, () => 'new', { ttlMs: 1 })).toBe('new')
         mayStore.resolve()
@@ -468,14 +468,14 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
         (cache: Cache) => cache.invalidateTag('shop', 7),
       ]
       for (const change of changes) {
-        const [asked, mayStore] = [deferred<void>(), deferred<void>()]
+        const [requested, mayStore] = [deferred<void>(), deferred<void>()]
         const fill = async (): Promise<void> => {
-          asked.resolve()
+          requested.resolve()
           await mayStore.promise
         }
         const one = await node({ store: watched('fill', fill) })
         const first = one.set('price', 'older')
-        await asked.promise
+        await requested.promise
         const second = one.set('price', 'old', { tags: ['shop'] })
         await change(one)
         mayStore.resolve()
@@ -509,12 +509,12 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
     })
 
     it('reach a get without L1 that comes while another one looks at the tags of the old value', async () => {
-      const [asked, mayAnswer] = [deferred<void>(), deferred<void>()]
+      const [requested, mayReply] = [deferred<void>(), deferred<void>()]
       let slow = false
       const marks = async (tag: string): Promise<void> => {
         if (!slow || !tag.endsWith('shop')) return
-        asked.resolve()
-        await mayAnswer.promise
+        requested.resolve()
+        await mayReply.promise
       }
       const [writer, reader] = [store(), watched('mark', marks)].map((its) =>
         createCache({ l1: false, store: its, storeTimeoutMs: 20_000 }),
@@ -523,17 +523,17 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       await writer.set('price', 1, { tags: ['shop'] })
       slow = true
       const first = reader.get('price', () => 'loaded')
-      await asked.promise
+      await requested.promise
       await writer.set('price', 2)
       const second = reader.get('price', () => 'loaded')
-      mayAnswer.resolve()
+      mayReply.resolve()
       expect([await first, await second]).toEqual([1, 2])
     })
 
     it('of a tag reach a get without L1 that comes while a load from before them is under way, or its tags are looked at', async () => {
       const slow = store()
       const mark = slow.mark.bind(slow)
-      for (const [declares, looks] of [
+      for (const [declares, pausesInMark] of [
         [true, false],
         [false, false],
         [false, true],
@@ -544,20 +544,20 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
           await go.promise
         }
         slow.mark = async (tag, stamp) => {
-          const answer = await mark(tag, stamp)
-          if (looks && tag.endsWith('shop')) await pass()
-          return answer
+          const result = await mark(tag, stamp)
+          if (pausesInMark && tag.endsWith('shop')) await pass()
+          return result
         }
         const [writer, reader] = [store(), slow].map((its) => createCache({ l1: false, store: its, storeTimeoutMs: 20_000 })) as [
           Cache,
           Cache,
         ]
         open.push(writer, reader)
-        const key = `price ${declares} ${looks}`
+        const key = `price ${declares} ${pausesInMark}`
         let price = 'old'
         const load = async () => {
           const value = price
-          if (!looks) await pass()
+          if (!pausesInMark) await pass()
           return declares ? value : cached(value, { tags: ['shop'] })
         }
         const options = declares ? { tags: ['shop'] } : {}
@@ -599,10 +599,10 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       now += 1_000
       const slow = deferred<string>()
       const loading = cache.get('b', () => slow.promise)
-      const answers = Promise.allSettled([cache.get('a', () => 'new'), cache.get('a', () => 'new', { staleIfErrorMs: 0 })])
+      const results = Promise.allSettled([cache.get('a', () => 'new'), cache.get('a', () => 'new', { staleIfErrorMs: 0 })])
       slow.resolve('b')
       await loading
-      expect(await answers).toMatchObject([{ value: 'old' }, { reason: { code: 'cache-busy' } }])
+      expect(await results).toMatchObject([{ value: 'old' }, { reason: { code: 'cache-busy' } }])
     })
 
     it('that are more than pendingChangesMax get through to a store that answers', async () => {
@@ -730,19 +730,19 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
     })
 
     it('an invalidation says so in time, is in force here, and reaches the others when it can', async () => {
-      const patient = await node()
-      for (const key of ['a', 'b']) await patient.set(key, 'old')
+      const longTimeoutNode = await node()
+      for (const key of ['a', 'b']) await longTimeoutNode.set(key, 'old')
       const [writer, reader] = [await node({ bus: bus(true), storeTimeoutMs: 100 }), await node({ bus: bus(true), storeTimeoutMs: 100 })]
       for (const cache of [writer, reader]) for (const key of ['a', 'b']) await cache.get(key, () => 'old')
       server.pause()
       const began = performance.now()
-      const answers = await Promise.allSettled([writer.invalidate('a', 3), writer.invalidate('b')])
+      const results = await Promise.allSettled([writer.invalidate('a', 3), writer.invalidate('b')])
       expect(performance.now() - began).toBeLessThan(10_000)
-      for (const answer of answers) expect(answer).toMatchObject({ status: 'rejected', reason: { retryable: true } })
+      for (const result of results) expect(result).toMatchObject({ status: 'rejected', reason: { retryable: true } })
       expect([writer.getSync('a'), writer.getSync('b')]).toEqual([undefined, undefined])
       server.resume()
       await expect.poll(() => [reader.getSync('a'), reader.getSync('b')]).toEqual([undefined, undefined])
-      for (const cache of [reader, writer, patient])
+      for (const cache of [reader, writer, longTimeoutNode])
         for (const key of ['a', 'b']) await expect.poll(() => cache.get(key, () => 'new')).toBe('new')
     })
 
@@ -847,7 +847,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       const replica = new Map(keys.map((key) => [key, 0]))
       const acknowledged = new Map(keys.map((key) => [key, 0]))
       const nodes = await Promise.all(Array.from({ length: 4 }, () => node({ whenBusLost: 'bypass', ttlMs: 5_000 })))
-      const readsWanted = rounds({ some: 1_500, all: 3_000 })
+      const readsWanted = repeatCount({ some: 1_500, all: 3_000 })
       let reads = 0
       const loads =
         (key: string) =>

@@ -1,33 +1,33 @@
 /** The tiers beyond this process: the shared stores behind their breakers, and the bus. */
 import type { CacheBus, CacheStore, Change } from './contract.ts'
-import { tell } from '../std/diagnostics.ts'
+import { publish } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import type { Core } from './shared-state.ts'
-import { Delivery } from './invalidation/invalidator.ts'
-import { SafeStore } from './l2/circuit-breaker.ts'
-import type { Local } from './local-state.ts'
+import type { CacheCore } from './shared-state.ts'
+import { Invalidator } from './invalidation/invalidator.ts'
+import { GuardedStore } from './l2/circuit-breaker.ts'
+import type { LocalState } from './local-state.ts'
 import type { CacheOptions, NamespaceOptions } from './options.ts'
-import { Ring } from './l2/rendezvous-hash.ts'
+import { RendezvousHash } from './l2/rendezvous-hash.ts'
 import { typedJson } from './l2/typed-json.ts'
-import { Shared } from './l2/shared-namespace.ts'
+import { SharedNamespace } from './l2/shared-namespace.ts'
 
 export class Tiers {
-  readonly #core: Core
-  readonly #stores: readonly SafeStore[]
-  readonly #ring: Ring<SafeStore> | null
+  readonly #core: CacheCore
+  readonly #stores: readonly GuardedStore[]
+  readonly #shards: RendezvousHash<GuardedStore> | null
   readonly #bus: CacheBus | null
-  readonly #delivery: Delivery
-  readonly #locals = new Map<string, Local>()
-  readonly #shared: Shared[] = []
+  readonly #invalidator: Invalidator
+  readonly #localStates = new Map<string, LocalState>()
+  readonly #shared: SharedNamespace[] = []
   readonly #joined: Promise<void>
 
-  constructor(core: Core, options: CacheOptions) {
+  constructor(core: CacheCore, options: CacheOptions) {
     this.#core = core
     const drivers = storesOf(options.store)
-    this.#stores = drivers.map((driver) => new SafeStore(driver, core, () => this.#delivery.retry()))
-    this.#ring = drivers.length === 0 ? null : new Ring(this.#stores, ({ driver }) => driver.name)
+    this.#stores = drivers.map((driver) => new GuardedStore(driver, core, () => this.#invalidator.retry()))
+    this.#shards = drivers.length === 0 ? null : new RendezvousHash(this.#stores, ({ driver }) => driver.name)
     this.#bus = core.bus
-    this.#delivery = new Delivery(core, this.#ring, this.#bus, (namespace) => this.#locals.get(namespace)?.flush())
+    this.#invalidator = new Invalidator(core, this.#shards, this.#bus, (namespace) => this.#localStates.get(namespace)?.flush())
     this.#joined = this.#join()
     // Told to those who ask `ready`; the bus goes on trying by itself.
     this.#joined.catch(() => {})
@@ -35,27 +35,27 @@ export class Tiers {
 
   /** Whether there is a store that processes share. */
   get shared(): boolean {
-    return this.#ring !== null
+    return this.#shards !== null
   }
 
-  storeOf(key: string): SafeStore | null {
-    return this.#ring?.of(key) ?? null
+  storeOf(key: string): GuardedStore | null {
+    return this.#shards?.of(key) ?? null
   }
 
-  share(local: Local, options: NamespaceOptions): Shared | null {
-    this.#locals.set(local.namespace, local)
-    if (this.#ring === null) return null
-    const shared = new Shared(this.#core, local, this.#ring, this.#delivery, options.serializer ?? typedJson)
+  share(local: LocalState, options: NamespaceOptions): SharedNamespace | null {
+    this.#localStates.set(local.namespace, local)
+    if (this.#shards === null) return null
+    const shared = new SharedNamespace(this.#core, local, this.#shards, this.#invalidator, options.serializer ?? typedJson)
     this.#shared.push(shared)
     return shared
   }
 
   /** Tells the stores and the other nodes, once `after` is over. */
-  async deliver(local: Local, changes: readonly Change[], after: Promise<void> | null = null): Promise<void> {
-    if (this.#ring === null && this.#bus === null) return
-    await this.#delivery.deliver(local.namespace, changes, after)
+  async deliver(local: LocalState, changes: readonly Change[], after: Promise<void> | null = null): Promise<void> {
+    if (this.#shards === null && this.#bus === null) return
+    await this.#invalidator.deliver(local.namespace, changes, after)
     // A read of the store that was under way may have brought the old value, or mark, in the meantime.
-    if (this.#ring !== null) {
+    if (this.#shards !== null) {
       for (const change of changes) {
         if (change.version === null || change.kind === 'tag') local.apply(change)
       }
@@ -63,13 +63,13 @@ export class Tiers {
   }
 
   async ready(): Promise<void> {
-    const { life } = this.#core
-    await life.during(this.#joined).catch((error: unknown) => {
+    const { life: lifetime } = this.#core
+    await lifetime.untilClosed(this.#joined).catch((error: unknown) => {
       // The first try has failed, and a later one may have succeeded.
-      if (life.isOver || (this.#bus?.trustedUntil() ?? 0) <= performance.now()) throw error
+      if (lifetime.isClosed || (this.#bus?.trustedUntil() ?? 0) <= performance.now()) throw error
     })
     for (const shared of this.#shared) {
-      if (await life.during(shared.standings.claim(this.#stores))) continue
+      if (await lifetime.untilClosed(shared.standings.claim(this.#stores))) continue
       if (shared.standings.refused !== null) throw shared.standings.refused
       for (const store of this.#stores) {
         if (store.lastError !== null) throw store.unavailable()
@@ -88,21 +88,21 @@ export class Tiers {
     await this.#bus.join({
       strict: this.#core.bypass,
       apply: ({ namespace, changes }) => {
-        const local = this.#locals.get(namespace)
+        const local = this.#localStates.get(namespace)
         if (local === undefined) return
         for (const change of changes) local.apply(change)
       },
       lost: (reason) => {
-        tell('headrace:notice', () => ({
+        publish('headrace:notice', () => ({
           app: this.#core.name,
           level: 'warn',
           message: `The cache bus ${name} is disconnected: ${reason}`,
         }))
       },
       regained: (missed) => {
-        if (missed) for (const local of this.#locals.values()) local.flush()
-        this.#delivery.retry()
-        tell('headrace:notice', () => ({
+        if (missed) for (const local of this.#localStates.values()) local.flush()
+        this.#invalidator.retry()
+        publish('headrace:notice', () => ({
           app: this.#core.name,
           level: 'info',
           message: `The cache bus ${name} is connected${missed ? '; L1 starts empty' : ''}.`,

@@ -24,7 +24,7 @@ const samples = (): unknown[] => [
   ['Date', 5],
   JSON.parse('{"__proto__":["Set"]}'),
 ]
-const notAsked = (): never => expect.unreachable('it was loaded again')
+const mustNotLoad = (): never => expect.unreachable('it was loaded again')
 
 for (const [kind, start, storeOn] of [
   ['redis', startRedis, redisCache],
@@ -39,8 +39,8 @@ for (const [kind, start, storeOn] of [
     afterAll(() => server.stop())
 
     function node(options: CacheOptions = {}): Cache {
-      const patient = { storeTimeoutMs: 20_000, hardTimeoutMs: 20_000, negativeTtlMs: 60_000, earlyRefresh: 0 }
-      const cache = createCache({ store: storeOn({ url: server.url, timeoutMs: 20_000 }), l1: false, ...patient, ...options })
+      const longTimeouts = { storeTimeoutMs: 20_000, hardTimeoutMs: 20_000, negativeTtlMs: 60_000, earlyRefresh: 0 }
+      const cache = createCache({ store: storeOn({ url: server.url, timeoutMs: 20_000 }), l1: false, ...longTimeouts, ...options })
       onTestFinished(() => cache.close())
       return cache
     }
@@ -49,7 +49,7 @@ for (const [kind, start, storeOn] of [
       const [one, other] = [node({ l1: true, compressOverBytes: 400 }), node()]
       for (const [index, value] of [...samples(), samples(), { ...samples() }].entries()) {
         expect(await one.get(`k${index}`, () => value)).toStrictEqual(value)
-        expect(await other.get(`k${index}`, notAsked)).toStrictEqual(value)
+        expect(await other.get(`k${index}`, mustNotLoad)).toStrictEqual(value)
       }
     })
 
@@ -59,7 +59,7 @@ for (const [kind, start, storeOn] of [
       await fc.assert(
         fc.asyncProperty(values, async (value) => {
           await cache.set('any', value)
-          expect(await cache.get('any', notAsked)).toEqual(value)
+          expect(await cache.get('any', mustNotLoad)).toEqual(value)
         }),
       )
     })
@@ -92,10 +92,10 @@ for (const [kind, start, storeOn] of [
     it('are shared with a node that knows only JSON, which loads for itself what JSON lacks', async () => {
       const [newer, older] = [node(), node({ serializer: json })]
       await newer.set('plain', { list: ['Date', 5] })
-      expect(await older.get('plain', notAsked)).toEqual({ list: ['Date', 5] })
+      expect(await older.get('plain', mustNotLoad)).toEqual({ list: ['Date', 5] })
       await newer.set('typed', new Set([1]))
       expect(await older.get('typed', () => ['Set', 2])).toEqual(['Set', 2])
-      expect(await newer.get('typed', notAsked)).toEqual(['Set', 2])
+      expect(await newer.get('typed', mustNotLoad)).toEqual(['Set', 2])
     })
   })
 }

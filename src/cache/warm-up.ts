@@ -4,8 +4,8 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { pause } from '../std/async/backoff.ts'
 import { detach } from '../std/async/detach.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
-import { aborted, unless } from '../std/async/timeout.ts'
-import type { Core } from './shared-state.ts'
+import { aborted, withAbort } from '../std/async/timeout.ts'
+import type { CacheCore } from './shared-state.ts'
 
 export interface WarmProgress {
   readonly done: number
@@ -41,7 +41,7 @@ export async function warm(
   get: (key: string, signal: AbortSignal) => Promise<unknown>,
   keys: Iterable<string> | AsyncIterable<string>,
   options: WarmOptions,
-  core: Pick<Core, 'now' | 'life'>,
+  core: Pick<CacheCore, 'now' | 'life'>,
 ): Promise<WarmReport> {
   checkNames('warm()', options, ['concurrency', 'perSecondMax', 'onProgress', 'signal'])
   const { concurrency = 8, perSecondMax = Number.POSITIVE_INFINITY, onProgress, signal } = options
@@ -49,8 +49,8 @@ export async function warm(
     throw new HeadraceError('option-invalid', `concurrency must be a whole number from 1 to ${concurrencyMax}, not ${String(concurrency)}.`)
   }
   if (!(perSecondMax > 0)) throw new HeadraceError('option-invalid', `perSecondMax must be above 0, not ${String(perSecondMax)}.`)
-  core.life.check()
-  const began = core.now()
+  core.life.throwIfClosed()
+  const startedAt = core.now()
   const total = Array.isArray(keys) ? keys.length : keys instanceof Set || keys instanceof Map ? keys.size : null
   const errors: { key: string; error: unknown }[] = []
   let taken = 0
@@ -60,7 +60,7 @@ export async function warm(
     done,
     failed,
     total,
-    perSecond: Math.round((done + failed) / Math.max((core.now() - began) / 1_000, 0.001)),
+    perSecond: Math.round((done + failed) / Math.max((core.now() - startedAt) / 1_000, 0.001)),
   })
 
   const source = Symbol.asyncIterator in keys ? keys[Symbol.asyncIterator]() : keys[Symbol.iterator]()
@@ -69,13 +69,13 @@ export async function warm(
   const thrown: unknown[] = []
   let isReading = false
   const worker = async (): Promise<void> => {
-    while (!run.isOver) {
-      const next = await unless(Promise.resolve(source.next()), run.signal)
+    while (!run.isClosed) {
+      const next = await withAbort(Promise.resolve(source.next()), run.signal)
       if (next === aborted) isReading = true
       if (next === aborted || next.done === true) return
-      const dueMs = began + (taken++ / perSecondMax) * 1_000 - core.now()
+      const dueMs = startedAt + (taken++ / perSecondMax) * 1_000 - core.now()
       if (dueMs > 1) await pause(dueMs, run.signal)
-      if (run.isOver) return
+      if (run.isClosed) return
       try {
         await get(next.value, run.signal)
         done++
@@ -90,18 +90,18 @@ export async function warm(
     thrown.push(error)
     stop()
   }
-  const forget = core.life.atClose(stop)
+  const removeCloseListener = core.life.onClose(stop)
   if (signal?.aborted === true) stop()
   signal?.addEventListener('abort', stop)
   await Promise.all(Array.from({ length: concurrency }, () => worker().catch(fail)))
   signal?.removeEventListener('abort', stop)
-  forget()
-  if (run.isOver) {
+  removeCloseListener()
+  if (run.isClosed) {
     const closing = (async () => source.return?.())().catch(fail)
     // A generator ends only after the read that it is in, and that may hang.
     if (isReading) detach(closing)
     else await closing
   }
   if (thrown.length > 0) throw thrown[0]
-  return { ...progress(), errors, ms: core.now() - began }
+  return { ...progress(), errors, ms: core.now() - startedAt }
 }

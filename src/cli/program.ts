@@ -1,10 +1,10 @@
 /** The command line. Each subcommand has its own folder, in which `command.ts` defines its flags. */
 import { Command, CommanderError } from 'commander'
-import { leave, report } from './shell/action.ts'
+import { flushAndExit, reportError } from './shell/action.ts'
 import { CliError, exitCodes, exitCodesHelp } from './shell/exit-codes.ts'
 import { withProgramArguments } from './run/program-arguments.ts'
 import { version } from '../process/package.ts'
-import { createTerminal, outliveReaders, withTimes } from './shell/terminal.ts'
+import { createTerminal, ignoreBrokenPipes, withTimes } from './shell/terminal.ts'
 
 const help = `
 Examples:
@@ -50,10 +50,10 @@ const commands: Readonly<Record<string, () => Promise<(program: Command) => void
   version: async () => (await import('./version/command.ts')).addVersion,
 }
 
-outliveReaders()
+ignoreBrokenPipes()
 
 const asJson = process.argv.includes('--json')
-const called = process.argv.slice(2).find((word) => word !== '--json') ?? ''
+const commandName = process.argv.slice(2).find((word) => word !== '--json') ?? ''
 const program = new Command()
   .name('headrace')
   .description(
@@ -69,23 +69,23 @@ const program = new Command()
   .configureOutput({ outputError: () => {} })
 
 // Only the command that is called is loaded. The help and the suggestion for a mistyped name need all commands.
-const needed = Object.entries(commands).filter(([name]) => name === called || !Object.hasOwn(commands, called))
+const needed = Object.entries(commands).filter(([name]) => name === commandName || !Object.hasOwn(commands, commandName))
 for (const add of await Promise.all(needed.map(([, load]) => load()))) add(program)
 
 try {
   await program.parseAsync(withProgramArguments(process.argv.slice(2)), { from: 'user' })
 } catch (error) {
   if (!(error instanceof CommanderError)) throw error
-  const shown = ['commander.helpDisplayed', 'commander.version', 'commander.help'].includes(error.code)
-  if (error.exitCode === 0) await leave(exitCodes.ok)
+  const wasHelpPrinted = ['commander.helpDisplayed', 'commander.version', 'commander.help'].includes(error.code)
+  if (error.exitCode === 0) await flushAndExit(exitCodes.ok)
   // A command group without its command shows the help, which says what is missing.
-  if (shown) await leave(exitCodes.usage)
+  if (wasHelpPrinted) await flushAndExit(exitCodes.usage)
   const [message = '', ...suggestion] = error.message.replace(/^error: /, '').split('\n')
-  const proposal = suggestion.join(' ').replace(/^\((.*)\)$/, '$1 ')
-  const hint = `${proposal}See ${commandPath()} --help.`
+  const suggestionText = suggestion.join(' ').replace(/^\((.*)\)$/, '$1 ')
+  const hint = `${suggestionText}See ${commandPath()} --help.`
   const terminal = createTerminal(asJson)
-  const logs = ['start', 'run', 'balance'].includes(called)
-  await leave(report(logs ? withTimes(terminal) : terminal, new CliError(exitCodes.usage, 'usage', message, hint)))
+  const logs = ['start', 'run', 'balance'].includes(commandName)
+  await flushAndExit(reportError(logs ? withTimes(terminal) : terminal, new CliError(exitCodes.usage, 'usage', message, hint)))
 }
 
 /** The command that was called, as far as it is one: `headrace dlq show`. */

@@ -1,7 +1,7 @@
 /** The client against a real app, served over HTTP. */
 import { describe, expect, test } from 'vitest'
 import { blockEcho, type Shop, type shop, startShop } from '../../test/http/fixture.ts'
-import { nowhere } from '../../test/support/nowhere.ts'
+import { refusingAddress } from '../../test/support/nowhere.ts'
 import { useSteppedClock } from '../../test/support/stepped-clock.ts'
 import { type Client, ClientError, type ClientOptions, createClient, type Fetch } from './index.ts'
 
@@ -15,7 +15,7 @@ async function open(options: Partial<ClientOptions> = {}): Promise<{ readonly sh
 
 async function errorOf(call: Promise<unknown>): Promise<ClientError> {
   const error = await call.then(
-    (answer) => new Error(`it was answered: ${JSON.stringify(answer)}`),
+    (result) => new Error(`it was answered: ${JSON.stringify(result)}`),
     (thrown: unknown) => thrown,
   )
   if (error instanceof ClientError) return error
@@ -127,7 +127,7 @@ describe('header fields', () => {
       return new Response('{"id":"a","status":"committed"}')
     }
     const headers = { 'Authorization': 'service', 'x-page': 'a', 'Content-Type': 'application/json' }
-    const client = createClient({ urls: `http://${nowhere}`, fetch: seen, headers })
+    const client = createClient({ urls: `http://${refusingAddress}`, fetch: seen, headers })
     await client.do.it({}, { id: 'a', headers: { 'authorization': 'ann', 'X-Page': 'b' } })
     expect(Object.fromEntries(sent)).toMatchObject({ 'authorization': 'ann', 'x-page': 'b', 'content-type': 'application/json' })
   })
@@ -149,7 +149,11 @@ describe('header fields', () => {
       sent.push(Object.fromEntries(new Headers(init.headers)))
       return new Response('{"id":"own","status":"committed"}')
     }
-    const client = createClient({ urls: `http://${nowhere}`, fetch: seen, headers: new Headers({ 'Authorization': 'ann', 'x-page': 'a' }) })
+    const client = createClient({
+      urls: `http://${refusingAddress}`,
+      fetch: seen,
+      headers: new Headers({ 'Authorization': 'ann', 'x-page': 'a' }),
+    })
     await client.do.it({}, { id: 'own', headers })
     await client.query.it({}, { headers })
     const both = { 'authorization': 'ann', 'x-page': 'b', 'idempotency-key': 'a' }
@@ -185,7 +189,7 @@ describe('wrong options', () => {
 })
 
 test('a client passes for no promise, and can be shown and copied', async () => {
-  const client = createClient({ urls: `http://${nowhere}` })
+  const client = createClient({ urls: `http://${refusingAddress}` })
   expect(await client.order).toBeTypeOf('function')
   expect(JSON.stringify({ client })).toBe('{}')
 })

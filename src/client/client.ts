@@ -1,16 +1,16 @@
 /** `createClient`: an app as an object, whose calls go to its nodes over HTTP. */
 import type { App } from '../app/contract.ts'
-import { unknownName, unknownNameMessage } from '../std/options/option-names.ts'
+import { findUnknownName, unknownNameMessage } from '../std/options/option-names.ts'
 import { fieldOf } from '../std/errors/thrown.ts'
-import { type Call, sendCommand, sendQuery, waitAborted } from './call.ts'
+import { type Call, sendCommand, sendQuery, waitAbortedError } from './call.ts'
 import { ClientError } from './error.ts'
 import type { Fetch } from './single-request.ts'
-import { fieldsOf, overridden } from './header-fields.ts'
+import { normalizeHeaders, mergeHeaders } from './header-fields.ts'
 import { checkedId, newId } from './ids.ts'
-import { Limit } from './deadline.ts'
+import { Deadline } from './deadline.ts'
 import { parametersOf } from './query-parameters.ts'
 import { platformFetch } from './platform-fetch.ts'
-import { Requests } from './retry-loop.ts'
+import { RetryLoop } from './retry-loop.ts'
 import type { CallOptions, Client, CommandOptions, GivenHeaders, HeadersOption, WithAnyHeaders } from './types.ts'
 
 export interface ClientOptions {
@@ -27,8 +27,8 @@ export interface ClientOptions {
 }
 
 const optionNames = ['urls', 'headers', 'timeoutMs', 'retryShare', 'fetch']
-const queryNames = ['headers', 'signal', 'timeoutMs']
-const commandNames = ['id', ...queryNames]
+const queryOptionNames = ['headers', 'signal', 'timeoutMs']
+const commandOptionNames = ['id', ...queryOptionNames]
 /** Longest delay that a timer can hold. */
 const timeoutMsMax = 2 ** 31 - 1
 
@@ -41,54 +41,64 @@ const timeoutMsMax = 2 ** 31 - 1
 export function createClient<Of extends App = App>(options: ClientOptions): Client<Of> {
   checkNames('A client', options, optionNames)
   const { headers, retryShare = 0.2, fetch = platformFetch() } = options
-  const timeoutMsDefault = checked('timeoutMs', options.timeoutMs ?? 30_000, 1, timeoutMsMax)
-  const requests = new Requests({
+  const timeoutMsDefault = checkedNumber('timeoutMs', options.timeoutMs ?? 30_000, 1, timeoutMsMax)
+  const retryLoop = new RetryLoop({
     urls: urlsOf(options.urls),
-    retryShare: checked('retryShare', retryShare, 0, Number.POSITIVE_INFINITY),
+    retryShare: checkedNumber('retryShare', retryShare, 0, Number.POSITIVE_INFINITY),
     fetch,
   })
-  if (typeof headers !== 'function') fieldsOf(headers)
+  if (typeof headers !== 'function') normalizeHeaders(headers)
 
-  const callOf = async (name: string, { timeoutMs, signal, headers: given }: WithAnyHeaders<CallOptions>, id?: string): Promise<Call> => {
-    const own = given === undefined || typeof given === 'function' ? given : fieldsOf(given)
-    const limitMs = timeoutMs === undefined ? timeoutMsDefault : checked('timeoutMs', timeoutMs, 1, timeoutMsMax)
+  const prepareCall = async (
+    name: string,
+    { timeoutMs, signal, headers: callHeaders }: WithAnyHeaders<CallOptions>,
+    id?: string,
+  ): Promise<Call> => {
+    const ownHeaders = callHeaders === undefined || typeof callHeaders === 'function' ? callHeaders : normalizeHeaders(callHeaders)
+    const limitMs = timeoutMs === undefined ? timeoutMsDefault : checkedNumber('timeoutMs', timeoutMs, 1, timeoutMsMax)
     const bounds = { name, timeoutMs: limitMs, signal }
-    const call = typeof headers === 'function' ? await withAskedHeaders(headers, bounds, id) : { ...bounds, headers: fieldsOf(headers) }
-    if (own === undefined) return call
-    const later = typeof own === 'function' ? await withAskedHeaders(own, call, id) : { ...call, headers: own }
-    return { ...later, headers: overridden(call.headers, later.headers) }
+    const call =
+      typeof headers === 'function' ? await withResolvedHeaders(headers, bounds, id) : { ...bounds, headers: normalizeHeaders(headers) }
+    if (ownHeaders === undefined) return call
+    const withOwnHeaders =
+      typeof ownHeaders === 'function' ? await withResolvedHeaders(ownHeaders, call, id) : { ...call, headers: ownHeaders }
+    return { ...withOwnHeaders, headers: mergeHeaders(call.headers, withOwnHeaders.headers) }
   }
   // Input and options are read before the first await: the caller may change them for its next call.
   const command = async (name: string, input: unknown, options: WithAnyHeaders<CommandOptions> = {}): Promise<unknown> => {
-    checkNames(name, options, commandNames)
+    checkNames(name, options, commandOptionNames)
     const id = options.id === undefined ? newId() : checkedId(options.id)
     const body = JSON.stringify(input) ?? null
-    return sendCommand(requests, await callOf(name, options, id), id, body)
+    return sendCommand(retryLoop, await prepareCall(name, options, id), id, body)
   }
   const query = async (name: string, input: unknown, options: WithAnyHeaders<CallOptions> = {}): Promise<unknown> => {
-    checkNames(name, options, queryNames)
+    checkNames(name, options, queryOptionNames)
     const parameters = parametersOf(input)
-    return sendQuery(requests, await callOf(name, options), parameters)
+    return sendQuery(retryLoop, await prepareCall(name, options), parameters)
   }
-  return callsOf(command, '', new Map([['query', callsOf(query, '')]])) as Client<Of>
+  return createCallProxy(command, '', new Map([['query', createCallProxy(query, '')]])) as Client<Of>
 }
 
-/** The call with the fields that `ask` gives, and the time that is left then. Throws 'request-timeout', 'wait-aborted', and what `ask` does. */
-async function withAskedHeaders(ask: () => GivenHeaders | Promise<GivenHeaders>, call: Omit<Call, 'headers'>, id?: string): Promise<Call> {
+/** The call with the fields that `getHeaders` gives, and the time that is left then. Throws 'request-timeout', 'wait-aborted', and what `getHeaders` does. */
+async function withResolvedHeaders(
+  getHeaders: () => GivenHeaders | Promise<GivenHeaders>,
+  call: Omit<Call, 'headers'>,
+  id?: string,
+): Promise<Call> {
   const { name, timeoutMs, signal } = call
-  const asked = ask()
-  if (!isThenable(asked)) return { ...call, headers: fieldsOf(asked) }
+  const returned = getHeaders()
+  if (!isThenable(returned)) return { ...call, headers: normalizeHeaders(returned) }
   const endAt = performance.now() + timeoutMs
-  const limit = new Limit(timeoutMs, signal)
+  const deadline = new Deadline(timeoutMs, signal)
   try {
-    const headers = fieldsOf(await limit.on(asked))
+    const headers = normalizeHeaders(await deadline.race(returned))
     return { ...call, headers, timeoutMs: Math.max(1, endAt - performance.now()) }
   } catch (error) {
-    if (signal?.aborted === true) throw waitAborted(name, signal, { id })
-    if (!limit.late) throw error
+    if (signal?.aborted === true) throw waitAbortedError(name, signal, { id })
+    if (!deadline.isExpired) throw error
     throw new ClientError('request-timeout', `${name} was not sent: the headers function did not return within ${timeoutMs} ms.`, { id })
   } finally {
-    limit.end()
+    deadline.end()
   }
 }
 
@@ -99,30 +109,30 @@ function isThenable(fields: GivenHeaders | Promise<GivenHeaders>): fields is Pro
 type Send = (name: string, input: unknown, options?: WithAnyHeaders<CallOptions>) => Promise<unknown>
 
 /** A word of a name. Others are asked for by the language and by tools, such as `toJSON`. */
-const word = /^[a-z0-9_-]+$/
+const nameSegmentPattern = /^[a-z0-9_-]+$/
 
 /** `calls.order.buy(input)` sends 'order.buy'. */
-function callsOf(send: Send, name: string, known = new Map<string, unknown>()): unknown {
+function createCallProxy(send: Send, name: string, children = new Map<string, unknown>()): unknown {
   const call = (input: unknown, options?: WithAnyHeaders<CallOptions>): Promise<unknown> => send(name, input, options)
   return new Proxy(call, {
     get(_call, key) {
       // With a `then` it would pass for a promise.
-      if (typeof key !== 'string' || key === 'then' || !word.test(key)) return undefined
-      const under = known.get(key) ?? callsOf(send, name === '' ? key : `${name}.${key}`)
-      known.set(key, under)
-      return under
+      if (typeof key !== 'string' || key === 'then' || !nameSegmentPattern.test(key)) return undefined
+      const child = children.get(key) ?? createCallProxy(send, name === '' ? key : `${name}.${key}`)
+      children.set(key, child)
+      return child
     },
   })
 }
 
-function urlsOf(given: string | readonly string[]): string[] {
-  const urls = typeof given === 'string' ? [given] : given
+function urlsOf(configured: string | readonly string[]): string[] {
+  const urls = typeof configured === 'string' ? [configured] : configured
   if (!Array.isArray(urls) || urls.length === 0)
     throw new ClientError('option-invalid', "A client needs urls, such as 'https://api.example.com'.")
   // Only in a browser is there an address that a path can belong to.
-  const onPage = 'location' in globalThis
+  const isBrowser = 'location' in globalThis
   return urls.map((url) => {
-    if (/^https?:\/\/[^/@?#]+(\/[^?#]*)?$/.test(url) || (onPage && /^(\/[^?#]*)?$/.test(url))) return url.replace(/\/+$/, '')
+    if (/^https?:\/\/[^/@?#]+(\/[^?#]*)?$/.test(url) || (isBrowser && /^(\/[^?#]*)?$/.test(url))) return url.replace(/\/+$/, '')
     throw new ClientError(
       'option-invalid',
       `'${url}' is not a valid app URL. It must look like https://api.example.com or https://api.example.com/prefix, without a password.`,
@@ -130,12 +140,12 @@ function urlsOf(given: string | readonly string[]): string[] {
   })
 }
 
-function checkNames(owner: string, given: object, known: readonly string[]): void {
-  const name = unknownName(given, known)
+function checkNames(owner: string, options: object, known: readonly string[]): void {
+  const name = findUnknownName(options, known)
   if (name !== undefined) throw new ClientError('option-unknown', unknownNameMessage(owner, name, known))
 }
 
-function checked(name: string, value: number, min: number, max: number): number {
+function checkedNumber(name: string, value: number, min: number, max: number): number {
   if (typeof value === 'number' && value >= min && value <= max) return value
   throw new ClientError('option-invalid', `${name} must be a number from ${min} to ${max}, not ${String(value)}.`)
 }

@@ -1,39 +1,39 @@
 /** The bounds of one wait: a time, and the signal of the caller. (`std/async/timeout.ts` is for Node.js alone.) */
-import { answerLimit } from '../std/async/io-timeout.ts'
+import { ioTimeout } from '../std/async/io-timeout.ts'
 
-export class Limit {
+export class Deadline {
   readonly #controller = new AbortController()
   readonly ms: number
-  readonly #outer: AbortSignal | undefined
-  readonly #endLimit: (() => void) | undefined
-  #cut: ((reason: unknown) => void) | undefined
-  late = false
+  readonly #callerSignal: AbortSignal | undefined
+  readonly #cancelTimer: (() => void) | undefined
+  #rejectWait: ((reason: unknown) => void) | undefined
+  isExpired = false
   /** When it is late, the work goes on until `abort`. */
-  lingers: boolean
+  keepsRunning: boolean
   /** It was late before its time. */
-  lapsed = false
+  expiredEarly = false
 
-  /** `limitMs` may be infinite. With `lingers` the time ends only the wait, and the work goes on until `abort`. */
-  constructor(limitMs: number, outer: AbortSignal | undefined, lingers = false) {
+  /** `limitMs` may be infinite. With `keepsRunning` the time ends only the wait, and the work goes on until `abort`. */
+  constructor(limitMs: number, callerSignal: AbortSignal | undefined, keepsRunning = false) {
     this.ms = limitMs
-    this.lingers = lingers
-    this.#outer = outer
-    if (outer?.aborted === true) this.abort()
-    outer?.addEventListener('abort', this.abort)
+    this.keepsRunning = keepsRunning
+    this.#callerSignal = callerSignal
+    if (callerSignal?.aborted === true) this.abort()
+    callerSignal?.addEventListener('abort', this.abort)
     if (limitMs === Number.POSITIVE_INFINITY) return
-    this.#endLimit = answerLimit(limitMs, () => {
-      this.late = true
-      if (lingers) this.#cut?.(undefined)
+    this.#cancelTimer = ioTimeout(limitMs, () => {
+      this.isExpired = true
+      if (keepsRunning) this.#rejectWait?.(undefined)
       else this.abort()
     })
   }
 
   /** Ends the wait now, and not the work. */
-  lapse(): void {
-    this.late = true
-    this.lapsed = true
-    this.lingers = true
-    this.#cut?.(undefined)
+  expireEarly(): void {
+    this.isExpired = true
+    this.expiredEarly = true
+    this.keepsRunning = true
+    this.#rejectWait?.(undefined)
   }
 
   get signal(): AbortSignal {
@@ -41,21 +41,21 @@ export class Limit {
   }
 
   /** What `work` gives. Rejects when time is over or the signal aborts, also where code of the user does not heed it. */
-  on<T>(work: T | PromiseLike<T>): Promise<T> {
+  race<T>(work: T | PromiseLike<T>): Promise<T> {
     return new Promise((resolve, reject) => {
-      this.#cut = reject
+      this.#rejectWait = reject
       if (this.signal.aborted) reject(this.signal.reason)
       Promise.resolve(work).then(resolve, reject)
     })
   }
 
   readonly abort = (): void => {
-    this.#controller.abort(this.#outer?.reason)
-    this.#cut?.(this.signal.reason)
+    this.#controller.abort(this.#callerSignal?.reason)
+    this.#rejectWait?.(this.signal.reason)
   }
 
   end(): void {
-    this.#endLimit?.()
-    this.#outer?.removeEventListener('abort', this.abort)
+    this.#cancelTimer?.()
+    this.#callerSignal?.removeEventListener('abort', this.abort)
   }
 }

@@ -4,19 +4,19 @@ import { expect, test } from 'vitest'
 import { type Shop, type shop, startShop } from '../../test/http/fixture.ts'
 import { afterTest } from '../../test/support/apps.ts'
 import { sampled } from '../../test/support/sample.ts'
-import { atEveryStep, type Ending, type Scene } from '../../test/support/every-step.ts'
+import { injectAtEveryStep, type CallResult, type Scenario } from '../../test/support/every-step.ts'
 import { type Client, ClientError, createClient } from './index.ts'
 
 type ShopClient = Client<ReturnType<typeof shop>>
 
 const timeoutMs = 600
-const patient = { timeoutMs: 20_000 }
+const longTimeout = { timeoutMs: 20_000 }
 const mayHaveEffect = ['outcome-unknown', 'outcome-pending', 'wait-aborted']
 const stock = 10
 
 /** A client has no `close()`: its connections are those of the dispatcher. */
-function sceneOf({ url }: Shop, kind: 'command' | 'query', isSilent: boolean): Scene {
-  const direct: ShopClient = createClient({ urls: url, ...patient })
+function sceneOf({ url }: Shop, kind: 'command' | 'query', isSilent: boolean): Scenario {
+  const direct: ShopClient = createClient({ urls: url, ...longTimeout })
   const before = getGlobalDispatcher()
   afterTest(() => setGlobalDispatcher(before))
   let runs = 0
@@ -32,20 +32,20 @@ function sceneOf({ url }: Shop, kind: 'command' | 'query', isSilent: boolean): S
       const client: ShopClient = createClient({ urls: `http://127.0.0.1:${port}`, headers: async () => ({ 'x-page': 'a' }) })
       let isClosed = false
       // The first run has no fault, and must not fail on a busy machine.
-      const bounds = isSilent && runs > 1 ? { timeoutMs } : patient
+      const bounds = isSilent && runs > 1 ? { timeoutMs } : longTimeout
       const call = (signal: AbortSignal) =>
         kind === 'query'
           ? client.query.stock.left({ sku }, { ...bounds, signal })
           : client.stock.buy({ sku }, { ...bounds, id: sku, signal })
       return {
         call: async (signal) => isClosed || call(signal),
-        again: () => client.query.stock.left({ sku }, patient),
+        again: () => client.query.stock.left({ sku }, longTimeout),
         close() {
           isClosed = true
           setGlobalDispatcher(before)
           return agent.destroy()
         },
-        async check(ending: Ending) {
+        async check(ending: CallResult) {
           if (kind === 'query') return void (ending.status === 'fulfilled' && expect(ending.value).toBe(stock))
           if (ending.status === 'rejected' && !mayHaveEffect.includes((ending.reason as ClientError).code))
             expect(await direct.query.stock.left({ sku })).toBe(stock)
@@ -59,9 +59,9 @@ function sceneOf({ url }: Shop, kind: 'command' | 'query', isSilent: boolean): S
 }
 
 const cases = (['command', 'query'] as const).flatMap((kind) =>
-  (['abort', 'cut', 'silence'] as const).map((strike) => [kind, strike] as const),
+  (['abort', 'cut', 'silence'] as const).map((fault) => [kind, fault] as const),
 )
 
-test.each(sampled(cases, 3))('a %s bears %s at every step', async (kind, strike) => {
-  expect(await atEveryStep(strike, sceneOf(await startShop(), kind, strike === 'silence'))).toBeGreaterThan(0)
+test.each(sampled(cases, 3))('a %s bears %s at every step', async (kind, fault) => {
+  expect(await injectAtEveryStep(fault, sceneOf(await startShop(), kind, fault === 'silence'))).toBeGreaterThan(0)
 })

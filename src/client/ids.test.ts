@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, test, vi } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
-import { checkedId, idMaker } from './ids.ts'
+import { checkedId, createIdGenerator } from './ids.ts'
 
 const isRising = (ids: readonly string[]): boolean => ids.every((id, at) => at === 0 || (ids[at - 1] as string) < id)
 
@@ -11,8 +11,8 @@ test.each(['with', 'without'])('ids sort in the order of their making, wherever 
   const times = fc.array(fc.oneof(fc.integer({ min: -2, max: 40 }), fc.integer({ min: 0, max: 2 ** 44 })))
   fc.assert(
     fc.property(times, (clock) => {
-      const shown = [...clock]
-      const next = idMaker(() => shown.shift() as number)
+      const readings = [...clock]
+      const next = createIdGenerator(() => readings.shift() as number)
       const ids = clock.map(() => checkedId(next()))
       return isRising(ids) && ids.every((id) => /^[0-9a-v]{36}$/.test(id))
     }),
@@ -20,14 +20,14 @@ test.each(['with', 'without'])('ids sort in the order of their making, wherever 
 })
 
 test('ids go on rising while the clock stands, however many are made', () => {
-  const next = idMaker(() => 1_000)
+  const next = createIdGenerator(() => 1_000)
   expect(isRising(Array.from({ length: 70_000 }, next))).toBe(true)
 })
 
 test('ids of different programs sort by their time, which an id tells', async () => {
   // A copy of its own: ids never go back, and another file of this process may have made some under a fake clock.
   const { newId } = (await import(`./ids.ts${'?own'}`)) as typeof import('./ids.ts')
-  expect(isRising([31, 32, 1_024, 2 ** 40].map((ms) => idMaker(() => ms)()))).toBe(true)
+  expect(isRising([31, 32, 1_024, 2 ** 40].map((ms) => createIdGenerator(() => ms)()))).toBe(true)
   const before = Date.now()
   const madeAt = Number.parseInt(newId().slice(0, 9), 32)
   expect(madeAt).toBeGreaterThanOrEqual(before)
@@ -35,7 +35,7 @@ test('ids of different programs sort by their time, which an id tells', async ()
 })
 
 test('each id has 120 random bits of its own, also within a millisecond', () => {
-  const next = idMaker(() => 1_000)
+  const next = createIdGenerator(() => 1_000)
   const tails = Array.from({ length: 2_000 }, () => next().slice(12))
   expect(new Set(tails).size).toBe(tails.length)
   for (let place = 0; place < 24; place++) expect(new Set(tails.map((tail) => tail[place])).size).toBe(32)

@@ -22,7 +22,7 @@ const idsPerMsMax = 2 ** 15
 const wordsPerId = 4
 
 /** Makes ids by this clock. While the clock stands or is behind, they go on from the last one. */
-export function idMaker(now: () => number): () => string {
+export function createIdGenerator(now: () => number): () => string {
   const nextWord = randomWords()
   let [lastMs, time, count] = [-1, '', 0]
   return () => {
@@ -37,7 +37,7 @@ export function idMaker(now: () => number): () => string {
   }
 }
 
-export const newId = idMaker(() => Date.now())
+export const newId = createIdGenerator(() => Date.now())
 
 /** 32 random bits at each call. (`randomUUID` is missing on pages that came without TLS.) */
 function randomWords(): () => number {

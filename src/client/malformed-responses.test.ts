@@ -13,12 +13,12 @@ import {
 } from 'undici'
 import { describe, expect, test } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
-import { nowhere } from '../../test/support/nowhere.ts'
+import { refusingAddress } from '../../test/support/nowhere.ts'
 import { freezeFor, useSteppedClock } from '../../test/support/stepped-clock.ts'
 import { deferred } from '../std/async/deferred.ts'
 import { sendCommand, sendQuery } from './call.ts'
 import { ClientError, type ClientOptions, createClient, type Fetch } from './index.ts'
-import { Requests } from './retry-loop.ts'
+import { RetryLoop } from './retry-loop.ts'
 
 type Handler = (request: IncomingMessage, response: ServerResponse, number: number) => void
 
@@ -42,8 +42,8 @@ function serve(handler: Handler, port?: number): Promise<string> {
 }
 
 /** A server that writes these bytes to whoever connects and sends something. */
-function serveRaw(answer: (socket: Socket) => void): Promise<string> {
-  return listen(createRawServer((socket) => socket.once('data', () => answer(socket))))
+function serveRaw(respond: (socket: Socket) => void): Promise<string> {
+  return listen(createRawServer((socket) => socket.once('data', () => respond(socket))))
 }
 
 const committed: Handler = ({ headers }, response) => {
@@ -55,7 +55,7 @@ function refuse(status: number, problem: object, headers: Record<string, string>
   return (_request, response) => response.writeHead(status, headers).end(JSON.stringify({ status, ...problem }))
 }
 
-const unused = `http://${nowhere}`
+const unused = `http://${refusingAddress}`
 
 /** The fetch of Node.js, with connections that are made in this way. */
 function through(connect: buildConnector.BuildOptions): Fetch {
@@ -69,7 +69,7 @@ function send(urls: string | string[], options: Partial<ClientOptions> = {}): Pr
 
 async function errorOf(call: Promise<unknown>): Promise<ClientError> {
   const error = await call.then(
-    (answer) => new Error(`it was answered: ${JSON.stringify(answer)}`),
+    (result) => new Error(`it was answered: ${JSON.stringify(result)}`),
     (thrown: unknown) => thrown,
   )
   if (error instanceof ClientError) return error
@@ -158,26 +158,26 @@ describe('a call that cannot be helped says whether something was written', () =
 
 test('an answer that came while the process stood still is heard', async () => {
   useSteppedClock()
-  let asked = 0
+  let requestCount = 0
   const url = await serve(({ headers }, response) => {
-    asked += 1
+    requestCount += 1
     const outcome = { id: headers['idempotency-key'], command: 'do.it', status: 'committed', position: 1, result: null }
     response.end(JSON.stringify(outcome), () => freezeFor(600))
   })
   expect(await send(url, { timeoutMs: 400 })).toMatchObject({ status: 'committed' })
-  expect(asked).toBe(1)
+  expect(requestCount).toBe(1)
 })
 
 test('a slow request that tries a node after a failure holds no other call up', async () => {
-  const tried = deferred<ServerResponse>()
+  const probeResponse = deferred<ServerResponse>()
   const url = await serve((request, response, number) => {
     if (number === 0) request.socket.destroy()
-    else if (request.url === '/queries/report') tried.resolve(response)
+    else if (request.url === '/queries/report') probeResponse.resolve(response)
     else response.end('1')
   })
   const client = createClient({ urls: url, timeoutMs: 10_000 })
   const report = client.query.report({}, { timeoutMs: 60_000 })
-  const held = await tried.promise
+  const held = await probeResponse.promise
   expect(await Promise.all([client.query.quick({}), client.query.quick({})])).toEqual([1, 1])
   held.end('2')
   expect(await report).toBe(2)
@@ -215,7 +215,7 @@ describe('a query that takes more than half of its time', () => {
       second(request, response, number)
       setTimeout(() => first?.end('42'), 20)
     })
-    const requests = new Requests({ urls: [url], fetch, retryShare: 1 })
+    const requests = new RetryLoop({ urls: [url], fetch, retryShare: 1 })
     const send = requests.send.bind(requests)
     // The first try is late soon, and the call has time for a busy machine.
     requests.send = (request, effort) => send({ ...request, replyMsMax: 200 }, effort)
@@ -225,9 +225,9 @@ describe('a query that takes more than half of its time', () => {
   test('leaves no request behind when a later try is answered', async () => {
     const signals: (AbortSignal | null)[] = []
     const fetch: Fetch = (_url, { signal }) => (signals.push(signal) === 1 ? new Promise(() => {}) : Promise.resolve(new Response('42')))
-    const requests = new Requests({ urls: [unused], fetch, retryShare: 1 })
-    const request = { method: 'GET', path: '/', headers: {}, body: null, read: () => 42, replyMsMax: 5, lingers: true } as const
-    expect(await requests.send(request, { timeoutMs: 60_000 })).toMatchObject({ answer: 42 })
+    const requests = new RetryLoop({ urls: [unused], fetch, retryShare: 1 })
+    const request = { method: 'GET', path: '/', headers: {}, body: null, read: () => 42, replyMsMax: 5, keepsRunning: true } as const
+    expect(await requests.send(request, { timeoutMs: 60_000 })).toMatchObject({ result: 42 })
     expect(signals[0]?.aborted).toBe(true)
   })
 })
@@ -235,7 +235,7 @@ describe('a query that takes more than half of its time', () => {
 test('a call that was never sent does not take over the doubt of another one', async () => {
   const fetch: Fetch = async () => new Response('{"code":"outcome-unknown"}', { status: 503 })
   // The clock stands still, so the node rests for both calls.
-  const requests = new Requests({ urls: [unused], fetch, retryShare: 1, clock: { now: () => 0, random: () => 0 } })
+  const requests = new RetryLoop({ urls: [unused], fetch, retryShare: 1, clock: { now: () => 0, random: () => 0 } })
   const call = { name: 'do.it', headers: {}, timeoutMs: 0 }
   const request = { method: 'POST', path: '/', headers: {}, body: null, read: () => undefined, replyMsMax: 60_000 } as const
   expect(await requests.send(request, call)).toMatchObject({ inDoubt: true, reply: { status: 503 } })
@@ -310,8 +310,8 @@ describe('a wrong address is named soon', () => {
   })
 
   test('when there is no such host', async () => {
-    const lookup: LookupFunction = (host, _options, answer) =>
-      answer(Object.assign(new Error(`getaddrinfo ENOTFOUND ${host}`), { code: 'ENOTFOUND' }), '')
+    const lookup: LookupFunction = (host, _options, callback) =>
+      callback(Object.assign(new Error(`getaddrinfo ENOTFOUND ${host}`), { code: 'ENOTFOUND' }), '')
     const error = await errorOf(send('http://no-such-host.invalid', { fetch: through({ lookup }), timeoutMs: 60_000 }))
     expect(error.code).toBe('node-unreachable')
     expect(error.message).toContain('no-such-host.invalid')

@@ -6,16 +6,16 @@
 export class MovingAverage {
   readonly #windowMs: number
   #value: number | null = null
-  #at = 0
+  #observedAt = 0
 
   constructor(windowMs: number) {
     this.#windowMs = windowMs
   }
 
   observe(value: number, now: number): void {
-    const old = Math.exp((this.#at - now) / this.#windowMs)
-    this.#value = this.#value === null ? value : this.#value * old + value * (1 - old)
-    this.#at = now
+    const oldWeight = Math.exp((this.#observedAt - now) / this.#windowMs)
+    this.#value = this.#value === null ? value : this.#value * oldWeight + value * (1 - oldWeight)
+    this.#observedAt = now
   }
 
   /** The average at the last observation, without the fall since then. Null until something was seen. */
@@ -25,6 +25,6 @@ export class MovingAverage {
 
   /** Null until something was seen. */
   value(now: number): number | null {
-    return this.#value === null ? null : this.#value * Math.exp((this.#at - now) / this.#windowMs)
+    return this.#value === null ? null : this.#value * Math.exp((this.#observedAt - now) / this.#windowMs)
   }
 }

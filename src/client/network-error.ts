@@ -4,25 +4,25 @@ import { errorMessage, fieldOf, textFieldOf } from '../std/errors/thrown.ts'
 /** Causes that are followed: a `fetch` of the user may throw a ring of them. */
 const causesMax = 8
 
-function rootOf(error: unknown): unknown {
+function rootCauseOf(error: unknown): unknown {
   let root = error
   for (let causes = 0; causes < causesMax; causes++) root = fieldOf(root, 'cause') ?? root
   return root
 }
 
 /** What decides about another try. Not inner errors: one that was never sent says nothing about the rest. */
-function signOf(error: unknown): string {
-  const root = rootOf(error)
+function errorCodeOf(error: unknown): string {
+  const root = rootCauseOf(error)
   return typeof root === 'string' ? root : textFieldOf(root, 'code') || textFieldOf(root, 'message')
 }
 
 /** The code of the system, or else what the error says. */
 export function reasonOf(error: unknown): string {
-  const sign = signOf(error)
-  return explained.get(sign) ?? errorMessage(sign || rootOf(error))
+  const code = errorCodeOf(error)
+  return explanations.get(code) ?? errorMessage(code || rootCauseOf(error))
 }
 
-const explained: ReadonlyMap<string, string> = new Map([
+const explanations: ReadonlyMap<string, string> = new Map([
   ['ECONNREFUSED', 'the connection was refused (ECONNREFUSED)'],
   ['ENOTFOUND', 'there is no such host (ENOTFOUND)'],
   ['CERT_HAS_EXPIRED', 'its certificate has expired (CERT_HAS_EXPIRED)'],
@@ -32,22 +32,23 @@ const explained: ReadonlyMap<string, string> = new Map([
 ])
 
 /** Another try will find the same: there is no such host, nobody can trust it, no browser asks that port, or it redirects in a ring. */
-const lasting = /ENOTFOUND|bad port|CERT|UNABLE_TO_VERIFY|WRONG_VERSION_NUMBER|redirect count exceeded|maximum redirect|TooManyRedirects/
+const permanentPattern =
+  /ENOTFOUND|bad port|CERT|UNABLE_TO_VERIFY|WRONG_VERSION_NUMBER|redirect count exceeded|maximum redirect|TooManyRedirects/
 /** No connection was made, so no request was sent. */
-const unconnected = /ECONNREFUSED|EAI_AGAIN|CONNECT_TIMEOUT|ConnectionRefused|\(Connect\)/
+const notConnectedPattern = /ECONNREFUSED|EAI_AGAIN|CONNECT_TIMEOUT|ConnectionRefused|\(Connect\)/
 
-export function isLasting(error: unknown): boolean {
-  return lasting.test(signOf(error))
+export function isPermanent(error: unknown): boolean {
+  return permanentPattern.test(errorCodeOf(error))
 }
 
 export function wasNeverSent(error: unknown): boolean {
-  return isLasting(error) || unconnected.test(signOf(error))
+  return isPermanent(error) || notConnectedPattern.test(errorCodeOf(error))
 }
 
 /** The head of a reply that a dispatcher has made an error of, as the RetryAgent of undici does with 429 and 5xx. Status 0 for other errors. */
-export function withheldIn(error: unknown): { readonly status: number; readonly field: (name: string) => string | null } {
-  const root = rootOf(error)
+export function responseHeadIn(error: unknown): { readonly status: number; readonly field: (name: string) => string | null } {
+  const root = rootCauseOf(error)
   const status = fieldOf(root, 'statusCode')
-  if (!signOf(error).startsWith('UND_ERR_') || typeof status !== 'number' || status < 400) return { status: 0, field: () => null }
+  if (!errorCodeOf(error).startsWith('UND_ERR_') || typeof status !== 'number' || status < 400) return { status: 0, field: () => null }
   return { status, field: (name) => textFieldOf(fieldOf(root, 'headers'), name) || null }
 }

@@ -14,20 +14,20 @@
  * than a served request, both in the node's latency and in its waiting requests.
  *
  * While every node rests, requests wait here, and one at a time finds out whether
- * a node is back. A request may be slow by itself, so after `trialAloneMs` without an
+ * a node is back. A request may be slow by itself, so after `exclusiveProbeMs` without an
  * answer the next one tries, too.
  */
 import { backoffMs } from '../std/async/backoff.ts'
 import type { Reply } from './single-request.ts'
 import { MovingAverage } from './moving-average.ts'
-import { isLasting } from './network-error.ts'
+import { isPermanent } from './network-error.ts'
 
 const latencyWindowMs = 10_000
-const restMsMin = 20
-const restMsMax = 2_000
-const trialAloneMs = 250
+const cooldownMsMin = 20
+const cooldownMsMax = 2_000
+const exclusiveProbeMs = 250
 /** A refusal counts as this many times the average latency of the served requests. */
-const refusalTimes = 2
+const refusalLatencyFactor = 2
 /** How long a refusal counts as waiting until the first request has been served, in milliseconds. */
 const refusalMsDefault = 1_000
 
@@ -43,8 +43,8 @@ export class Node {
   /** Failures since the last answer. */
   failures = 0
   /** When it gets its next trial. */
-  restUntil = 0
-  onTrial = false
+  cooldownUntil = 0
+  isProbing = false
 
   constructor(url: string) {
     this.url = url
@@ -58,124 +58,125 @@ export interface Clock {
   readonly random: () => number
 }
 
-export class Nodes {
+export class NodeSelector {
   readonly #clock: Clock
   readonly #all: readonly Node[]
-  #inUse: Node[]
+  #available: Node[]
   /** Why the node that failed last did. */
   lastFailure: Reply | null = null
-  readonly #waiting = new Set<() => void>()
+  readonly #waiters = new Set<() => void>()
   /** The latency of the served requests of all nodes. */
-  readonly #served = new MovingAverage(latencyWindowMs)
+  readonly #servedLatency = new MovingAverage(latencyWindowMs)
 
   constructor(urls: readonly string[], clock: Clock) {
     this.#clock = clock
     this.#all = urls.map((url) => new Node(url))
-    this.#inUse = [...this.#all]
+    this.#available = [...this.#all]
   }
 
   /** Whether a request has another choice than a node on trial. */
-  get anyInUse(): boolean {
-    return this.#inUse.length > 0
+  get hasAvailable(): boolean {
+    return this.#available.length > 0
   }
 
-  /** A node for one request, which must come to `answered`, `refused`, `failed` or `left`. Null when there was none until `endAt`, or none will be. It is none of the `shunned`, which are not all. */
-  async take(endAt: number, signal: AbortSignal | undefined, shunned: readonly Node[] = none): Promise<Node | null> {
+  /** A node for one request, which must come to `recordSuccess`, `recordRefusal`, `recordFailure` or `recordAbandoned`. Null when there was none until `endAt`, or none will be. It is none of the `excluded`, which are not all. */
+  async acquire(endAt: number, signal: AbortSignal | undefined, excluded: readonly Node[] = none): Promise<Node | null> {
     for (let now = this.#clock.now(); ; ) {
-      const node = this.#choose(now, shunned)
+      const node = this.#choose(now, excluded)
       if (node !== null) {
         node.inFlight += 1
         return node
       }
-      const all = without(this.#all, shunned)
-      if (now >= endAt || signal?.aborted === true || all.every(({ failure }) => isLasting(failure?.error))) return null
-      await this.#change(Math.min(...all.map(({ restUntil }) => restUntil), endAt) - now, signal)
+      const all = without(this.#all, excluded)
+      if (now >= endAt || signal?.aborted === true || all.every(({ failure }) => isPermanent(failure?.error))) return null
+      await this.#waitForChange(Math.min(...all.map(({ cooldownUntil }) => cooldownUntil), endAt) - now, signal)
       now = this.#clock.now()
       // A request that nobody waits for would only leave its command in doubt.
       if (now >= endAt || signal?.aborted) return null
     }
   }
 
-  answered(node: Node, latencyMs: number): void {
+  recordSuccess(node: Node, latencyMs: number): void {
     const now = this.#clock.now()
     node.latency.observe(latencyMs, now)
-    this.#served.observe(latencyMs, now)
-    this.#responded(node)
+    this.#servedLatency.observe(latencyMs, now)
+    this.#recordResponse(node)
   }
 
   /** The node has responded after `ms`, but has not served the request. It stays in use, because the request may be at fault. */
-  refused(node: Node, ms: number): void {
+  recordRefusal(node: Node, ms: number): void {
     const now = this.#clock.now()
-    if (this.#served.last !== null) node.latency.observe(Math.max(ms, this.#refusalMs), now)
+    if (this.#servedLatency.last !== null) node.latency.observe(Math.max(ms, this.#refusalMs), now)
     node.refusals = this.#refusalsOf(node, now) + 1
     node.refusedAt = now
-    this.#responded(node)
+    this.#recordResponse(node)
   }
 
-  #responded(node: Node): void {
+  #recordResponse(node: Node): void {
     node.inFlight -= 1
-    node.onTrial = false
+    node.isProbing = false
     node.failures = 0
     if (node.failure === null) return
     node.failure = null
-    this.#inUse.push(node)
+    this.#available.push(node)
     this.#wake()
   }
 
-  failed(node: Node, reply: Reply): void {
+  recordFailure(node: Node, reply: Reply): void {
     node.inFlight -= 1
     // Of many requests that fail together, one counts.
-    if (node.failure !== null && !node.onTrial) return
+    if (node.failure !== null && !node.isProbing) return
     node.failure = reply
     this.lastFailure = reply
-    node.onTrial = false
-    node.restUntil = this.#clock.now() + backoffMs(node.failures, restMsMin, restMsMax, this.#clock.random)
+    node.isProbing = false
+    node.cooldownUntil = this.#clock.now() + backoffMs(node.failures, cooldownMsMin, cooldownMsMax, this.#clock.random)
     node.failures += 1
-    this.#inUse = this.#inUse.filter((each) => each !== node)
+    this.#available = this.#available.filter((each) => each !== node)
     this.#wake()
   }
 
   /** The request was given up after `ms` without a reply, which proves nothing but that the node is no faster. */
-  left(node: Node, ms: number): void {
+  recordAbandoned(node: Node, ms: number): void {
     node.inFlight -= 1
     if (ms > (node.latency.value(this.#clock.now()) ?? 0)) node.latency.observe(ms, this.#clock.now())
-    if (!node.onTrial) return
-    node.onTrial = false
-    node.restUntil = 0
+    if (!node.isProbing) return
+    node.isProbing = false
+    node.cooldownUntil = 0
     this.#wake()
   }
 
-  #choose(now: number, shunned: readonly Node[]): Node | null {
-    const inUse = without(this.#inUse, shunned)
-    const hasChoice = inUse.length > 0
+  #choose(now: number, excluded: readonly Node[]): Node | null {
+    const available = without(this.#available, excluded)
+    const hasChoice = available.length > 0
     // A request that has waited for a silent node tries no other that may be one.
-    if (this.#inUse.length < this.#all.length && (shunned.length === 0 || !hasChoice)) {
-      const isDue = ({ failure, onTrial, restUntil }: Node): boolean => failure !== null && restUntil <= now && !(onTrial && hasChoice)
-      const due = without(this.#all, shunned).find(isDue)
+    if (this.#available.length < this.#all.length && (excluded.length === 0 || !hasChoice)) {
+      const isDue = ({ failure, isProbing, cooldownUntil }: Node): boolean =>
+        failure !== null && cooldownUntil <= now && !(isProbing && hasChoice)
+      const due = without(this.#all, excluded).find(isDue)
       if (due !== undefined) {
-        due.onTrial = true
-        due.restUntil = now + trialAloneMs
+        due.isProbing = true
+        due.cooldownUntil = now + exclusiveProbeMs
         return due
       }
     }
-    const count = inUse.length
-    if (count < 2) return inUse[0] ?? null
+    const count = available.length
+    if (count < 2) return available[0] ?? null
     const first = Math.floor(this.#clock.random() * count)
     const second = (first + 1 + Math.floor(this.#clock.random() * (count - 1))) % count
-    return this.#lessLoaded(inUse[first] as Node, inUse[second] as Node, now)
+    return this.#lessLoaded(available[first] as Node, available[second] as Node, now)
   }
 
   #lessLoaded(one: Node, other: Node, now: number): Node {
-    const [ofOne, ofOther] = [one.latency.value(now), other.latency.value(now)]
+    const [oneLatency, otherLatency] = [one.latency.value(now), other.latency.value(now)]
     // A node that nobody has seen yet is as fast as the other.
-    const ratio = ofOne === null || ofOther === null ? 1 : ofOne / ofOther
+    const ratio = oneLatency === null || otherLatency === null ? 1 : oneLatency / otherLatency
     return (one.inFlight + this.#refusalsOf(one, now) + 1) * ratio <= other.inFlight + this.#refusalsOf(other, now) + 1 ? one : other
   }
 
   get #refusalMs(): number {
-    const { last } = this.#served
+    const { last } = this.#servedLatency
     // A coarse clock can measure a latency of 0.
-    return last === null ? refusalMsDefault : Math.max(1, refusalTimes * last)
+    return last === null ? refusalMsDefault : Math.max(1, refusalLatencyFactor * last)
   }
 
   /** With exponential decay, each refusal counts for `#refusalMs` on average, and needs no timer. */
@@ -184,27 +185,27 @@ export class Nodes {
   }
 
   /** Resolves when a node has failed or is back, after `ms`, or when the signal aborts. */
-  #change(ms: number, signal: AbortSignal | undefined): Promise<void> {
+  #waitForChange(ms: number, signal: AbortSignal | undefined): Promise<void> {
     return new Promise((resolve) => {
       const done = (): void => {
         clearTimeout(timer)
         signal?.removeEventListener('abort', done)
-        this.#waiting.delete(done)
+        this.#waiters.delete(done)
         resolve()
       }
       const timer = setTimeout(done, Math.max(0, ms))
       signal?.addEventListener('abort', done)
-      this.#waiting.add(done)
+      this.#waiters.add(done)
     })
   }
 
   #wake(): void {
-    for (const done of [...this.#waiting]) done()
+    for (const done of [...this.#waiters]) done()
   }
 }
 
 const none: readonly Node[] = []
 
-function without(nodes: readonly Node[], shunned: readonly Node[]): readonly Node[] {
-  return shunned.length === 0 ? nodes : nodes.filter((node) => !shunned.includes(node))
+function without(nodes: readonly Node[], excluded: readonly Node[]): readonly Node[] {
+  return excluded.length === 0 ? nodes : nodes.filter((node) => !excluded.includes(node))
 }

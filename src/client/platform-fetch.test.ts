@@ -6,47 +6,49 @@ import { brotliCompressSync, gzipSync } from 'node:zlib'
 import { Agent, getGlobalDispatcher, setGlobalDispatcher } from 'undici'
 import { expect, test, vi } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
-import { nowhere } from '../../test/support/nowhere.ts'
+import { refusingAddress } from '../../test/support/nowhere.ts'
 import { useSteppedClock } from '../../test/support/stepped-clock.ts'
 import { createClient } from './client.ts'
-import { exchange, type Reply } from './single-request.ts'
-import { Limit } from './deadline.ts'
+import { sendRequest, type Reply } from './single-request.ts'
+import { Deadline } from './deadline.ts'
 import { platformFetch } from './platform-fetch.ts'
 
-interface Heard {
+interface ReceivedRequest {
   readonly url: string | undefined
   readonly headers: IncomingHttpHeaders
 }
 
-async function serve(answer: RequestListener = (_request, response) => response.end('{}')): Promise<{ url: string; heard: Heard[] }> {
-  const heard: Heard[] = []
+async function serve(
+  respond: RequestListener = (_request, response) => response.end('{}'),
+): Promise<{ url: string; received: ReceivedRequest[] }> {
+  const received: ReceivedRequest[] = []
   const server = createServer((request, response) => {
-    heard.push({ url: request.url, headers: request.headers })
-    request.resume().on('end', () => answer(request, response))
+    received.push({ url: request.url, headers: request.headers })
+    request.resume().on('end', () => respond(request, response))
   })
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   afterTest(() => server.close().closeAllConnections())
-  return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, heard }
+  return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, received }
 }
 
-const ask = (url: string, headers: Record<string, string> = {}, fetch = platformFetch(), limitMs = 60_000): Promise<Reply> =>
-  exchange(
+const post = (url: string, headers: Record<string, string> = {}, fetch = platformFetch(), limitMs = 60_000): Promise<Reply> =>
+  sendRequest(
     fetch,
     url,
     { method: 'POST', path: '/commands/a', headers, body: '"ä"' },
-    limitMs === Number.POSITIVE_INFINITY ? null : new Limit(limitMs, undefined),
+    limitMs === Number.POSITIVE_INFINITY ? null : new Deadline(limitMs, undefined),
   )
 
 /** Only `fetch` sends this field. */
-const wasFetched = ({ headers }: Heard): boolean => 'sec-fetch-mode' in headers
+const wasFetched = ({ headers }: ReceivedRequest): boolean => 'sec-fetch-mode' in headers
 
 test('a plain request passes fetch by, with the address and the fields that fetch would send', async () => {
-  const { url, heard } = await serve()
+  const { url, received } = await serve()
   const headers = { Authorization: 'Bearer a  b', 'User-Agent': 'shop' }
-  expect(await ask(`${url}/lädchen/./a b`, headers)).toMatchObject({ status: 200, text: '{}' })
-  await ask(`${url}/lädchen/./a b`, headers, fetch)
-  const [short, long] = heard as [Heard, Heard]
-  expect(heard.map(wasFetched)).toEqual([false, true])
+  expect(await post(`${url}/lädchen/./a b`, headers)).toMatchObject({ status: 200, text: '{}' })
+  await post(`${url}/lädchen/./a b`, headers, fetch)
+  const [short, long] = received as [ReceivedRequest, ReceivedRequest]
+  expect(received.map(wasFetched)).toEqual([false, true])
   expect(short.headers['accept-encoding']).toBe('identity')
   expect(long).toMatchObject({ ...short, headers: { ...short.headers, 'accept-encoding': expect.any(String) } })
 })
@@ -60,37 +62,37 @@ test.each([
   [{ Host: 'other' }],
   [{ 'accept-encoding': 'br' }],
 ])('%j is left to fetch', async (headers) => {
-  const { url, heard } = await serve()
-  expect(await ask(url, headers)).toMatchObject({ status: 200 })
-  expect(heard.map(wasFetched)).toEqual([true])
+  const { url, received } = await serve()
+  expect(await post(url, headers)).toMatchObject({ status: 200 })
+  expect(received.map(wasFetched)).toEqual([true])
 })
 
 test('a redirect is followed, and its server is asked by fetch from then on', async () => {
   const target = await serve()
-  const { url, heard } = await serve((_request, response) => response.writeHead(308, { location: `${target.url}/there` }).end())
+  const { url, received } = await serve((_request, response) => response.writeHead(308, { location: `${target.url}/there` }).end())
   const short = platformFetch()
-  for (const _ of [1, 2]) expect(await ask(url, {}, short)).toMatchObject({ status: 200, text: '{}' })
-  expect(heard.map(wasFetched)).toEqual([false, true, true])
-  expect(target.heard).toHaveLength(2)
+  for (const _ of [1, 2]) expect(await post(url, {}, short)).toMatchObject({ status: 200, text: '{}' })
+  expect(received.map(wasFetched)).toEqual([false, true, true])
+  expect(target.received).toHaveLength(2)
 })
 
 test('a reply is read whole: after early hints, in pieces that cut a character, with a byte order mark, and with the Blob of a test environment', async () => {
   const text = `"${'ä'.repeat(200_000)}"`
   vi.stubGlobal('Blob', class {})
   afterTest(() => vi.unstubAllGlobals())
-  const answers: RequestListener[] = [
+  const responders: RequestListener[] = [
     (_request, response) => response.writeEarlyHints({ link: '</a>; rel=preload' }, () => response.end(text)),
     (_request, response) => response.end(`\ufeff${text}`),
   ]
-  for (const answer of answers) expect(await ask((await serve(answer)).url)).toMatchObject({ status: 200, text })
+  for (const respond of responders) expect(await post((await serve(respond)).url)).toMatchObject({ status: 200, text })
 })
 
 test('a query asks for compression, and a server that compresses is understood, asked or not', async () => {
   const zipping = await serve((_request, response) => response.writeHead(200, { 'Content-Encoding': 'gzip' }).end(gzipSync('7')))
   const client = createClient({ urls: zipping.url })
   for (const _ of [1, 2]) expect(await client.query.a({})).toBe(7)
-  expect(zipping.heard.map(wasFetched)).toEqual([false, true, true])
-  expect(zipping.heard[0]?.headers['accept-encoding']).toBe('gzip')
+  expect(zipping.received.map(wasFetched)).toEqual([false, true, true])
+  expect(zipping.received[0]?.headers['accept-encoding']).toBe('gzip')
 
   const outcome = brotliCompressSync('{"id":"a","status":"committed"}')
   const { url } = await serve((_request, response) => response.writeHead(200, { 'content-encoding': 'br' }).end(outcome))
@@ -105,7 +107,7 @@ test('the client loads where there is no TextDecoder', async () => {
 
 test('of several global dispatchers it takes that of fetch, and gives it the names of fields as they were spelt', async () => {
   await fetch((await serve()).url)
-  const asked: [number, unknown][] = []
+  const dispatched: [number, unknown][] = []
   for (const version of [1, 2]) {
     const key = Symbol.for(`undici.globalDispatcher.${version}`)
     const before: unknown = Reflect.get(globalThis, key)
@@ -113,40 +115,40 @@ test('of several global dispatchers it takes that of fetch, and gives it the nam
     const dispatch = ({ headers }: { headers: Record<string, string> }, handler: object): never => {
       // An interceptor may copy the handler.
       if (!Object.keys(handler).some((name) => /^on(?:Response)?Data$/.test(name))) throw new Error('no handler')
-      asked.push([version, headers['Authorization']])
+      dispatched.push([version, headers['Authorization']])
       throw new Error('asked')
     }
     Reflect.set(globalThis, key, { dispatch })
   }
-  for (const way of [fetch, platformFetch()]) await ask(`http://${nowhere}`, { Authorization: 'ann' }, way)
-  expect(asked).toEqual([[expect.any(Number), 'ann'], asked[0]])
+  for (const implementation of [fetch, platformFetch()]) await post(`http://${refusingAddress}`, { Authorization: 'ann' }, implementation)
+  expect(dispatched).toEqual([[expect.any(Number), 'ann'], dispatched[0]])
 })
 
 test('a request that is late is broken off, and an error is that of fetch', async () => {
   useSteppedClock()
   let closed = false
   const { url } = await serve((request) => request.socket.on('close', () => (closed = true)))
-  expect(await ask(url, {}, platformFetch(), 500)).toMatchObject({ status: 0, late: true })
+  expect(await post(url, {}, platformFetch(), 500)).toMatchObject({ status: 0, timedOut: true })
   await expect.poll(() => closed).toBe(true)
-  const { error } = await ask(`http://${nowhere}`)
+  const { error } = await post(`http://${refusingAddress}`)
   expect(error).toMatchObject({ name: 'TypeError', message: 'fetch failed', cause: { code: 'ECONNREFUSED' } })
 })
 
 test('what is set up for fetch holds: another one in its place, a global dispatcher, and tracing', async () => {
-  const { url, heard } = await serve()
+  const { url, received } = await serve()
   const short = platformFetch()
   const source = String(fetch)
   const spy = Object.assign(vi.spyOn(globalThis, 'fetch'), { toString: () => source })
-  await ask(url, {}, short).finally(() => spy.mockRestore())
+  await post(url, {}, short).finally(() => spy.mockRestore())
 
   const before = getGlobalDispatcher()
   afterTest(() => setGlobalDispatcher(before))
   setGlobalDispatcher(new Agent().compose((next) => (request, handler) => next({ ...request, path: '/by-the-dispatcher' }, handler)))
   const traced = vi.fn()
   subscribe('undici:request:create', traced)
-  await ask(url, {}, short).finally(() => unsubscribe('undici:request:create', traced))
+  await post(url, {}, short).finally(() => unsubscribe('undici:request:create', traced))
 
-  expect(heard.map((each) => [wasFetched(each), each.url])).toEqual([
+  expect(received.map((each) => [wasFetched(each), each.url])).toEqual([
     [true, '/commands/a'],
     [false, '/by-the-dispatcher'],
   ])

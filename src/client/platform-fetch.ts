@@ -24,17 +24,17 @@ const dispatcherKeys: Readonly<Record<number, symbol>> = {
 
 const plainValue = /^[\x21-\x7e]+(?: +[\x21-\x7e]+)*$/
 /** What `fetch` sets by itself, drops or refuses. */
-const ofFetch = /^(?:accept-encoding|connection|content-length|expect|host|keep-alive|range|transfer-encoding|upgrade|sec-.*)$/
+const fetchManagedHeaders = /^(?:accept-encoding|connection|content-length|expect|host|keep-alive|range|transfer-encoding|upgrade|sec-.*)$/
 
 export function platformFetch(): Fetch {
   /** Servers that have redirected or compressed. */
-  const leftToFetch = new Set<string>()
+  const fetchOnlyOrigins = new Set<string>()
   return async (url, init) => {
     const dispatcher = dispatcherOfFetch()
-    const headers = dispatcher === undefined ? null : plainFields(init)
+    const headers = dispatcher === undefined ? null : plainHeaders(init)
     if (dispatcher === undefined || headers === null) return globalThis.fetch(url, init)
     const { origin, pathname, search } = new URL(url)
-    if (leftToFetch.has(origin)) return globalThis.fetch(url, init)
+    if (fetchOnlyOrigins.has(origin)) return globalThis.fetch(url, init)
     const request = { origin, path: pathname + search, method: init.method, headers, body: init.body }
     const reply = await dispatch(dispatcher, request, init.signal, replyBytesMax).catch((cause: unknown) => {
       // As `fetch` rejects.
@@ -42,31 +42,31 @@ export function platformFetch(): Fetch {
     })
     const redirects = reply.status >= 300 && reply.status <= 308
     if (!redirects && reply.headers.get('content-encoding') === null) return reply
-    leftToFetch.add(origin)
+    fetchOnlyOrigins.add(origin)
     // A command that was answered has had its effect. Its next try is the caller's, who then knows that.
     return redirects || init.method === 'GET' ? globalThis.fetch(url, init) : reply
   }
 }
 
-let seen: { readonly fetch: unknown; readonly key: symbol | undefined } | undefined
+let cached: { readonly fetch: unknown; readonly key: symbol | undefined } | undefined
 
 /** Undefined unless `fetch` is Node's own, which names where it is made. It has a dispatcher from its first call on. */
 function dispatcherOfFetch(): Dispatcher | undefined {
   const { fetch } = globalThis
-  if (seen === undefined || seen.fetch !== fetch) {
-    const isOfNode = typeof fetch === 'function' && Function.prototype.toString.call(fetch).includes('internal/deps/undici/undici')
+  if (cached === undefined || cached.fetch !== fetch) {
+    const isNodeFetch = typeof fetch === 'function' && Function.prototype.toString.call(fetch).includes('internal/deps/undici/undici')
     const version = textFieldOf(fieldOf(fieldOf(globalThis, 'process'), 'versions'), 'undici')
-    seen = { fetch, key: isOfNode ? dispatcherKeys[Number.parseInt(version, 10)] : undefined }
+    cached = { fetch, key: isNodeFetch ? dispatcherKeys[Number.parseInt(version, 10)] : undefined }
   }
-  return seen.key === undefined ? undefined : (Reflect.get(globalThis, seen.key) as Dispatcher | undefined)
+  return cached.key === undefined ? undefined : (Reflect.get(globalThis, cached.key) as Dispatcher | undefined)
 }
 
 /** The fields to send; null when `fetch` would not send the given ones as they are. */
-function plainFields({ method, headers }: FetchInit): Record<string, string> | null {
+function plainHeaders({ method, headers }: FetchInit): Record<string, string> | null {
   const names = new Set<string>()
-  for (const [spelt, value] of Object.entries(headers)) {
-    const name = spelt.toLowerCase()
-    if (names.has(name) || ofFetch.test(name) || typeof value !== 'string' || !plainValue.test(value)) return null
+  for (const [originalName, value] of Object.entries(headers)) {
+    const name = originalName.toLowerCase()
+    if (names.has(name) || fetchManagedHeaders.test(name) || typeof value !== 'string' || !plainValue.test(value)) return null
     names.add(name)
   }
   const fields = { ...headers }

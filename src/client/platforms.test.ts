@@ -2,14 +2,14 @@
 import { Readable } from 'node:stream'
 import { expect, test, vi } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
-import { nowhere } from '../../test/support/nowhere.ts'
+import { refusingAddress } from '../../test/support/nowhere.ts'
 import { createClient, type FetchReply } from './index.ts'
 import { replyBytesMax } from './response-body.ts'
 
-const urls = `http://${nowhere}`
+const urls = `http://${refusingAddress}`
 const outcome = '{"id":"1","status":"committed","result":"ä"}'
 
-function answered(parts: Partial<FetchReply>) {
+function clientWithReply(parts: Partial<FetchReply>) {
   const fetch = vi.fn(async () => ({ status: 200, headers: { get: () => null }, text: async () => outcome, ...parts }))
   return { fetch, client: createClient({ urls, fetch }) }
 }
@@ -19,7 +19,7 @@ test.each<[string, () => Partial<FetchReply>]>([
   ['bytes as its body', () => ({ body: Buffer.from(outcome) })],
   ['a stream of Node.js', () => ({ body: Readable.from([...Buffer.from(outcome)].map((byte) => Buffer.of(byte))) })],
 ])('a reply with %s is read', async (_what, parts) => {
-  expect(await answered(parts()).client.a({}, { id: '1' })).toMatchObject({ result: 'ä' })
+  expect(await clientWithReply(parts()).client.a({}, { id: '1' })).toMatchObject({ result: 'ä' })
 })
 
 test('a reply without a web stream is held to the limit of length', async () => {
@@ -32,12 +32,12 @@ test('a reply without a web stream is held to the limit of length', async () => 
   }
   await expect(createClient({ urls, fetch: endless }).query.a({})).rejects.toThrow(`more than ${replyBytesMax} bytes`)
   await expect.poll(() => streams.every(({ destroyed }) => destroyed)).toBe(true)
-  const announced = answered({ headers: new Headers({ 'content-length': String(replyBytesMax + 1) }) })
+  const announced = clientWithReply({ headers: new Headers({ 'content-length': String(replyBytesMax + 1) }) })
   await expect(announced.client.query.a({})).rejects.toThrow(`more than ${replyBytesMax} bytes`)
 })
 
 test('a reply that cannot be read is asked for three times, and the error says why', async () => {
-  const broken = () => answered({ text: () => Promise.reject(new TypeError('body used already')) })
+  const broken = () => clientWithReply({ text: () => Promise.reject(new TypeError('body used already')) })
   const { client, fetch } = broken()
   await expect(client.a({})).rejects.toMatchObject({ code: 'outcome-unknown', message: expect.stringContaining('body used already') })
   expect(fetch).toHaveBeenCalledTimes(3)
@@ -72,15 +72,15 @@ test('calls need no more of a timer than its number, and leave none behind', asy
   afterTest(() => vi.unstubAllGlobals())
   vi.stubGlobal('setTimeout', () => timers.add(++last) && last)
   vi.stubGlobal('clearTimeout', (timer: number) => timers.delete(timer))
-  const outcome = await answered({}).client.a({}, { id: '1' })
+  const outcome = await clientWithReply({}).client.a({}, { id: '1' })
   vi.unstubAllGlobals()
   expect([outcome.status, last > 0, timers.size]).toEqual(['committed', true, 0])
 })
 
 test('replies that break off with their connection are asked for until one is whole', async () => {
   const cut = Object.assign(new Error('socket hang up'), { code: 'ECONNRESET' })
-  let asked = 0
-  const text = async (): Promise<string> => (++asked > 3 ? '7' : Promise.reject(cut))
+  let readCount = 0
+  const text = async (): Promise<string> => (++readCount > 3 ? '7' : Promise.reject(cut))
   const client = createClient({ urls, fetch: async () => ({ status: 200, headers: { get: () => null }, text }) })
   expect(await client.query.a({})).toBe(7)
 })

@@ -29,14 +29,14 @@ export function isServed({ status, text }: Reply): boolean {
 }
 
 /** Codes with a status from 500 that promise that this request wrote nothing. */
-const unwritten: ReadonlySet<unknown> = new Set(['queue-full', 'queue-slow', 'key-blocked', 'identify-failed', 'not-ready'])
+const notWrittenCodes: ReadonlySet<unknown> = new Set(['queue-full', 'queue-slow', 'key-blocked', 'identify-failed', 'not-ready'])
 
 /** Whether a request that brought this reply, and no outcome, may have had its effect all the same. */
-export function leavesDoubt(reply: Reply): boolean {
+export function mayHaveApplied(reply: Reply): boolean {
   const { status, error } = reply
   if (reply.repeated === true || reply.unreadable === true) return true
   // 303 alone points to the result of a request that was carried out.
   if (reply.redirect?.followed === false) return status === 303
   if (status === 0) return !wasNeverSent(error)
-  return status < 400 || (status >= 500 && !unwritten.has(problemOf(reply)?.code))
+  return status < 400 || (status >= 500 && !notWrittenCodes.has(problemOf(reply)?.code))
 }

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { afterTest, temporaryFolder } from '../../test/support/apps.ts'
-import { serveShort } from '../edge/server/serve.ts'
+import { serveWithFastPath } from '../edge/server/serve.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { defineApp, query } from '../index.ts'
 import { createClient, type Fetch } from './index.ts'
@@ -10,7 +10,7 @@ import { parametersOf } from './query-parameters.ts'
 
 async function open(fetch?: Fetch) {
   let loads = 0
-  const echo = <Schema extends z.ZodType>(name: string, input: Schema) => query(name, { input, load: (given) => given })
+  const echo = <Schema extends z.ZodType>(name: string, input: Schema) => query(name, { input, load: (value) => value })
   const queries = [
     echo('any', z.unknown()),
     echo('typed', z.object({ page: z.number().optional(), ids: z.array(z.string()).min(1).optional() })),
@@ -25,42 +25,42 @@ async function open(fetch?: Fetch) {
     }),
   ]
   const app = defineApp({ name: 'echo', commands: [], queries, dataDir: temporaryFolder() })
-  const server = await serveShort(app, { port: 0, logLevel: 'silent' })
+  const server = await serveWithFastPath(app, { port: 0, logLevel: 'silent' })
   afterTest(() => server.close())
-  return { app, url: server.url, any: queries[0] as ReturnType<typeof echo>, ask: createClient({ urls: server.url, fetch }).query }
+  return { app, url: server.url, any: queries[0] as ReturnType<typeof echo>, remote: createClient({ urls: server.url, fetch }).query }
 }
 
 test('a query gets what app.query gives it, and equal inputs share their cached answer', async () => {
-  const { app, url, any, ask } = await open()
+  const { app, url, any, remote } = await open()
   const fields = [{ a: 2, b: false, c: null, d: undefined }, { a: [] }, { a: ['x'] }, { a: [1, null] }, { a: { b: [new Date(0)] } }]
-  for (const input of [...fields, 7, 'a', null, [1]]) expect(await ask.any(input)).toEqual(await app.query(any, input))
+  for (const input of [...fields, 7, 'a', null, [1]]) expect(await remote.any(input)).toEqual(await app.query(any, input))
   expect([
-    await ask.cached({ page: 2 }),
-    await ask.cached({ page: '2' }),
+    await remote.cached({ page: 2 }),
+    await remote.cached({ page: '2' }),
     await (await fetch(`${url}/queries/cached?page=2`)).json(),
   ]).toEqual([1, 1, 1])
 })
 
 test('a schema that is written for text gets text, and any other refusal is that of the input as it was given', async () => {
-  const { ask } = await open()
-  expect(await ask.text({ page: 2, after: null })).toEqual({ page: 2 })
-  expect(await ask.split({ ids: ['a'] })).toEqual({ ids: ['a'] })
-  expect(await ask.any({ id: 2n ** 64n })).toEqual({ id: '18446744073709551616' })
-  await expect(ask.typed({ page: true })).rejects.toThrow('received boolean')
-  await expect(ask.typed({ ids: [] })).rejects.toMatchObject({ code: 'input-invalid' })
+  const { remote } = await open()
+  expect(await remote.text({ page: 2, after: null })).toEqual({ page: 2 })
+  expect(await remote.split({ ids: ['a'] })).toEqual({ ids: ['a'] })
+  expect(await remote.any({ id: 2n ** 64n })).toEqual({ id: '18446744073709551616' })
+  await expect(remote.typed({ page: true })).rejects.toThrow('received boolean')
+  await expect(remote.typed({ ids: [] })).rejects.toMatchObject({ code: 'input-invalid' })
 })
 
 test('a node of a release, to which $json is a field like others, answers what it did', async () => {
-  const { ask } = await open((url, init) => fetch(url.replaceAll('$', '_'), init))
-  expect(await ask.strict({ page: 2 })).toEqual({ page: 2 })
-  expect(await ask.text({ page: 2, after: null })).toEqual({ page: 2 })
-  await expect(ask.typed({ page: 2 })).rejects.toMatchObject({ code: 'input-invalid' })
+  const { remote } = await open((url, init) => fetch(url.replaceAll('$', '_'), init))
+  expect(await remote.strict({ page: 2 })).toEqual({ page: 2 })
+  expect(await remote.text({ page: 2, after: null })).toEqual({ page: 2 })
+  await expect(remote.typed({ page: 2 })).rejects.toMatchObject({ code: 'input-invalid' })
 })
 
 test('an input that is too long for an address is named as the cause', async () => {
-  const { ask } = await open()
+  const { remote } = await open()
   for (const length of [20_000, 900_000, 2_000_000])
-    await expect(ask.any({ a: 'x'.repeat(length) }, { timeoutMs: 10_000 })).rejects.toThrow(`takes ${length + 2} bytes in the URL`)
+    await expect(remote.any({ a: 'x'.repeat(length) }, { timeoutMs: 10_000 })).rejects.toThrow(`takes ${length + 2} bytes in the URL`)
 })
 
 const ring: Record<string, unknown> = {}

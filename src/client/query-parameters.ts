@@ -6,11 +6,11 @@
  * A node of a release knows neither, and still finds the parameters that it always got.
  * What cannot be parameters is `$input`, as JSON: an input without fields, and fields with odd names.
  */
-import { isBareText, isFitName, isText } from '../std/net/query-parameter-text.ts'
+import { isBareText, isValidParameterName, isWellFormedText } from '../std/net/query-parameter-text.ts'
 import { errorMessage, isInstance } from '../std/errors/thrown.ts'
 import { ClientError } from './error.ts'
 
-export interface Parameters {
+export interface QueryParameters {
   /** Gives the schema what `app.query` would. */
   readonly exact: string
   /** Everything as text, and null left out, for a schema that parses text. Null when that is no other input, or would lose a part. */
@@ -18,21 +18,21 @@ export interface Parameters {
 }
 
 /** Throws 'parameter-invalid'. */
-export function parametersOf(input: unknown): Parameters {
+export function parametersOf(input: unknown): QueryParameters {
   const value = jsonValueOf(input)
   if (!isObject(value) || Array.isArray(value)) return { exact: asInput(value), asText: null }
   const exact: string[] = []
   const asText: string[] = []
   const json: string[] = []
   const list: string[] = []
-  const odd: [string, unknown][] = []
+  const irregularFields: [string, unknown][] = []
   let fitsText = true
   for (const [name, field] of Object.entries(value)) {
     const members: readonly unknown[] = Array.isArray(field) ? field : [field]
-    const isJson = !members.every(isText)
+    const isJson = !members.every(isWellFormedText)
     const isList = Array.isArray(field) && members.length < 2
-    if (!isFitName(name) && (isJson || isList || name.startsWith('$') || !isText(name))) {
-      odd.push([name, field])
+    if (!isValidParameterName(name) && (isJson || isList || name.startsWith('$') || !isWellFormedText(name))) {
+      irregularFields.push([name, field])
       fitsText = false
       continue
     }
@@ -44,10 +44,10 @@ export function parametersOf(input: unknown): Parameters {
     for (const member of field === null ? [] : members) {
       const parameter = `${key}=${escaped(isJson && !isBareText(member) ? JSON.stringify(member) : (member as string))}`
       exact.push(parameter)
-      if (member !== null) asText.push(isText(member) ? `${key}=${escaped(member)}` : parameter)
+      if (member !== null) asText.push(isWellFormedText(member) ? `${key}=${escaped(member)}` : parameter)
     }
   }
-  if (odd.length > 0) exact.push(asInput(Object.fromEntries(odd)))
+  if (irregularFields.length > 0) exact.push(asInput(Object.fromEntries(irregularFields)))
   if (json.length > 0) exact.push(`$json=${json.join(',')}`)
   if (list.length > 0) exact.push(`$list=${list.join(',')}`)
   return { exact: exact.join('&'), asText: fitsText && json.length + list.length > 0 ? asText.join('&') : null }
@@ -66,9 +66,9 @@ function escaped(text: string): string {
 function jsonValueOf(input: unknown): unknown {
   if (input === undefined) throw new ClientError('parameter-invalid', 'A query needs an input: pass {} if it has no fields.')
   const paths = new Map<unknown, string>()
-  function checked(this: unknown, name: string, value: unknown): unknown {
-    const above = paths.get(this)
-    const path = above === undefined ? 'input' : `${above}.${name}`
+  function replacer(this: unknown, name: string, value: unknown): unknown {
+    const parentPath = paths.get(this)
+    const path = parentPath === undefined ? 'input' : `${parentPath}.${name}`
     // The schema can coerce their text.
     if (typeof value === 'bigint' || (typeof value === 'number' && !Number.isFinite(value))) return String(value)
     if (typeof value !== 'function' && typeof value !== 'symbol' && !isObject(value)) return value
@@ -79,7 +79,7 @@ function jsonValueOf(input: unknown): unknown {
     return value
   }
   try {
-    return JSON.parse(JSON.stringify(input, checked))
+    return JSON.parse(JSON.stringify(input, replacer))
   } catch (error) {
     if (isInstance(error, ClientError)) throw error
     throw new ClientError('parameter-invalid', `The query cannot be sent: its input cannot be serialized as JSON. ${errorMessage(error)}`, {

@@ -5,8 +5,8 @@ import { expect, test } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
 import { createClient, type Fetch } from './index.ts'
 
-async function serve(answer: RequestListener): Promise<string> {
-  const server = createServer((request, response) => request.resume().on('end', () => answer(request, response)))
+async function serve(respond: RequestListener): Promise<string> {
+  const server = createServer((request, response) => request.resume().on('end', () => respond(request, response)))
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   afterTest(() => server.close().closeAllConnections())
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
@@ -38,7 +38,7 @@ test.each<[number, string, Fetch | undefined]>([
   [308, 'the platform', undefined],
   [302, 'React Native', asReactNative],
   [307, 'a user, which does not follow', manual],
-])('%i to another origin is named, with the fetch of %s', async (status, _whose, fetch) => {
+])('%i to another origin is named, with the fetch of %s', async (status, _fetchName, fetch) => {
   const right = await serve(node)
   const message = expect.stringContaining(`Use ${right} as the url.`)
   await expect(send(await moved(status, right), fetch)).rejects.toMatchObject({ code: 'url-redirected', message })

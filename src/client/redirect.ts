@@ -21,39 +21,39 @@ export interface Redirect {
   readonly followed: boolean
 }
 
-const redirects: ReadonlySet<number> = new Set([301, 302, 303, 307, 308])
+const redirectStatuses: ReadonlySet<number> = new Set([301, 302, 303, 307, 308])
 
-/** `asked` is the address of the request. */
-export function redirectOf(reply: Redirectable, asked: string): Redirect | undefined {
+/** `requestUrl` is the address of the request. */
+export function redirectOf(reply: Redirectable, requestUrl: string): Redirect | undefined {
   const { status, redirected, url = '' } = reply
   if (reply.type === 'opaqueredirect') return { to: '', followed: false }
-  if (redirects.has(status)) {
-    const to = bare(reply.headers.get('location') ?? '')
-    return { to: /^\/(?!\/)/.test(to) ? originOf(asked) + to : to, followed: false }
+  if (redirectStatuses.has(status)) {
+    const to = stripQuery(reply.headers.get('location') ?? '')
+    return { to: /^\/(?!\/)/.test(to) ? originOf(requestUrl) + to : to, followed: false }
   }
   // React Native tells only where the reply came from.
-  const followed = redirected ?? (url !== '' && originOf(asked) !== '' && comparable(url) !== comparable(asked))
-  return followed ? { to: bare(url), followed } : undefined
+  const followed = redirected ?? (url !== '' && originOf(requestUrl) !== '' && normalizeUrl(url) !== normalizeUrl(requestUrl))
+  return followed ? { to: stripQuery(url), followed } : undefined
 }
 
 /** Whether an answer of a node with this status comes from the redirect, and not from the request. */
-export function spoils({ to, followed }: Redirect, url: string, status: number, hadCredentials: boolean): boolean {
+export function isCausedByRedirect({ to, followed }: Redirect, url: string, status: number, hadCredentials: boolean): boolean {
   if (!followed || status === 405) return true
-  return (status === 401 || status === 403) && hadCredentials && originOf(comparable(to)) !== originOf(comparable(url))
+  return (status === 401 || status === 403) && hadCredentials && originOf(normalizeUrl(to)) !== originOf(normalizeUrl(url))
 }
 
 /** Names the address that would be right. `url` is that of the app, and `path` that of the route. */
 export function redirectAdvice({ to }: Redirect, url: string, path: string): string {
   if (to === '') return `${url} redirects, and the platform does not expose the target. Use the URL that it redirects to.`
-  const route = bare(path)
+  const route = stripQuery(path)
   if (!to.endsWith(route)) return `${url} redirects to ${to}, which is not a route of an app. Does a gateway require a login?`
-  const right = to.slice(0, -route.length) || '/'
-  return `${url} redirects to ${right}, and a redirect can lose the body or the credentials of a request. Use ${right} as the url.`
+  const correctUrl = to.slice(0, -route.length) || '/'
+  return `${url} redirects to ${correctUrl}, and a redirect can lose the body or the credentials of a request. Use ${correctUrl} as the url.`
 }
 
-const bare = (address: string): string => address.replace(/[?#].*/, '')
+const stripQuery = (address: string): string => address.replace(/[?#].*/, '')
 const originOf = (address: string): string => /^https?:\/\/[^/]+/i.exec(address)?.[0] ?? ''
-const comparable = (address: string): string =>
-  bare(address)
+const normalizeUrl = (address: string): string =>
+  stripQuery(address)
     .toLowerCase()
     .replace(/:(?:80|443)(?=\/|$)/, '')

@@ -5,7 +5,7 @@ import { createRandom } from '../std/random.ts'
 import { testSeed } from '../testing/seed.ts'
 import { sendCommand, sendQuery } from './call.ts'
 import type { Fetch } from './index.ts'
-import { Requests } from './retry-loop.ts'
+import { RetryLoop } from './retry-loop.ts'
 
 beforeEach(() => {
   vi.useFakeTimers()
@@ -33,7 +33,7 @@ async function shareOfFastNode({ kind, callers, status, body }: Scene): Promise<
     return { status: isFast ? status : 200, headers: { get: () => null }, body: null, text: async () => text }
   }
   const clock = { now: () => performance.now(), random: createRandom(testSeed).next }
-  const requests = new Requests({ urls: ['http://fast', 'http://slow'], fetch, retryShare: 0.2, clock })
+  const requests = new RetryLoop({ urls: ['http://fast', 'http://slow'], fetch, retryShare: 0.2, clock })
   const call = { name: 'do.it', headers: {}, timeoutMs: 30_000 }
   const send = () => (kind === 'command' ? sendCommand(requests, call, 'id', '{}') : sendQuery(requests, call, { exact: '', asText: null }))
   const running = Array.from({ length: callers }, async () => {

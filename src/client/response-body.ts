@@ -9,10 +9,10 @@ export interface ReplyBody {
 }
 
 interface WebStream {
-  getReader(): { read(): Promise<Piece>; cancel(): Promise<void> }
+  getReader(): { read(): Promise<ReadResult>; cancel(): Promise<void> }
 }
 
-interface Piece {
+interface ReadResult {
   readonly done?: boolean | undefined
   readonly value?: Uint8Array | string | undefined
 }
@@ -21,7 +21,7 @@ interface Piece {
 export const replyBytesMax = 64 * 1024 ** 2
 
 /** Piece by piece where that is possible, since a reply may have no end. Null when it is too long. */
-export async function textOf(reply: ReplyBody): Promise<string | null> {
+export async function readBodyText(reply: ReplyBody): Promise<string | null> {
   const reader = typeof TextDecoder === 'function' ? readerOf(reply.body) : null
   if (reader === null) {
     // Null is the body of a reply whose length is limited already.
@@ -47,6 +47,6 @@ export async function textOf(reply: ReplyBody): Promise<string | null> {
 function readerOf(body: ReplyBody['body']): ReturnType<WebStream['getReader']> | null {
   if (body === null || body === undefined) return null
   if (typeof fieldOf(body, 'getReader') === 'function') return (body as WebStream).getReader()
-  const pieces = (body as Partial<AsyncIterable<Uint8Array | string>>)[Symbol.asyncIterator]?.()
-  return pieces === undefined ? null : { read: () => pieces.next(), cancel: async () => void (await pieces.return?.()) }
+  const chunks = (body as Partial<AsyncIterable<Uint8Array | string>>)[Symbol.asyncIterator]?.()
+  return chunks === undefined ? null : { read: () => chunks.next(), cancel: async () => void (await chunks.return?.()) }
 }

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { perSecond, reserveMax, RetryBudget } from './retry-budget.ts'
+import { refillPerSecond, reserveMax, RetryBudget } from './retry-budget.ts'
 
 type Step = 'call' | 'retry' | number
 const steps = fc.array(fc.oneof(fc.constant<Step>('call'), fc.constant<Step>('retry'), fc.integer({ min: 0, max: 3_000 })), {
@@ -16,13 +16,13 @@ test('in any stretch of time no more retries are granted than the reserve, the s
       let debt = 0
       for (const step of sequence) {
         if (step === 'call') {
-          budget.pay()
+          budget.deposit()
           debt -= share
         } else if (step === 'retry') {
-          if (budget.take(now)) debt += 1
+          if (budget.tryWithdraw(now)) debt += 1
         } else {
           now += step
-          debt -= (step / 1_000) * perSecond
+          debt -= (step / 1_000) * refillPerSecond
         }
         expect(debt).toBeLessThanOrEqual(reserveMax + 1e-6)
         debt = Math.max(0, debt)
@@ -38,9 +38,9 @@ test('no retry is refused while less than the reserve was ever taken', () => {
       let now = 0
       let retries = 0
       for (const step of sequence) {
-        if (step === 'call') budget.pay()
+        if (step === 'call') budget.deposit()
         else if (step !== 'retry') now += step
-        else if (retries++ < reserveMax) expect(budget.take(now)).toBe(true)
+        else if (retries++ < reserveMax) expect(budget.tryWithdraw(now)).toBe(true)
       }
     }),
   )
@@ -48,17 +48,17 @@ test('no retry is refused while less than the reserve was ever taken', () => {
 
 test('a spent budget refuses, and time and calls fill it again', () => {
   const budget = new RetryBudget(0.5, 0)
-  for (let taken = 0; taken < reserveMax; taken++) expect(budget.take(0)).toBe(true)
-  expect(budget.take(0)).toBe(false)
-  budget.pay()
-  expect(budget.take(0)).toBe(false)
-  budget.pay()
-  expect(budget.take(0)).toBe(true)
-  expect(budget.take(1_000 / perSecond)).toBe(true)
-  expect(budget.take(1_000 / perSecond)).toBe(false)
+  for (let taken = 0; taken < reserveMax; taken++) expect(budget.tryWithdraw(0)).toBe(true)
+  expect(budget.tryWithdraw(0)).toBe(false)
+  budget.deposit()
+  expect(budget.tryWithdraw(0)).toBe(false)
+  budget.deposit()
+  expect(budget.tryWithdraw(0)).toBe(true)
+  expect(budget.tryWithdraw(1_000 / refillPerSecond)).toBe(true)
+  expect(budget.tryWithdraw(1_000 / refillPerSecond)).toBe(false)
 })
 
 test('an endless share refuses none', () => {
   const budget = new RetryBudget(Number.POSITIVE_INFINITY, 0)
-  for (let taken = 0; taken < 2 * reserveMax; taken++) expect(budget.take(0)).toBe(true)
+  for (let taken = 0; taken < 2 * reserveMax; taken++) expect(budget.tryWithdraw(0)).toBe(true)
 })

@@ -10,28 +10,28 @@
 /** Most retries that are saved up. */
 export const reserveMax = 100
 /** Retries that are paid in by time alone. */
-export const perSecond = 10
+export const refillPerSecond = 10
 
 export class RetryBudget {
   readonly #share: number
   #reserve = reserveMax
-  #at: number
+  #refilledAt: number
 
   /** `share` of each call is paid in, such as 0.2. Infinity refuses no retry. */
   constructor(share: number, now: number) {
     this.#share = share
-    this.#at = now
+    this.#refilledAt = now
   }
 
   /** A call begins. */
-  pay(): void {
+  deposit(): void {
     this.#reserve = Math.min(reserveMax, this.#reserve + this.#share)
   }
 
   /** Whether a request may be sent again. */
-  take(now: number): boolean {
-    this.#reserve = Math.min(reserveMax, this.#reserve + ((now - this.#at) / 1_000) * perSecond)
-    this.#at = now
+  tryWithdraw(now: number): boolean {
+    this.#reserve = Math.min(reserveMax, this.#reserve + ((now - this.#refilledAt) / 1_000) * refillPerSecond)
+    this.#refilledAt = now
     if (this.#share === Number.POSITIVE_INFINITY) return true
     if (this.#reserve < 1) return false
     this.#reserve -= 1

@@ -1,9 +1,9 @@
 /** One request, and one whole reply within limits of time and length. Never rejects: what went wrong is in the reply. */
 import { fieldOf } from '../std/errors/thrown.ts'
-import type { Limit } from './deadline.ts'
-import { withheldIn } from './network-error.ts'
+import type { Deadline } from './deadline.ts'
+import { responseHeadIn } from './network-error.ts'
 import { type Redirect, type Redirectable, redirectOf } from './redirect.ts'
-import { type ReplyBody, replyBytesMax, textOf } from './response-body.ts'
+import { type ReplyBody, replyBytesMax, readBodyText } from './response-body.ts'
 
 /** As much of `fetch` as the client needs, so that another one may take its place. */
 export type Fetch = (url: string, init: FetchInit) => Promise<FetchReply>
@@ -32,9 +32,9 @@ export interface Reply {
   /** Why there is no whole reply. */
   readonly error?: unknown
   /** None came in time: the node may be slow, or hang. */
-  readonly late?: boolean
+  readonly timedOut?: boolean
   /** It is late, and still on its way. Whoever gets this must abort it in the end. */
-  readonly lingering?: Lingering
+  readonly inFlight?: InFlightRequest
   /** A dispatcher has sent the request more than once, and this is the reply to the last. */
   readonly repeated?: boolean
   /** It had the outcome of a command, and a dispatcher has dropped its text. */
@@ -45,48 +45,48 @@ export interface Reply {
   readonly redirect?: Redirect | undefined
 }
 
-export interface Lingering {
+export interface InFlightRequest {
   /** May reject, and may never end. */
   readonly reply: Promise<Reply>
   readonly abort: () => void
 }
 
-/** Ends `limit`. Without one the reply has no other limits than those of `fetch`. */
-export async function exchange(
+/** Ends `deadline`. Without one the reply has no other limits than those of `fetch`. */
+export async function sendRequest(
   fetch: Fetch,
   url: string,
   { method, path, headers, body }: Omit<FetchInit, 'signal'> & { readonly path: string },
-  limit: Limit | null,
+  deadline: Deadline | null,
 ): Promise<Reply> {
   let reply: Promise<Reply> | undefined
   try {
-    reply = replyOf(fetch(url + path, { method, headers, body, signal: limit?.signal ?? null }), url, path)
-    return await (limit?.on(reply) ?? reply)
+    reply = readReply(fetch(url + path, { method, headers, body, signal: deadline?.signal ?? null }), url, path)
+    return await (deadline?.race(reply) ?? reply)
   } catch (error) {
-    if (limit?.late === true) {
-      const late = {
+    if (deadline?.isExpired === true) {
+      const timeoutReply = {
         url,
         status: 0,
         text: '',
         retryAfterMs: null,
-        error: new Error(limit.lapsed ? 'the node stopped responding' : `timed out after ${Math.round(limit.ms)} ms`),
-        late: true,
+        error: new Error(deadline.expiredEarly ? 'the node stopped responding' : `timed out after ${Math.round(deadline.ms)} ms`),
+        timedOut: true,
       }
-      return limit.lingers && reply !== undefined ? { ...late, lingering: { reply, abort: limit.abort } } : late
+      return deadline.keepsRunning && reply !== undefined ? { ...timeoutReply, inFlight: { reply, abort: deadline.abort } } : timeoutReply
     }
-    const { status, field } = withheldIn(error)
+    const { status, field } = responseHeadIn(error)
     return { url, status, text: '', retryAfterMs: retryAfterOf(field('retry-after')), error, hadOutcome: field('headrace-status') !== null }
   } finally {
-    limit?.end()
+    deadline?.end()
   }
 }
 
-async function replyOf(fetched: Promise<FetchReply>, url: string, path: string): Promise<Reply> {
+async function readReply(fetched: Promise<FetchReply>, url: string, path: string): Promise<Reply> {
   const reply = await fetched
   try {
     const { status } = reply
     const redirect = redirectOf(reply, url + path)
-    const text = await textOf(reply)
+    const text = await readBodyText(reply)
     if (text === null) return { url, status, text: '', retryAfterMs: null, error: new Error(`more than ${replyBytesMax} bytes`) }
     const retryAfterMs = status === 200 ? null : retryAfterOf(reply.headers.get('retry-after'))
     return { url, status, text, retryAfterMs, repeated: reply.repeated === true, redirect }

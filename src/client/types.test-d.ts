@@ -25,9 +25,9 @@ const client = createClient<typeof app>({ urls: 'http://127.0.0.1:8080' })
 
 describe('a client of an app', () => {
   it('has each command under its name, with its input, its result and its codes', () => {
-    const answer = client.order.buy({ sku: 'a' })
-    expectTypeOf(answer).resolves.toEqualTypeOf<Outcome<{ readonly id: string; readonly at: string; readonly sku: string }, 'too-many'>>()
-    void answer.then((outcome) => {
+    const result = client.order.buy({ sku: 'a' })
+    expectTypeOf(result).resolves.toEqualTypeOf<Outcome<{ readonly id: string; readonly at: string; readonly sku: string }, 'too-many'>>()
+    void result.then((outcome) => {
       if (outcome.status === 'rejected') expectTypeOf(outcome.code).toEqualTypeOf<'too-many'>()
     })
     // @ts-expect-error the sku is missing

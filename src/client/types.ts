@@ -36,23 +36,23 @@ export type Received<Value> = unknown extends Value
     ? Text
     : Value extends string | number | boolean | null | undefined
       ? Value
-      : Value extends (...given: never[]) => unknown
+      : Value extends (...args: never[]) => unknown
         ? never
         : { readonly [Key in keyof Value]: Received<Value[Key]> }
 
 /** The types that a command or query carries. */
-interface Carried {
+interface TypedCall {
   readonly name: string
   readonly types?: { readonly input: unknown; readonly result: unknown; readonly code?: string | undefined } | undefined
 }
-type TypesOf<Call extends Carried> = NonNullable<Call['types']>
+type TypesOf<Call extends TypedCall> = NonNullable<Call['types']>
 
-type CommandCall<Call extends Carried> = (
+type CommandCall<Call extends TypedCall> = (
   input: TypesOf<Call>['input'],
   options?: WithAnyHeaders<CommandOptions>,
 ) => Promise<Outcome<Received<TypesOf<Call>['result']>, NonNullable<TypesOf<Call>['code']>>>
 
-type QueryCall<Call extends Carried> = (
+type QueryCall<Call extends TypedCall> = (
   input: TypesOf<Call>['input'],
   options?: WithAnyHeaders<CallOptions>,
 ) => Promise<Received<TypesOf<Call>['result']>>

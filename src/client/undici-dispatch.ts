@@ -3,10 +3,10 @@ import type { FetchInit, FetchReply } from './single-request.ts'
 import { wasNeverSent } from './network-error.ts'
 
 export interface Dispatcher {
-  dispatch(request: Dispatched, handler: ReturnType<typeof handlerOf>): unknown
+  dispatch(request: DispatchRequest, handler: ReturnType<typeof createHandler>): unknown
 }
 
-export interface Dispatched extends Omit<FetchInit, 'signal'> {
+export interface DispatchRequest extends Omit<FetchInit, 'signal'> {
   readonly origin: string
   readonly path: string
 }
@@ -18,22 +18,27 @@ interface Abortable {
 }
 
 /** Of a reply that is longer than `bytesMax`, little more than that is read. */
-export function dispatch(dispatcher: Dispatcher, request: Dispatched, signal: AbortSignal | null, bytesMax: number): Promise<FetchReply> {
+export function dispatch(
+  dispatcher: Dispatcher,
+  request: DispatchRequest,
+  signal: AbortSignal | null,
+  bytesMax: number,
+): Promise<FetchReply> {
   return new Promise((resolve, reject) => {
     signal?.throwIfAborted()
-    dispatcher.dispatch(request, handlerOf(resolve, reject, request.method, signal, bytesMax))
+    dispatcher.dispatch(request, createHandler(resolve, reject, request.method, signal, bytesMax))
   })
 }
 
 /** A plain object, as that of `fetch`: an interceptor may copy it. */
-function handlerOf(
+function createHandler(
   resolve: (reply: FetchReply) => void,
   reject: (error: unknown) => void,
-  method: Dispatched['method'],
+  method: DispatchRequest['method'],
   signal: AbortSignal | null,
   bytesMax: number,
 ) {
-  const reply = new WholeReply()
+  const reply = new BufferedReply()
   let bytes = 0
   let request: Abortable | undefined
   // The signal is that of this request alone, and goes with it.
@@ -50,24 +55,24 @@ function handlerOf(
     Object.assign(reply, { status, fields })
     return true
   }
-  const data = (piece: Uint8Array): boolean => {
-    reply.pieces.push(piece)
-    bytes += piece.length
+  const data = (chunk: Uint8Array): boolean => {
+    reply.chunks.push(chunk)
+    bytes += chunk.length
     if (bytes <= bytesMax) return true
-    resolve(reply.tooLong())
+    resolve(reply.markTooLong())
     request?.abort(new Error('the reply is too long'))
     return false
   }
   const end = (): void => resolve(reply)
   // A dispatcher that tries again tells of its last try alone, and an earlier one may have had its effect.
   const fail = (error: unknown): void => {
-    const hidesTry = method === 'POST' && request !== undefined && (reply.repeated || wasNeverSent(error))
-    reject(hidesTry ? new Error('the dispatcher sent the request, and its retries failed') : error)
+    const hidesAttempt = method === 'POST' && request !== undefined && (reply.repeated || wasNeverSent(error))
+    reject(hidesAttempt ? new Error('the dispatcher sent the request, and its retries failed') : error)
   }
   return {
     onRequestStart: start,
     onResponseStart: (_request: unknown, status: number, fields: Fields) => head(status, fields),
-    onResponseData: (_request: unknown, piece: Uint8Array) => data(piece),
+    onResponseData: (_request: unknown, chunk: Uint8Array) => data(chunk),
     onResponseEnd: end,
     onResponseError: (_request: unknown, error: Error) => fail(error),
     // The same under the names that undici had before version 7, as in Node.js 20 and 22.
@@ -88,12 +93,12 @@ function fieldsOf(namesAndValues: readonly unknown[]): Fields {
 /** Made at its first use: not every platform that loads the client has one. */
 let decoder: InstanceType<typeof TextDecoder> | undefined
 
-class WholeReply implements FetchReply {
+class BufferedReply implements FetchReply {
   status = 0
   repeated = false
   fields: Fields = {}
   body: FetchReply['body'] = null
-  readonly pieces: Uint8Array[] = []
+  readonly chunks: Uint8Array[] = []
 
   get headers(): FetchReply['headers'] {
     return { get: (name) => this.fields[name]?.toString() ?? null }
@@ -102,14 +107,14 @@ class WholeReply implements FetchReply {
   async text(): Promise<string> {
     decoder ??= new TextDecoder()
     let text = ''
-    for (const [index, piece] of this.pieces.entries()) text += decoder.decode(piece, { stream: index < this.pieces.length - 1 })
+    for (const [index, chunk] of this.chunks.entries()) text += decoder.decode(chunk, { stream: index < this.chunks.length - 1 })
     return text
   }
 
   /** Gives it a body: whoever reads one holds it to its limit. */
-  tooLong(): this {
-    const pieces = this.pieces.values()
-    this.body = { getReader: () => ({ read: async () => ({ done: false, value: pieces.next().value }), cancel: async () => {} }) }
+  markTooLong(): this {
+    const chunks = this.chunks.values()
+    this.body = { getReader: () => ({ read: async () => ({ done: false, value: chunks.next().value }), cancel: async () => {} }) }
     return this
   }
 }

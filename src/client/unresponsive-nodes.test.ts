@@ -8,26 +8,26 @@ beforeEach(() => {
   afterTest(() => void vi.useRealTimers())
 })
 
-interface Try {
+interface Attempt {
   readonly node: string
   readonly isQuery: boolean
   readonly signal: AbortSignal | null
-  readonly answer: (status?: number, code?: string) => void
+  readonly respond: (status?: number, code?: string) => void
 }
 
 /** A client of the nodes 'a' and 'b', whose first request goes to 'a'. `serve` gets each try. */
-function among(serve: (each: Try) => void = () => {}, urls = ['http://a', 'http://b']) {
+function setUpClient(serve: (each: Attempt) => void = () => {}, urls = ['http://a', 'http://b']) {
   const random = vi.spyOn(Math, 'random').mockReturnValue(0)
   afterTest(() => random.mockRestore())
-  const tries: Try[] = []
+  const attempts: Attempt[] = []
   const fetch: Fetch = (url, { method, headers, signal }) =>
     new Promise((resolve) => {
-      const answer = (status = 200, code?: string): void => {
+      const respond = (status = 200, code?: string): void => {
         const text = JSON.stringify(code === undefined ? { id: headers['idempotency-key'], status: 'committed' } : { code })
         resolve({ status, headers: { get: () => null }, body: null, text: async () => text })
       }
-      tries.push({ node: new URL(url).host, isQuery: method === 'GET', signal, answer })
-      serve(tries.at(-1) as Try)
+      attempts.push({ node: new URL(url).host, isQuery: method === 'GET', signal, respond })
+      serve(attempts.at(-1) as Attempt)
     })
   const client = createClient({ urls, fetch })
   const ends: unknown[] = []
@@ -38,74 +38,74 @@ function among(serve: (each: Try) => void = () => {}, urls = ['http://a', 'http:
         ({ code }: { readonly code: string }) => ends.push(code),
       )
   }
-  return { client, tries, ends, send }
+  return { client, attempts, ends, send }
 }
 
-const pass = (ms: number): Promise<unknown> => vi.advanceTimersByTimeAsync(ms)
-const onlyB = ({ node, answer }: Try): void => (node === 'b' ? answer() : undefined)
+const advance = (ms: number): Promise<unknown> => vi.advanceTimersByTimeAsync(ms)
+const onlyB = ({ node, respond }: Attempt): void => (node === 'b' ? respond() : undefined)
 
 test('a lone call whose node is silent is answered by another one, and leaves nothing behind', async () => {
-  const { tries, ends, send } = among(onlyB)
+  const { attempts, ends, send } = setUpClient(onlyB)
   send()
-  await pass(900)
-  expect(tries.map(({ node }) => node)).toEqual(['a'])
-  await pass(300)
+  await advance(900)
+  expect(attempts.map(({ node }) => node)).toEqual(['a'])
+  await advance(300)
   expect(ends).toEqual(['committed'])
-  expect(tries[0]?.signal?.aborted).toBe(true)
+  expect(attempts[0]?.signal?.aborted).toBe(true)
   expect(vi.getTimerCount()).toBe(0)
 })
 
 test('all calls leave a silent node while another one serves, and new ones go there one at a time', async () => {
-  const { tries, ends, send } = among(onlyB)
+  const { attempts, ends, send } = setUpClient(onlyB)
   send(100)
-  await pass(1_400)
+  await advance(1_400)
   expect(ends).toEqual(Array(100).fill('committed'))
-  tries.length = 0
+  attempts.length = 0
   send(100)
-  await pass(1_400)
-  expect(tries.filter(({ node }) => node === 'a')).toHaveLength(1)
+  await advance(1_400)
+  expect(attempts.filter(({ node }) => node === 'a')).toHaveLength(1)
   expect(ends).toHaveLength(200)
 })
 
 test('while all nodes are silent, a fifth of the tries go on to the other; no more do when they come back together', async () => {
-  const { tries, ends, send } = among()
+  const { attempts, ends, send } = setUpClient()
   send(100)
-  await pass(3_500)
-  expect(tries).toHaveLength(120)
+  await advance(3_500)
+  expect(attempts).toHaveLength(120)
   for (const node of ['a', 'b']) {
-    for (const each of tries) if (each.node === node) each.answer()
-    await pass(100)
+    for (const each of attempts) if (each.node === node) each.respond()
+    await advance(100)
   }
-  expect(tries).toHaveLength(120)
+  expect(attempts).toHaveLength(120)
   expect(ends).toHaveLength(100)
 })
 
 test('a node that answers queries and no commands is silent', async () => {
-  const { client, ends, send } = among((each) => (each.isQuery ? each.answer() : onlyB(each)))
+  const { client, ends, send } = setUpClient((each) => (each.isQuery ? each.respond() : onlyB(each)))
   send(10)
-  for (let n = 0; n < 14; n++) await Promise.all([client.query.it({}), client.query.it({}), pass(100)])
+  for (let n = 0; n < 14; n++) await Promise.all([client.query.it({}), client.query.it({}), advance(100)])
   expect(ends).toHaveLength(10)
 })
 
 test('the first try counts when it was only slow, whatever another node has refused', async () => {
-  const { tries, ends, send } = among(({ node, answer }) => (node === 'b' ? answer(404, 'command-unknown') : undefined))
+  const { attempts, ends, send } = setUpClient(({ node, respond }) => (node === 'b' ? respond(404, 'command-unknown') : undefined))
   send()
-  await pass(5_000)
-  expect([tries.length, ends]).toEqual([2, []])
-  tries[0]?.answer()
-  await pass(0)
+  await advance(5_000)
+  expect([attempts.length, ends]).toEqual([2, []])
+  attempts[0]?.respond()
+  await advance(0)
   expect(ends).toEqual(['committed'])
 })
 
 test('a refusal of the first try does not say that nothing was written while the second is on its way', async () => {
-  const { tries, ends, send } = among()
+  const { attempts, ends, send } = setUpClient()
   send()
-  await pass(1_200)
-  tries[0]?.answer(401, 'caller-refused')
-  await pass(100)
+  await advance(1_200)
+  attempts[0]?.respond(401, 'caller-refused')
+  await advance(100)
   expect(ends).toEqual([])
-  tries[1]?.answer()
-  await pass(0)
+  attempts[1]?.respond()
+  await advance(0)
   expect(ends).toEqual(['committed'])
 })
 
@@ -113,54 +113,54 @@ test.each([
   ['refuses it as well', 'input-invalid'],
   ['stays silent', 'outcome-unknown'],
 ])('a call that the second node refuses, when the first %s', async (_, code) => {
-  const { tries, ends, send } = among()
+  const { attempts, ends, send } = setUpClient()
   send()
-  await pass(1_200)
-  for (const each of tries.slice(code === 'input-invalid' ? 0 : 1)) each.answer(400, 'input-invalid')
-  await pass(30_000)
+  await advance(1_200)
+  for (const each of attempts.slice(code === 'input-invalid' ? 0 : 1)) each.respond(400, 'input-invalid')
+  await advance(30_000)
   expect(ends).toEqual([code])
 })
 
 test('a call goes back to a silent node that has failed it, when the other one says nothing', async () => {
-  const { tries, ends, send } = among()
+  const { attempts, ends, send } = setUpClient()
   send()
-  await pass(2_200)
-  tries[0]?.answer(503, 'not-ready')
-  await pass(1_200)
-  tries.findLast(({ node }) => node === 'a')?.answer()
-  await pass(0)
+  await advance(2_200)
+  attempts[0]?.respond(503, 'not-ready')
+  await advance(1_200)
+  attempts.findLast(({ node }) => node === 'a')?.respond()
+  await advance(0)
   expect(ends).toEqual(['committed'])
 })
 
 test('a call waits for a node that rests rather than for the silent one again', async () => {
-  const { tries, ends, send } = among((each) => (tries.length === 2 ? each.answer(503, 'not-ready') : onlyB(each)))
+  const { attempts, ends, send } = setUpClient((each) => (attempts.length === 2 ? each.respond(503, 'not-ready') : onlyB(each)))
   send()
-  await pass(1_300)
-  expect([tries.map(({ node }) => node), ends]).toEqual([['a', 'b', 'b'], ['committed']])
+  await advance(1_300)
+  expect([attempts.map(({ node }) => node), ends]).toEqual([['a', 'b', 'b'], ['committed']])
 })
 
 test.each([
   ['c', ['a', 'b', 'c'], ['committed']],
   ['d', ['a', 'b', 'c'], []],
-])('a call passes two silent nodes, and no more: %s serves', async (serving, asked, ended) => {
+])('a call passes two silent nodes, and no more: %s serves', async (serving, expectedNodes, ended) => {
   const urls = ['a', 'b', 'c', 'd'].map((name) => `http://${name}`)
-  const { tries, ends, send } = among(({ node, answer }) => (node === serving ? answer() : undefined), urls)
+  const { attempts, ends, send } = setUpClient(({ node, respond }) => (node === serving ? respond() : undefined), urls)
   send()
-  await pass(5_000)
-  expect([tries.map(({ node }) => node), ends]).toEqual([asked, ended])
+  await advance(5_000)
+  expect([attempts.map(({ node }) => node), ends]).toEqual([expectedNodes, ended])
 })
 
 test('a slow query is answered though another node does not know it', async () => {
-  const { client, tries } = among(({ node, answer }) => (node === 'b' ? answer(404, 'query-unknown') : undefined))
-  const asked = client.query.it({})
-  await pass(1_500)
-  tries[0]?.answer()
-  await expect(asked).resolves.toBeDefined()
+  const { client, attempts } = setUpClient(({ node, respond }) => (node === 'b' ? respond(404, 'query-unknown') : undefined))
+  const result = client.query.it({})
+  await advance(1_500)
+  attempts[0]?.respond()
+  await expect(result).resolves.toBeDefined()
 })
 
 test('a client of one address sends nothing twice before its time', async () => {
-  const { tries, send } = among(undefined, ['http://a'])
+  const { attempts, send } = setUpClient(undefined, ['http://a'])
   send()
-  await pass(14_000)
-  expect(tries).toHaveLength(1)
+  await advance(14_000)
+  expect(attempts).toHaveLength(1)
 })

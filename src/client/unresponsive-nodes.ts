@@ -7,46 +7,46 @@
  * - while none does, the app may be slow or its database away, and more requests
  *   would only harm. The oldest go ahead, to find out: they have the least time left.
  */
-import { Silence } from '../std/async/heartbeat-age.ts'
-import type { Limit } from './deadline.ts'
+import { HeartbeatAge } from '../std/async/heartbeat-age.ts'
+import type { Deadline } from './deadline.ts'
 import type { Node } from './node-selection.ts'
 
 const silentMsMax = 1_000
 /** Nodes that waited for the same thing come back within this time of each other, in milliseconds. */
-const aheadMsMin = 100
-const lookMs = 50
+const recoverySpreadMs = 100
+const pollMs = 50
 /** Of the requests at a node, those that go ahead while no node serves; at least one for each `silentMsMax`. */
-const scoutShare = 0.2
+const probeShare = 0.2
 /** So many requests leave a node at each look, the oldest first: all at once would hold up the oldest, and a node that is back keeps the rest. */
-const leavingMin = 24
-const leavingShare = 0.1
+const hedgedPerPollMin = 24
+const hedgedPerPollShare = 0.1
 /** How much of the time between two looks counts, in milliseconds: this process may have stood still. */
-const lookMsMax = 200
+const pollGapMsMax = 200
 
 /** Over one request. */
-export interface Watch {
+export interface WatchedRequest {
   readonly node: Node
   /** Lapses when the node is silent. */
-  limit: Limit | null
+  deadline: Deadline | null
   /** It has lapsed while another node served. */
-  alone: boolean
+  othersResponsive: boolean
 }
 
-class Waits {
+class NodeWaits {
   /** The oldest first. */
-  readonly requests = new Set<Watch>()
-  readonly silence = new Silence<number>()
+  readonly requests = new Set<WatchedRequest>()
+  readonly progressAge = new HeartbeatAge<number>()
   /** Changes when the node serves, and when a wait begins. */
-  sign = 0
+  progress = 0
   /** How far the silence had come when another node served; null when none has, lately. */
-  passedAtMs: number | null = null
-  scouts = 0
+  otherServedAtMs: number | null = null
+  probes = 0
 }
 
 /** For one kind of request: a node that is cut off from the owner still answers queries. */
-export class SilentNodes {
+export class UnresponsiveNodeDetector {
   readonly #now: () => number
-  readonly #waits = new Map<Node, Waits>()
+  readonly #waits = new Map<Node, NodeWaits>()
   #count = 0
   #timer: ReturnType<typeof setTimeout> | undefined
   #hasServed = false
@@ -55,59 +55,62 @@ export class SilentNodes {
     this.#now = now
   }
 
-  /** Until `end`, or its lapse. */
-  watch(node: Node): Watch {
-    const request: Watch = { node, limit: null, alone: false }
+  /** Until `unwatch`, or its lapse. */
+  watch(node: Node): WatchedRequest {
+    const request: WatchedRequest = { node, deadline: null, othersResponsive: false }
     let waits = this.#waits.get(node)
     if (waits === undefined) {
-      waits = new Waits()
+      waits = new NodeWaits()
       this.#waits.set(node, waits)
     }
-    if (waits.requests.size === 0) waits.sign += 1
+    if (waits.requests.size === 0) waits.progress += 1
     waits.requests.add(request)
     this.#count += 1
-    this.#timer ??= setTimeout(this.#look, lookMs)
+    this.#timer ??= setTimeout(this.#poll, pollMs)
     return request
   }
 
-  end(request: Watch): void {
+  unwatch(request: WatchedRequest): void {
     if (this.#waits.get(request.node)?.requests.delete(request) !== true || --this.#count > 0) return
     clearTimeout(this.#timer)
     this.#timer = undefined
   }
 
   /** A node has answered a request, and not by refusing it. */
-  served(node: Node): void {
+  recordServed(node: Node): void {
     const waits = this.#waits.get(node)
-    if (waits !== undefined) waits.sign += 1
+    if (waits !== undefined) waits.progress += 1
     this.#hasServed = true
   }
 
-  readonly #look = (): void => {
+  readonly #poll = (): void => {
     const now = this.#now()
-    this.#timer = setTimeout(this.#look, lookMs)
+    this.#timer = setTimeout(this.#poll, pollMs)
     const hasServed = this.#hasServed
     this.#hasServed = false
     for (const waits of this.#waits.values()) {
-      const silentMs = waits.silence.look(waits.sign, now, lookMsMax)
-      if (silentMs === 0) Object.assign(waits, { passedAtMs: null, scouts: 0 })
+      const silentMs = waits.progressAge.observe(waits.progress, now, pollGapMsMax)
+      if (silentMs === 0) Object.assign(waits, { otherServedAtMs: null, probes: 0 })
       // What was on its way when all nodes fell silent tells nothing.
-      else if (hasServed && silentMs >= silentMsMax / 2) waits.passedAtMs ??= silentMs
-      if (silentMs >= silentMsMax) this.#leave(waits, silentMs)
+      else if (hasServed && silentMs >= silentMsMax / 2) waits.otherServedAtMs ??= silentMs
+      if (silentMs >= silentMsMax) this.#hedgeRequests(waits, silentMs)
     }
   }
 
-  #leave(waits: Waits, silentMs: number): void {
-    const { passedAtMs, requests } = waits
-    const alone = passedAtMs !== null && silentMs - passedAtMs >= aheadMsMin
-    const scoutsMax = Math.floor(Math.max(silentMs / silentMsMax, (waits.scouts + requests.size) * scoutShare))
-    let count = Math.min(Math.max(leavingMin, requests.size * leavingShare), alone ? requests.size : scoutsMax - waits.scouts)
+  #hedgeRequests(waits: NodeWaits, silentMs: number): void {
+    const { otherServedAtMs, requests } = waits
+    const othersResponsive = otherServedAtMs !== null && silentMs - otherServedAtMs >= recoverySpreadMs
+    const probesMax = Math.floor(Math.max(silentMs / silentMsMax, (waits.probes + requests.size) * probeShare))
+    let count = Math.min(
+      Math.max(hedgedPerPollMin, requests.size * hedgedPerPollShare),
+      othersResponsive ? requests.size : probesMax - waits.probes,
+    )
     for (const request of requests) {
       if (count-- <= 0) return
-      waits.scouts += 1
-      this.end(request)
-      request.alone = alone
-      request.limit?.lapse()
+      waits.probes += 1
+      this.unwatch(request)
+      request.othersResponsive = othersResponsive
+      request.deadline?.expireEarly()
     }
   }
 }

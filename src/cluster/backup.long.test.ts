@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { describe, expect, test } from 'vitest'
 import { z } from 'zod'
-import { because } from '../../test/crash/disk.ts'
+import { skipSuffix } from '../../test/crash/disk.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import { sqlite } from '../databases/sqlite/database.ts'
@@ -14,7 +14,7 @@ import { newFolder, rowsIn } from '../home/sqlite/test-support/homes.ts'
 import { accept, command, defineApp } from '../index.ts'
 import { programPath } from '../dev-servers/binaries.ts'
 import { serverMissing } from '../dev-servers/test-support/servers.ts'
-import { connected, countingApp, database, started } from './test-support/harness.ts'
+import { connectClient, countingApp, createDatabase, startApp } from './test-support/harness.ts'
 
 const missing = serverMissing('postgres')
 const run = promisify(execFile)
@@ -33,22 +33,22 @@ async function restore(...files: string[]): Promise<string> {
 }
 
 async function counted(url: string): Promise<number> {
-  const { rows } = await (await connected(url)).query('select coalesce(sum(n), 0)::int as n from counter')
+  const { rows } = await (await connectClient(url)).query('select coalesce(sum(n), 0)::int as n from counter')
   return rows[0].n
 }
 
 /** Starts a node, and returns what sends it the commands of these numbers. */
 async function nodeOn(url: string): Promise<(from: number, to: number) => Promise<void>> {
-  const { app, add } = await started(countingApp(url))
+  const { app, add } = await startApp(countingApp(url))
   return async (from, to) => {
     const sent = Array.from({ length: to - from }, (_, index) => app.submit(add, { id: 'hot' }, { id: `id-${from + index}` }))
     for (const { status } of await Promise.all(sent)) expect(status).toBe('committed')
   }
 }
 
-describe.skipIf(missing !== null)(`a backup of PostgreSQL${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`a backup of PostgreSQL${skipSuffix(missing)}`, () => {
   test('in one dump under load counts each command once when all are sent again', async () => {
-    const url = await database()
+    const url = await createDatabase()
     const send = await nodeOn(url)
     let [sent, goesOn] = [5, true]
     await send(0, sent)
@@ -66,7 +66,7 @@ describe.skipIf(missing !== null)(`a backup of PostgreSQL${because(missing)}`, (
   })
 
   test('in two dumps loses commands, or applies them twice', async () => {
-    const url = await database()
+    const url = await createDatabase()
     const send = await nodeOn(url)
     // The key of `step` would refuse a second run.
     const parts = async () => ({
@@ -98,11 +98,11 @@ describe.skipIf(missing !== null)(`a backup of PostgreSQL${because(missing)}`, (
           return accept()
         },
       })
-      const { app } = await started({ app: defineApp({ name: 'both', dataDir, commands: [add] }) })
+      const { app } = await startApp({ app: defineApp({ name: 'both', dataDir, commands: [add] }) })
       for (let number = 0; number < count; number++) await app.submit(add, {}, { id: `id-${number}` })
       await app.stop()
     }
-    const [url, dataDir, files] = [await database(), newFolder(), newFolder()]
+    const [url, dataDir, files] = [await createDatabase(), newFolder(), newFolder()]
     await sendAll(url, dataDir, 3)
     const file = await dump(url)
     cpSync(dataDir, files, { recursive: true })

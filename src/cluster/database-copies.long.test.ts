@@ -2,16 +2,16 @@
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import { because } from '../../test/crash/disk.ts'
+import { skipSuffix } from '../../test/crash/disk.ts'
 import { codeOf } from '../../test/support/apps.ts'
 import { subscribed } from '../home/postgres/cluster-statements.ts'
 import { programPath } from '../dev-servers/binaries.ts'
 import { type Server, serverMissing, startPgbouncer, startPostgres } from '../dev-servers/test-support/servers.ts'
-import { connected, countingApp, migrated, nodes, started } from './test-support/harness.ts'
+import { connectClient, countingApp, migrateDatabase, nodes, startApp } from './test-support/harness.ts'
 
 const missing = serverMissing('postgres') ?? serverMissing('pgbouncer')
 
-describe.skipIf(missing !== null)(`a copy of home${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`a copy of home${skipSuffix(missing)}`, () => {
   let server: Server
   let pooler: Server
   beforeAll(async () => {
@@ -24,13 +24,13 @@ describe.skipIf(missing !== null)(`a copy of home${because(missing)}`, () => {
   })
 
   const at = (database: string, { url } = server): string => Object.assign(new URL(url), { pathname: `/${database}` }).href
-  const rows = async (database: string, text: string): Promise<unknown[]> => (await (await connected(at(database))).query(text)).rows
+  const rows = async (database: string, text: string): Promise<unknown[]> => (await (await connectClient(at(database))).query(text)).rows
   const counted = (database: string): Promise<unknown[]> => rows(database, 'select id from counter order by id')
 
   async function original(database: string) {
     await rows('postgres', `create database ${database}`)
-    await migrated(at(database))
-    const node = await started(countingApp(at(database, pooler), { nodeName: 'web' }))
+    await migrateDatabase(at(database))
+    const node = await startApp(countingApp(at(database, pooler), { nodeName: 'web' }))
     await node.app.link.operations.reached('http://127.0.0.1:1')
     await node.app.submit(node.add, { id: 'before' })
     return node
@@ -52,7 +52,7 @@ describe.skipIf(missing !== null)(`a copy of home${because(missing)}`, () => {
     await dump('shop', 'staging')
     for (const name of ['laptop', 'twin']) await rows('postgres', `create database ${name} template staging`)
     const run = async (database: string, nodeName: string, through: Server): Promise<void> => {
-      const { app, add } = await started(countingApp(at(database, through), { nodeName }))
+      const { app, add } = await startApp(countingApp(at(database, through), { nodeName }))
       const [listed] = await Promise.all([nodes(app), app.submit(add, { id: database })])
       expect(await counted(database)).toEqual([{ id: 'before' }, { id: database }])
       expect(listed.filter(({ name, url, state }) => name !== nodeName && (url !== null || state !== 'gone'))).toEqual([])
@@ -68,16 +68,16 @@ describe.skipIf(missing !== null)(`a copy of home${because(missing)}`, () => {
     await dump('source', 'follower', '--schema-only')
     await rows('source', 'create publication everything for all tables')
     await rows('source', `select pg_create_logical_replication_slot('follower', 'pgoutput')`)
-    const follower = await connected(at('follower'))
+    const follower = await connectClient(at('follower'))
     await follower.query(`create subscription follower connection '${at('source')}' publication everything with (create_slot = false)`)
     onTestFinished(async () => void (await follower.query('alter subscription follower disable')))
     const isIn = `select from pg_subscription_rel join pg_class on oid = srrelid where relname in ('headrace_home', 'headrace_node') and srsubstate in ('s', 'r')`
     await expect.poll(async () => (await follower.query(isIn)).rowCount, { timeout: 30_000 }).toBe(2)
-    const { app, add } = await started(countingApp(at('follower', pooler), { nodeName: 'other', stopTimeoutMs: 100 }))
-    const answer = codeOf(app.submit(add, { id: 'follower' }))
+    const { app, add } = await startApp(countingApp(at('follower', pooler), { nodeName: 'other', stopTimeoutMs: 100 }))
+    const result = codeOf(app.submit(add, { id: 'follower' }))
     expect(await nodes(app)).toContainEqual(expect.objectContaining({ name: 'web', state: 'gone', url: null }))
     await app.stop()
-    await answer
+    await result
     expect(await counted('source')).toEqual([{ id: 'before' }])
     expect([await rows('source', subscribed().text), await rows('follower', subscribed().text)].map(({ length }) => length)).toEqual([0, 1])
     await follower.query(`create schema beside; create table beside.headrace_node as select 'other' as name`)
@@ -87,14 +87,14 @@ describe.skipIf(missing !== null)(`a copy of home${because(missing)}`, () => {
   it('is not suspected where the subscriptions may not be read', async () => {
     for (const text of ['create role plain login', 'create database closed owner plain']) await rows('postgres', text)
     const url = Object.assign(new URL(at('closed')), { username: 'plain' }).href
-    await migrated(url)
+    await migrateDatabase(url)
     await rows('closed', 'revoke all on pg_subscription, pg_subscription_rel from public')
     const about = JSON.stringify({ host: '127.0.0.1', port: 1, url: null, version: '0', commands: [], seen: 0 })
     await rows(
       'closed',
       `insert into headrace.headrace_node (name, life, joined, beat, beat_at, draining, about) values ('old', 'old', 1, 1, now(), true, '${about}')`,
     )
-    const { app, add } = await started(countingApp(url))
+    const { app, add } = await startApp(countingApp(url))
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed' })
   })
 })

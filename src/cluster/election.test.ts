@@ -1,8 +1,8 @@
 /** Tables of cases for the rules of failover. Each rule is asked at node 'b'. Unless a case says otherwise, node 'a' is the owner. */
 import { describe, expect, it } from 'vitest'
 import type { NodeRow, Ownership } from '../home/cluster-contract.ts'
-import { Signs } from './failure-detector.ts'
-import { isNewer, isOwnerLate, mayTake, type Situation, successorOf } from './election.ts'
+import { FailureDetector } from './failure-detector.ts'
+import { hasNewerCommands, isOwnerLate, shouldTakeOver, type ElectionState, successorOf } from './election.ts'
 
 interface NodeState {
   readonly joined?: number
@@ -20,7 +20,14 @@ interface Case extends Partial<Record<'a' | 'b' | 'c', NodeState | null>> {
   readonly leftMs?: number
 }
 
-function situationOf({ a = {}, b = {}, c = null, ownership = {}, starting = false, leftMs = 0 }: Case): Situation {
+function situationOf({
+  a = {},
+  b = {},
+  c = null,
+  ownership = {},
+  starting: isStarting = false,
+  leftMs: vacantMs = 0,
+}: Case): ElectionState {
   const nodes = Object.entries({ a, b, c }).flatMap(([name, state], index) => {
     if (state === null) return []
     const { joined = index, draining = false, fit = true, commands = [], silentMs = 0 } = state
@@ -28,16 +35,17 @@ function situationOf({ a = {}, b = {}, c = null, ownership = {}, starting = fals
     return [{ name, joined, beat: 0, draining, about, silentMs }]
   })
   let now = 0
-  const signs = new Signs(() => now)
+  const failureDetector = new FailureDetector(() => now)
   const endMs = Math.max(...nodes.map(({ silentMs }) => silentMs))
-  for (; now <= endMs; now++) signs.hear({ nodes: nodes.map((node): NodeRow => ({ ...node, beat: Math.min(now, endMs - node.silentMs) })) })
+  for (; now <= endMs; now++)
+    failureDetector.observe({ nodes: nodes.map((node): NodeRow => ({ ...node, beat: Math.min(now, endMs - node.silentMs) })) })
   now = endMs
-  const ofA = { node: 'a', owner: 'one', epoch: 1, reign: 'one:1', closed: false, successor: null, ended: false, silentMs: 0 }
-  const census = { ownership: ownership === null ? null : { ...ofA, ...ownership }, batch: 1, server: 'one', secret: '', nodes }
-  return { self: 'b', census, signs, starting, leftMs }
+  const ofA = { node: 'a', owner: 'one', epoch: 1, term: 'one:1', closed: false, successor: null, ended: false, silentMs: 0 }
+  const clusterState = { ownership: ownership === null ? null : { ...ofA, ...ownership }, batch: 1, server: 'one', secret: '', nodes }
+  return { self: 'b', clusterState, failureDetector, isStarting, vacantMs }
 }
 
-describe('mayTake', () => {
+describe('shouldTakeOver', () => {
   const draining = { draining: true }
   it.each<[boolean, string, Case]>([
     [true, 'home has never had an owner', { ownership: null }],
@@ -71,8 +79,8 @@ describe('mayTake', () => {
     [false, 'it drains, and another node can be the first owner', { ownership: null, b: draining }],
     [true, 'it drains, and no other node can replace the silent owner', { a: { silentMs: 2_000 }, b: draining }],
     [false, 'it drains, and so does a healthy owner', { a: draining, b: draining }],
-  ])('is %s for a node if %s', (expected, _, given) => {
-    expect(mayTake(situationOf(given))).toBe(expected)
+  ])('is %s for a node if %s', (expected, _, scenario) => {
+    expect(shouldTakeOver(situationOf(scenario))).toBe(expected)
   })
 })
 
@@ -85,8 +93,8 @@ describe('successorOf', () => {
     ['c', 'it has been silent for 999 ms', { c: { silentMs: 999 } }],
     ['a', 'the newest node has been silent for 1,000 ms', { c: { silentMs: 1_000 } }],
     [null, 'there is no other node', { a: null }],
-  ])('is %s if %s', (expected, _, given) => {
-    expect(successorOf(situationOf(given))).toBe(expected)
+  ])('is %s if %s', (expected, _, scenario) => {
+    expect(successorOf(situationOf(scenario))).toBe(expected)
   })
 })
 
@@ -95,12 +103,12 @@ describe('isOwnerLate', () => {
     [false, 'there is no owner', { ownership: null }],
     [false, 'the owner has been silent for 1,499 ms', { a: { silentMs: 1_499 } }],
     [true, 'the owner has been silent for 1,500 ms', { a: { silentMs: 1_500 } }],
-  ])('is %s if %s', (expected, _, given) => {
-    expect(isOwnerLate(situationOf(given))).toBe(expected)
+  ])('is %s if %s', (expected, _, scenario) => {
+    expect(isOwnerLate(situationOf(scenario))).toBe(expected)
   })
 })
 
-describe('isNewer', () => {
+describe('hasNewerCommands', () => {
   const [old, extended] = [{ commands: ['buy'] }, { commands: ['buy', 'refund'] }]
   it.each<[boolean, string, Case]>([
     [true, 'it has joined later, with a command that the owner lacks', { a: old, b: extended }],
@@ -111,7 +119,7 @@ describe('isNewer', () => {
     [false, 'it is the owner', { ownership: { node: 'b' }, b: extended }],
     [false, 'there is no owner', { ownership: null, b: extended }],
     [false, 'home does not list it', { b: null }],
-  ])('is %s for a node if %s', (expected, _, given) => {
-    expect(isNewer(situationOf(given))).toBe(expected)
+  ])('is %s for a node if %s', (expected, _, scenario) => {
+    expect(hasNewerCommands(situationOf(scenario))).toBe(expected)
   })
 })

@@ -16,79 +16,79 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import type { Lifetime } from '../std/async/lifetime.ts'
 
 /** Between two tries, in milliseconds. */
-const restMs = 1_000
+const retryDelayMs = 1_000
 /** The same where nothing was missing, and the node could not serve home all the same. */
-const puzzledBaseMs = 2_000
-const puzzledMaxMs = 600_000
+const unexplainedBackoffBaseMs = 2_000
+const unexplainedBackoffMaxMs = 600_000
 
-export class Fitness {
-  readonly #tryNeeds: () => Promise<void>
-  #isFit = true
+export class Eligibility {
+  readonly #checkPrerequisites: () => Promise<void>
+  #isEligible = true
   #failures = 0
   #failedAt = Number.NEGATIVE_INFINITY
-  #triesFrom = Number.NEGATIVE_INFINITY
-  #trying = false
+  #nextAttemptAt = Number.NEGATIVE_INFINITY
+  #isChecking = false
 
-  constructor(tryNeeds: () => Promise<void>) {
-    this.#tryNeeds = tryNeeds
+  constructor(checkPrerequisites: () => Promise<void>) {
+    this.#checkPrerequisites = checkPrerequisites
   }
 
-  get isFit(): boolean {
-    return this.#isFit
+  get isEligible(): boolean {
+    return this.#isEligible
   }
 
   /** Whether this node may take home when nobody else can. */
-  get isRested(): boolean {
-    return performance.now() >= this.#failedAt + restMs
+  get hasCooledDown(): boolean {
+    return performance.now() >= this.#failedAt + retryDelayMs
   }
 
   /** This node serves home. */
-  served(): void {
-    this.#isFit = true
+  recordSuccess(): void {
+    this.#isEligible = true
     this.#failures = 0
   }
 
   /** It had home, or was to have it, and could not serve it. */
-  failed(): void {
-    this.#isFit = false
+  recordFailure(): void {
+    this.#isEligible = false
     this.#failedAt = performance.now()
-    this.#triesFrom = this.#failedAt + backoffMs(this.#failures++, puzzledBaseMs, puzzledMaxMs)
+    this.#nextAttemptAt = this.#failedAt + backoffMs(this.#failures++, unexplainedBackoffBaseMs, unexplainedBackoffMaxMs)
   }
 
   /** Whether this node has all that it needs now. Throws what is missing; resolves with false while it is too early to try again. */
   async check(): Promise<boolean> {
-    if (this.#trying || performance.now() < this.#triesFrom) return false
-    this.#trying = true
+    if (this.#isChecking || performance.now() < this.#nextAttemptAt) return false
+    this.#isChecking = true
     try {
-      await this.#tryNeeds()
-      this.#isFit = true
+      await this.#checkPrerequisites()
+      this.#isEligible = true
       return true
     } catch (error) {
-      this.#isFit = false
+      this.#isEligible = false
       // What is missing is known, and home is not needed to see when it is back.
       this.#failures = 0
-      this.#triesFrom = performance.now() + restMs
+      this.#nextAttemptAt = performance.now() + retryDelayMs
       throw error
     } finally {
-      this.#trying = false
+      this.#isChecking = false
     }
   }
 }
 
 /** Looks for all that serving home needs, and changes nothing. Throws what is missing. Events wait in home for their queue. */
-export async function tryNeeds(
+export async function checkPrerequisites(
   home: Pick<SharedHome, 'probe'>,
   { name, queue }: Pick<Definition, 'name' | 'queue'>,
-  life: Lifetime,
+  lifetime: Lifetime,
 ): Promise<void> {
-  await life.during(home.probe())
+  await lifetime.untilClosed(home.probe())
   // An engine that was closed would connect again.
-  life.check()
-  if (queue !== null) await reach(queue, commandTopic(name))
+  lifetime.throwIfClosed()
+  if (queue !== null) await probeQueue(queue, commandTopic(name))
 }
 
 /** Throws when the engine does not answer. */
-export async function reach(engine: QueueEngine, topic: string): Promise<void> {
+export async function probeQueue(engine: QueueEngine, topic: string): Promise<void> {
   try {
     await (engine.find?.(topic, []) ?? engine.open(topic))
   } catch (error) {

@@ -1,21 +1,21 @@
 /** A node among others, struck at every step of a command: by its stop, and by a lost connection to home. */
 import { describe, expect, test } from 'vitest'
-import { because } from '../../test/crash/disk.ts'
+import { skipSuffix } from '../../test/crash/disk.ts'
 import { sampled } from '../../test/support/sample.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { atEveryStep, type Scene } from '../../test/support/every-step.ts'
+import { injectAtEveryStep, type Scenario } from '../../test/support/every-step.ts'
 import { serverMissing } from '../dev-servers/test-support/servers.ts'
-import { connected, countingApp, database, started } from './test-support/harness.ts'
+import { connectClient, countingApp, createDatabase, startApp } from './test-support/harness.ts'
 
 const missing = serverMissing('postgres')
 
 /** Errors after which a command may have been applied. */
 const inDoubt: ReadonlySet<string> = new Set(['outcome-unknown', 'storage-failed'])
 
-async function sceneOf(role: 'owns home' | 'stands by'): Promise<Scene> {
-  const url = await database()
-  const client = await connected(url)
-  if (role === 'stands by') await started(countingApp(url, { nodeName: 'other' }))
+async function sceneOf(role: 'owns home' | 'stands by'): Promise<Scenario> {
+  const url = await createDatabase()
+  const client = await connectClient(url)
+  if (role === 'stands by') await startApp(countingApp(url, { nodeName: 'other' }))
   let ids = 0
   return {
     port: Number(new URL(url).port),
@@ -40,9 +40,9 @@ async function sceneOf(role: 'owns home' | 'stands by'): Promise<Scene> {
         },
         close: () => app.stop(),
         async check() {
-          for (const [id, told] of applied) {
+          for (const [id, acknowledged] of applied) {
             const { rows } = await client.query('select n::int from counter where id = $1', [id])
-            expect(rows).toEqual(((await told) ?? rows.length > 0) ? [{ n: 1 }] : [])
+            expect(rows).toEqual(((await acknowledged) ?? rows.length > 0) ? [{ n: 1 }] : [])
           }
         },
       }
@@ -50,11 +50,9 @@ async function sceneOf(role: 'owns home' | 'stands by'): Promise<Scene> {
   }
 }
 
-describe.skipIf(missing !== null)(`a node${because(missing)}`, () => {
-  const cases = (['owns home', 'stands by'] as const).flatMap((role) =>
-    (['close', 'cut'] as const).map((strike) => [role, strike] as const),
-  )
-  test.each(sampled(cases, 1))('that %s bears %s at every step', { timeout: 1_800_000 }, async (role, strike) => {
-    await atEveryStep(strike, await sceneOf(role))
+describe.skipIf(missing !== null)(`a node${skipSuffix(missing)}`, () => {
+  const cases = (['owns home', 'stands by'] as const).flatMap((role) => (['close', 'cut'] as const).map((fault) => [role, fault] as const))
+  test.each(sampled(cases, 1))('that %s bears %s at every step', { timeout: 1_800_000 }, async (role, fault) => {
+    await injectAtEveryStep(fault, await sceneOf(role))
   })
 })

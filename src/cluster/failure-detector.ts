@@ -3,53 +3,53 @@
  * two clocks are compared. While home does not answer, or this process stands
  * still, the others may be as mute, so that time does not count.
  */
-import type { Census } from '../home/cluster-contract.ts'
-import { Silence } from '../std/async/heartbeat-age.ts'
+import type { ClusterState } from '../home/cluster-contract.ts'
+import { HeartbeatAge } from '../std/async/heartbeat-age.ts'
 
 /** How much of the time between two looks counts, in milliseconds: what there is while home is busy, and less than makes a node gone. */
-const lookMsMax = 1_500
+const pollGapMsMax = 1_500
 
-interface Heard {
-  readonly silence: Silence<number>
+interface NodeObservation {
+  readonly heartbeatAge: HeartbeatAge<number>
   /** Since when the node says that it cannot serve home; null when it can. */
-  readonly unfitAt: number | null
+  readonly ineligibleSince: number | null
 }
 
-export class Signs {
+export class FailureDetector {
   readonly #now: () => number
-  #heard = new Map<string, Heard>()
-  #missed = false
+  #observations = new Map<string, NodeObservation>()
+  #hasMissedPoll = false
 
   constructor(now: () => number = () => performance.now()) {
     this.#now = now
   }
 
-  hear({ nodes }: Pick<Census, 'nodes'>): void {
+  observe({ nodes }: Pick<ClusterState, 'nodes'>): void {
     const now = this.#now()
-    const heard = new Map<string, Heard>()
+    const observations = new Map<string, NodeObservation>()
     for (const { name, beat, about } of nodes) {
-      const before = this.#heard.get(name)
-      const silence = before === undefined || this.#missed ? new Silence<number>() : before.silence
-      silence.look(beat, now, lookMsMax)
-      heard.set(name, { silence, unfitAt: about.fit ? null : (before?.unfitAt ?? now) })
+      const before = this.#observations.get(name)
+      const heartbeatAge = before === undefined || this.#hasMissedPoll ? new HeartbeatAge<number>() : before.heartbeatAge
+      heartbeatAge.observe(beat, now, pollGapMsMax)
+      observations.set(name, { heartbeatAge, ineligibleSince: about.fit ? null : (before?.ineligibleSince ?? now) })
     }
-    this.#heard = heard
-    this.#missed = false
+    this.#observations = observations
+    this.#hasMissedPoll = false
   }
 
   /** Home did not answer. */
-  miss(): void {
-    this.#missed = true
+  recordMissedPoll(): void {
+    this.#hasMissedPoll = true
   }
 
   /** Since the last sign of a node, in milliseconds; for ever when home does not know it. */
   silentMs(name: string): number {
-    return this.#heard.get(name)?.silence.msAt(this.#now()) ?? Number.POSITIVE_INFINITY
+    return this.#observations.get(name)?.heartbeatAge.msAt(this.#now()) ?? Number.POSITIVE_INFINITY
   }
 
   /** For how long a node has said that it cannot serve home, in milliseconds. */
-  unfitMs(name: string): number {
-    const unfitAt = this.#heard.get(name)?.unfitAt ?? null
-    return unfitAt === null ? 0 : this.#now() - unfitAt
+  ineligibleMs(name: string): number {
+    const ineligibleSince = this.#observations.get(name)?.ineligibleSince ?? null
+    return ineligibleSince === null ? 0 : this.#now() - ineligibleSince
   }
 }

@@ -6,9 +6,9 @@ import type { Client } from 'pg'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { onFinished, poll, trackConcurrentTests } from '../../test/support/concurrent.ts'
-import { because } from '../../test/crash/disk.ts'
-import { codeOf, next, temporaryFolder } from '../../test/support/apps.ts'
-import { nowhere } from '../../test/support/nowhere.ts'
+import { skipSuffix } from '../../test/crash/disk.ts'
+import { codeOf, nextEvent, temporaryFolder } from '../../test/support/apps.ts'
+import { refusingAddress } from '../../test/support/nowhere.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import type { NodeRow } from '../home/cluster-contract.ts'
@@ -19,9 +19,9 @@ import { pause } from '../std/async/backoff.ts'
 import { deferred } from '../std/async/deferred.ts'
 import { freePort, serverMissing } from '../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
-import { connected, countingApp, database, nodes, resets, started } from './test-support/harness.ts'
+import { connectClient, countingApp, createDatabase, nodes, resets, startApp } from './test-support/harness.ts'
 import { connectToPeer } from './peers.ts'
-import { Proofs } from './peer-challenge.ts'
+import { PeerChallenge } from './peer-challenge.ts'
 
 const missing = serverMissing('postgres')
 /** A queue in front, in a file of its own. */
@@ -47,18 +47,18 @@ const homeIn = async (client: Client): Promise<HomeRow> =>
   (await client.query<HomeRow>('select node, epoch::int, closed from headrace.headrace_home')).rows[0] as HomeRow
 
 it.skipIf(missing !== null)('a start with a queue waits while home has no connection free', async () => {
-  const url = await database()
-  const client = await connected(url)
+  const url = await createDatabase()
+  const client = await connectClient(url)
   const few = await as('few', url, client)
   await client.query('alter role few connection limit 1')
-  const starting = codeOf(started(countingApp(few, { nodeName: 'a', ...inFront() })))
+  const starting = codeOf(startApp(countingApp(few, { nodeName: 'a', ...inFront() })))
   const more = setTimeout(() => void client.query('alter role few connection limit -1'), 1_000)
   onFinished(() => clearTimeout(more))
   expect(await starting).toBe('nothing')
 })
 
 it('a start waits no longer for a database that is away when the app is to stop', { timeout: 10_000 }, async () => {
-  const { app } = countingApp(`postgres://nobody@${nowhere}/none`, { databaseWaitMs: 60_000 })
+  const { app } = countingApp(`postgres://nobody@${refusingAddress}/none`, { databaseWaitMs: 60_000 })
   const start = codeOf(app.start())
   await app.stop()
   expect(await start).toBe('engine-unavailable')
@@ -76,7 +76,7 @@ it('nor for one that takes connections, and says nothing', { timeout: 8_000 }, a
 })
 
 it.skipIf(missing !== null)(
-  `a start waits for no silent queue when the app is to stop${because(missing)}`,
+  `a start waits for no silent queue when the app is to stop${skipSuffix(missing)}`,
   { timeout: 30_000 },
   async () => {
     const direct = new URL(await newDatabase('postgres'))
@@ -85,7 +85,7 @@ it.skipIf(missing !== null)(
     proxy.hold()
     direct.port = String(proxy.port)
     const silent = { queue: postgresQueue({ url: direct.href, timeoutMs: 120_000 }), queuePartitions: 1 }
-    const { app } = countingApp(await database(), silent)
+    const { app } = countingApp(await createDatabase(), silent)
     const start = app.start().catch((error: unknown) => error)
     await poll(() => proxy.connections).toBeGreaterThan(0)
     await app.stop()
@@ -93,16 +93,16 @@ it.skipIf(missing !== null)(
   },
 )
 
-describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { timeout: 30_000 }, () => {
+describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, { timeout: 30_000 }, () => {
   trackConcurrentTests()
 
   /** An owner 'a' that the others reach through a proxy. `extra`: of a newer app. */
   async function behindProxy(options: AppOptions = {}, extra = false) {
-    const url = await database()
-    const client = await connected(url)
+    const url = await createDatabase()
+    const client = await connectClient(url)
     const aboutOf = async (name: string): Promise<{ readonly port: number; readonly sends: boolean }> =>
       JSON.parse((await client.query('select about from headrace.headrace_node where name = $1', [name])).rows[0].about)
-    const owner = await started(countingApp(url, { ...options, nodeName: 'a' }, extra))
+    const owner = await startApp(countingApp(url, { ...options, nodeName: 'a' }, extra))
     const proxy = await TcpProxy.to((await aboutOf('a')).port)
     onFinished(() => proxy.close())
     await client.query(`
@@ -115,10 +115,10 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
 
   it('leaves an owner that stands still, as soon as there is another one', async () => {
     const { url, proxy } = await behindProxy()
-    const { app, add } = await started(countingApp(url, { nodeName: 'b' }))
+    const { app, add } = await startApp(countingApp(url, { nodeName: 'b' }))
     await app.submit(add, { id: 'one' })
     proxy.hold()
-    const next = await started(countingApp(url, { nodeName: 'c' }))
+    const next = await startApp(countingApp(url, { nodeName: 'c' }))
     await poll(async () => (await nodes(next.app)).length).toBe(3)
     await next.app.link.operations.drain('a', true)
     // It may have found meanwhile that it is cut off.
@@ -127,20 +127,20 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
 
   it('connects again when the way to an owner that lives has forgotten its connection', async () => {
     const { url, client, proxy } = await behindProxy()
-    const { app, add } = await started(countingApp(url, { nodeName: 'b' }))
+    const { app, add } = await startApp(countingApp(url, { nodeName: 'b' }))
     await app.submit(add, { id: 'one' })
-    const signs = async (): Promise<number> =>
+    const heartbeatCount = async (): Promise<number> =>
       (await client.query("select beat::int from headrace.headrace_node where name = 'b'")).rows[0].beat
-    const before = await signs()
+    const before = await heartbeatCount()
     proxy.forget()
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ result: { n: 2 } })
     // Five in a second, at most, and some while it connects.
-    expect((await signs()) - before).toBeLessThan(18)
+    expect((await heartbeatCount()) - before).toBeLessThan(18)
   })
 
   it.concurrent('tells its callers, and is not ready, while it is cut off from an owner that lives', async () => {
     const { url, owner, proxy, aboutOf } = await behindProxy()
-    const { app, add } = await started(countingApp(url, { nodeName: 'b' }))
+    const { app, add } = await startApp(countingApp(url, { nodeName: 'b' }))
     await app.submit(add, { id: 'one' })
     proxy.hold()
     await expect(app.submit(add, { id: 'one' }, { id: 'x' })).rejects.toMatchObject({ code: 'outcome-unknown' })
@@ -156,11 +156,11 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
   })
 
   it.concurrent('waits on no connection to home that has fallen silent, once a new one is answered', { timeout: 45_000 }, async () => {
-    const url = new URL(await database())
+    const url = new URL(await createDatabase())
     const address = await TcpProxy.to(Number(url.port))
     onFinished(() => address.close())
     url.port = String(address.port)
-    const { app, add, count } = await started(countingApp(url.href, { statementTimeoutMs: 60_000, queryTimeoutMs: 60_000 }))
+    const { app, add, count } = await startApp(countingApp(url.href, { statementTimeoutMs: 60_000, queryTimeoutMs: 60_000 }))
     await Promise.all([app.submit(add, { id: 'one' }), ...['a', 'b', 'c'].map((id) => app.query(count, { id }))])
     address.forget()
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ result: { n: 2 } })
@@ -169,7 +169,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
 
   it.concurrent('is not ready while it is cut off from the owner, though nobody sends it anything', async () => {
     const { url, proxy } = await behindProxy()
-    const { app, add } = await started(countingApp(url, { nodeName: 'b' }))
+    const { app, add } = await startApp(countingApp(url, { nodeName: 'b' }))
     await app.submit(add, { id: 'one' })
     proxy.hold()
     await poll(async () => (await app.status()).reason).toContain("cannot reach the node 'a'")
@@ -177,7 +177,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
 
   it.concurrent('denies no id whose command another one still sends', async () => {
     const { url, owner, proxy, aboutOf } = await behindProxy()
-    const { app, add } = await started(countingApp(url, { nodeName: 'b' }))
+    const { app, add } = await startApp(countingApp(url, { nodeName: 'b' }))
     await app.submit(add, { id: 'one' })
     const address = { command: 'counter.add', tenant: 'default', id: 'x' }
     const state = (): Promise<unknown> => owner.app.link.outcome(address)
@@ -194,13 +194,13 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     await poll(() => owner.app.link.outcome({ ...address, id: 'y' })).toEqual({ state: 'unknown' })
   })
 
-  it.concurrent.each(['a', 'b'])("says at '%s' when it is not known whether a dead letter was redriven", async (asked) => {
-    const url = await database()
-    const client = await connected(url)
+  it.concurrent.each(['a', 'b'])("says at '%s' when it is not known whether a dead letter was redriven", async (nodeName) => {
+    const url = await createDatabase()
+    const client = await connectClient(url)
     const home = await TcpProxy.to(Number(new URL(url).port))
     onFinished(() => home.close())
-    const way = new URL(url)
-    way.port = String(home.port)
+    const proxiedUrl = new URL(url)
+    proxiedUrl.port = String(home.port)
     const paying = (nodeName: string, at: string) => {
       const pay = command('pay', {
         input: z.object({}),
@@ -211,11 +211,11 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
       })
       return { app: defineApp({ name: 'paying', commands: [pay], nodeName }), pay }
     }
-    const { app, pay } = await started(paying('a', way.href))
-    const next = await started(paying('b', url))
+    const { app, pay } = await startApp(paying('a', proxiedUrl.href))
+    const next = await startApp(paying('b', url))
     const { position } = await app.submit(pay, {})
     await client.query('begin; lock table headrace.headrace_dead_letter in share row exclusive mode')
-    const redriven = codeOf((asked === 'a' ? app : next.app).deadLetters.redrive(position))
+    const redriven = codeOf((nodeName === 'a' ? app : next.app).deadLetters.redrive(position))
     await poll(
       async () =>
         (await client.query(`select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`)).rowCount,
@@ -234,21 +234,21 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     onFinished(() => {
       resets.may = true
     })
-    const url = await database()
-    const { app, reset } = await started(countingApp(url, { nodeName: 'a', retryBaseMs: 50, retryMaxMs: 50 }, true))
-    const next = await started(countingApp(url, { nodeName: 'b', retryBaseMs: 50, retryMaxMs: 50 }, true))
-    const answer = app.submit(reset, {})
+    const url = await createDatabase()
+    const { app, reset } = await startApp(countingApp(url, { nodeName: 'a', retryBaseMs: 50, retryMaxMs: 50 }, true))
+    const next = await startApp(countingApp(url, { nodeName: 'b', retryBaseMs: 50, retryMaxMs: 50 }, true))
+    const result = app.submit(reset, {})
     await poll(async () => (await next.app.deadLetters.blockedKeys()).length).toBe(1)
     await poll(() => nodes(app)).toHaveLength(2)
     await app.link.operations.drain('a', true)
     await poll(() => nodes(app)).toMatchObject([{ owner: false }, { owner: true }])
     resets.may = true
-    expect(await answer).toMatchObject({ status: 'committed' })
+    expect(await result).toMatchObject({ status: 'committed' })
   })
 
   it('refuses one that comes before it knows the key', async () => {
-    const url = await database()
-    const client = await connected(url)
+    const url = await createDatabase()
+    const client = await connectClient(url)
     const port = await freePort()
     const { app } = countingApp(url, { linkPort: port })
     onFinished(() => app.stop())
@@ -268,65 +268,65 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
   })
 
   it('asks for home once it can serve it, and not before', async () => {
-    const url = await database()
-    const client = await connected(url)
+    const url = await createDatabase()
+    const client = await connectClient(url)
     const queue = new URL(await newDatabase('postgres'))
     const shared = () => ({ queue: postgresQueue({ url: queue.href }), queuePartitions: 1 })
-    const old = await started(countingApp(url, { nodeName: 'a', ...shared() }))
+    const old = await startApp(countingApp(url, { nodeName: 'a', ...shared() }))
     const proxy = await TcpProxy.to(Number(queue.port))
     onFinished(() => proxy.close())
     queue.port = String(proxy.port)
     proxy.cut()
-    const unfit = next('headrace:notice', ({ message }) => message.includes('cannot become the owner'))
+    const ineligibleNotice = nextEvent('headrace:notice', ({ message }) => message.includes('cannot become the owner'))
     // It knows a command more.
-    const newer = await started(countingApp(url, { nodeName: 'b', ...shared() }, true))
-    const answer = newer.app.submit(newer.reset, {})
-    await unfit
+    const newer = await startApp(countingApp(url, { nodeName: 'b', ...shared() }, true))
+    const result = newer.app.submit(newer.reset, {})
+    await ineligibleNotice
     expect(await old.app.submit(old.add, { id: 'one' })).toMatchObject({ status: 'committed' })
     expect(await homeIn(client)).toEqual({ node: 'a', epoch: 1, closed: false })
     proxy.heal()
-    expect(await answer).toMatchObject({ status: 'committed' })
+    expect(await result).toMatchObject({ status: 'committed' })
     expect(await homeIn(client)).toEqual({ node: 'b', epoch: 2, closed: false })
   })
 
   it('lets who asks for an id that it does not know wait while home is away for a moment', async () => {
-    const url = new URL(await database())
+    const url = new URL(await createDatabase())
     const proxy = await TcpProxy.to(Number(url.port))
     onFinished(() => proxy.close())
     url.port = String(proxy.port)
-    const { app, add } = await started(countingApp(url.href, { nodeName: 'a' }))
+    const { app, add } = await startApp(countingApp(url.href, { nodeName: 'a' }))
     proxy.cut()
     // Until it is no longer sure to be the owner.
     await pause(3_000)
-    const asked = codeOf(app.link.outcome({ command: add.name, tenant: 'default', id: 'new' }))
+    const lookup = codeOf(app.link.outcome({ command: add.name, tenant: 'default', id: 'new' }))
     await pause(500)
     proxy.heal()
-    expect(await asked).toBe('nothing')
+    expect(await lookup).toBe('nothing')
   })
 
   it('applies commands as the next owner while the queue of their events is away', async () => {
-    const url = await database()
-    const client = await connected(url)
+    const url = await createDatabase()
+    const client = await connectClient(url)
     const queue = new URL(await newDatabase('postgres'))
     const proxy = await TcpProxy.to(Number(queue.port))
     onFinished(() => proxy.close())
     queue.port = String(proxy.port)
     const events = () => ({ queue: postgresQueue({ url: queue.href }), topics: { counted: {} } })
-    const { app, add } = await started(countingApp(url, { nodeName: 'a', events: events() }))
-    await started(countingApp(url, { nodeName: 'b', events: events() }))
+    const { app, add } = await startApp(countingApp(url, { nodeName: 'a', events: events() }))
+    await startApp(countingApp(url, { nodeName: 'b', events: events() }))
     proxy.cut()
     await client.query('update headrace.headrace_home set epoch = epoch + 1')
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed' })
   })
 
   it('keeps the order of commands that the owner does not know yet, and of others with their key', async () => {
-    const url = await database()
-    const client = await connected(url)
-    await started(countingApp(url, { nodeName: 'a', ...inFront() }))
+    const url = await createDatabase()
+    const client = await connectClient(url)
+    await startApp(countingApp(url, { nodeName: 'a', ...inFront() }))
     const closed = inFront()
     await closed.queue.close()
     // It never asks for home, and waits for another one that knows the command.
-    const { app, reset, add } = await started(countingApp(url, { nodeName: 'b', ...closed }, true))
+    const { app, reset, add } = await startApp(countingApp(url, { nodeName: 'b', ...closed }, true))
     const sent: Promise<unknown>[] = []
     const send = (): void => {
       const id = String(sent.length)
@@ -337,7 +337,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     onFinished(() => clearInterval(sending))
     // Commands with other keys go on.
     expect(await app.submit(add, { id: 'one' }, { id: '-1' })).toMatchObject({ status: 'committed' })
-    await started(countingApp(url, { nodeName: 'c', ...inFront() }, true))
+    await startApp(countingApp(url, { nodeName: 'c', ...inFront() }, true))
     await sent[0]
     clearInterval(sending)
     await Promise.all(sent)
@@ -346,11 +346,11 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
   })
 
   it('refuses a command that only it knows when it cannot serve home for long, and what the owner knows goes on', async () => {
-    const url = await database()
-    await started(countingApp(url, { nodeName: 'a', ...inFront() }))
+    const url = await createDatabase()
+    await startApp(countingApp(url, { nodeName: 'a', ...inFront() }))
     const closed = inFront()
     await closed.queue.close()
-    const { app, reset, add } = await started(countingApp(url, { nodeName: 'b', ...closed }, true))
+    const { app, reset, add } = await startApp(countingApp(url, { nodeName: 'b', ...closed }, true))
     expect(await codeOf(app.submit(reset, {}))).toBe('not-ready')
     const next = codeOf(app.submit(reset, {}))
     const since = performance.now()
@@ -361,11 +361,11 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
 
   it('keeps the order of what a newer owner has not answered when an older one follows it', async () => {
     const { url, client, proxy } = await behindProxy(inFront(), true)
-    const old = await started(countingApp(url, { nodeName: 'b', ...inFront() }))
+    const old = await startApp(countingApp(url, { nodeName: 'b', ...inFront() }))
     const closed = inFront()
     await closed.queue.close()
     // It cannot serve home, and waits for another one that knows the command.
-    const { app, reset, add } = await started(countingApp(url, { nodeName: 'c', ...closed }, true))
+    const { app, reset, add } = await startApp(countingApp(url, { nodeName: 'c', ...closed }, true))
     await app.submit(add, { id: 'one' }, { id: '-1' })
     proxy.hold()
     const sent = [0, 1, 2, 3].map((n) =>
@@ -374,20 +374,20 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     await old.app.link.operations.drain('a', true)
     await poll(() => homeIn(client), { timeout: 10_000 }).toMatchObject({ node: 'b', closed: false })
     expect(await app.submit(add, { id: 'one' }, { id: '-2' })).toMatchObject({ status: 'committed' })
-    await started(countingApp(url, { nodeName: 'd', ...inFront() }, true))
+    await startApp(countingApp(url, { nodeName: 'd', ...inFront() }, true))
     await Promise.all(sent)
     const { rows } = await client.query<{ id: string }>('select id from step order by n')
     expect(rows.map(({ id }) => Number(id))).toEqual([-1, -2, 0, 1, 2, 3])
   })
 
   it('keeps the order of what comes while home is with an older owner for a moment', async () => {
-    const url = await database()
-    const client = await connected(url)
+    const url = await createDatabase()
+    const client = await connectClient(url)
     const owned = (node: string): Promise<void> =>
       poll(() => homeIn(client), { timeout: 10_000, interval: 5 }).toMatchObject({ node, closed: false })
-    await started(countingApp(url, { nodeName: 'b' }))
+    await startApp(countingApp(url, { nodeName: 'b' }))
     // It stands by first, and then is handed home.
-    const { app, reset, add } = await started(countingApp(url, { nodeName: 'a' }, true))
+    const { app, reset, add } = await startApp(countingApp(url, { nodeName: 'a' }, true))
     await owned('a')
     const sent: Promise<unknown>[] = []
     const sending = setInterval(() => {
@@ -405,12 +405,12 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
   })
 
   it('goes on with home while it drains, when no other one can serve it', async () => {
-    const url = await database()
-    const client = await connected(url)
-    const { app, add } = await started(countingApp(url, { nodeName: 'a', ...inFront() }))
+    const url = await createDatabase()
+    const client = await connectClient(url)
+    const { app, add } = await startApp(countingApp(url, { nodeName: 'a', ...inFront() }))
     const closed = inFront()
     await closed.queue.close()
-    await started(countingApp(url, { nodeName: 'b', ...closed }))
+    await startApp(countingApp(url, { nodeName: 'b', ...closed }))
     await poll(async () => (await nodes(app)).length).toBe(2)
     await app.link.operations.drain('a', true)
     await poll(async () => (await homeIn(client)).epoch).toBeGreaterThan(1)
@@ -422,10 +422,10 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
   })
 
   it('takes home from one that owns it and cannot serve it, though that one lives', async () => {
-    const url = await database()
-    const client = await connected(url)
-    await started(countingApp(await as('unfit', url, client), { nodeName: 'a' }))
-    const { app, add } = await started(countingApp(url, { nodeName: 'b' }))
+    const url = await createDatabase()
+    const client = await connectClient(url)
+    await startApp(countingApp(await as('unfit', url, client), { nodeName: 'a' }))
+    const { app, add } = await startApp(countingApp(url, { nodeName: 'b' }))
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed' })
     // The owner hears that it is none any more, and may not read what it needs to be it again.
     await client.query(`revoke select on headrace.headrace_event from unfit; update headrace.headrace_home set epoch = epoch + 1`)
@@ -434,9 +434,9 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
   })
 
   it('gives signs of life while it opens home at its start, and stands by when another one takes it all the same', async () => {
-    const url = await database()
-    const [client, slow] = [await connected(url), await connected(url)]
-    await (await started(countingApp(url, { nodeName: 'a' }))).app.stop()
+    const url = await createDatabase()
+    const [client, slow] = [await connectClient(url), await connectClient(url)]
+    await (await startApp(countingApp(url, { nodeName: 'a' }))).app.stop()
     // What a crash has left is marked before it runs, which asks whether home is still that of this node.
     const entry = { position: 1, id: 'left', key: 'one', command: 'counter.add', tenant: 'default', caller: '', input: '{"id":"one"}' }
     const counts = { digest: '', acceptedAt: 1, attempts: 0, kills: 0, suspect: false }
@@ -446,11 +446,11 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     await client.query('update headrace.headrace_home set closed = false, position = 1')
     await slow.query('begin; lock table headrace.headrace_stale in access exclusive mode')
     const made = countingApp(url, { nodeName: 'a' })
-    const starting = started(made)
+    const starting = startApp(made)
     await poll(async () => (await homeIn(client)).epoch).toBe(2)
-    const beat = async (): Promise<number> => Number((await client.query('select beat from headrace.headrace_node')).rows[0].beat)
-    const seen = await beat()
-    await poll(beat).toBeGreaterThan(seen + 1)
+    const readHeartbeat = async (): Promise<number> => Number((await client.query('select beat from headrace.headrace_node')).rows[0].beat)
+    const seen = await readHeartbeat()
+    await poll(readHeartbeat).toBeGreaterThan(seen + 1)
     await client.query(`update headrace.headrace_home set node = 'gone', owner = 'gone', newer_owner = 'gone', epoch = epoch + 1`)
     await slow.query('commit')
     await starting
@@ -458,8 +458,8 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
   })
 
   it('takes home no more once it stops, nor what others send', async () => {
-    const url = await database()
-    const client = await connected(url)
+    const url = await createDatabase()
+    const client = await connectClient(url)
     const [begun, end] = [deferred<void>(), deferred<void>()]
     const slow = command('slow', {
       input: z.object({}),
@@ -472,44 +472,44 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
         return accept()
       },
     })
-    const { app } = await started({ app: defineApp({ name: 'counting', commands: [slow] }) })
-    const answer = codeOf(app.submit(slow, {}))
+    const { app } = await startApp({ app: defineApp({ name: 'counting', commands: [slow] }) })
+    const result = codeOf(app.submit(slow, {}))
     await begun.promise
-    const lost = next('headrace:notice', ({ message }) => message.includes('no longer applies commands'))
+    const lost = nextEvent('headrace:notice', ({ message }) => message.includes('no longer applies commands'))
     const own = async (): Promise<NodeRow & { readonly secret: string }> => {
       const text = 'select name, beat::int, about::json, secret from headrace.headrace_node, headrace.headrace_home where name <> $1'
       return (await client.query(text, ['late'])).rows[0]
     }
-    const beat = async (): Promise<number> => (await own()).beat
-    const proofs = new Proofs()
+    const readHeartbeat = async (): Promise<number> => (await own()).beat
+    const proofs = new PeerChallenge()
     await client.query(
       `insert into headrace.headrace_node (name, life, joined, beat, beat_at, draining, about) values ('late', 'late', 2, 1, now(), true, $1)`,
-      [JSON.stringify({ ...(await own()).about, ...proofs.told })],
+      [JSON.stringify({ ...(await own()).about, ...proofs.nodeInfoFields })],
     )
     await poll(async () => proofs.isProven(await own())).toBe(true)
     const owner = await own()
-    proofs.hear({ nodes: [owner], secret: owner.secret })
+    proofs.observe({ nodes: [owner], secret: owner.secret })
     const stopping = app.stop()
-    const late = connectToPeer(owner.about, proofs.passTo(owner) ?? expect.unreachable()).resume()
+    const late = connectToPeer(owner.about, proofs.credentialsFor(owner) ?? expect.unreachable()).resume()
     await once(late, 'secureConnect')
     await new Promise((resolve) => late.on('error', () => {}).on('close', resolve))
     await client.query(`update headrace.headrace_home set node = 'gone', owner = 'gone', newer_owner = 'gone', epoch = epoch + 1`)
     await lost
-    const seen = await beat()
-    await poll(beat).toBeGreaterThan(seen + 2)
+    const seen = await readHeartbeat()
+    await poll(readHeartbeat).toBeGreaterThan(seen + 2)
     end.resolve()
     await stopping
-    expect(await answer).toBe('storage-failed')
+    expect(await result).toBe('storage-failed')
     expect(await homeIn(client)).toMatchObject({ node: 'gone' })
   })
 
   it('takes home only when it no longer says that it cannot serve it, since others would take it back', async () => {
-    const url = await database()
-    const client = await connected(url)
-    const old = await started(countingApp(url, { nodeName: 'a', ...inFront() }))
+    const url = await createDatabase()
+    const client = await connectClient(url)
+    const old = await startApp(countingApp(url, { nodeName: 'a', ...inFront() }))
     const closed = inFront()
     await closed.queue.close()
-    await started(countingApp(url, { nodeName: 'b', ...closed }))
+    await startApp(countingApp(url, { nodeName: 'b', ...closed }))
     await client.query(`
       create table taken (about text);
       create function note() returns trigger language plpgsql as $$
@@ -524,19 +524,19 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
   })
 
   it('goes back to the others when it gets no connection to open home', async () => {
-    const url = await database()
-    const client = await connected(url)
-    await started(countingApp(url, { nodeName: 'a' }))
-    const way = new URL(url)
-    const port = Number(way.port)
+    const url = await createDatabase()
+    const client = await connectClient(url)
+    await startApp(countingApp(url, { nodeName: 'a' }))
+    const proxiedUrl = new URL(url)
+    const port = Number(proxiedUrl.port)
     const gate = createServer((near) => {
       const far = connect(port, '127.0.0.1')
       near.pipe(far).pipe(near)
       for (const socket of [near, far]) socket.on('error', () => {})
     }).listen(0, '127.0.0.1')
     await once(gate, 'listening')
-    way.port = String((gate.address() as AddressInfo).port)
-    const { app, add } = await started(countingApp(way.href, { nodeName: 'b', databaseWaitMs: 600_000 }))
+    proxiedUrl.port = String((gate.address() as AddressInfo).port)
+    const { app, add } = await startApp(countingApp(proxiedUrl.href, { nodeName: 'b', databaseWaitMs: 600_000 }))
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed' })
     // It refuses new connections, and keeps those that there are.
     gate.close()
@@ -547,11 +547,11 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
   })
 
   it('leaves home alone for a while when another one was faster, though it was its turn', async () => {
-    const url = await database()
-    await (await started(countingApp(url))).app.stop()
-    const [client, other] = [await connected(url), await connected(url)]
+    const url = await createDatabase()
+    await (await startApp(countingApp(url))).app.stop()
+    const [client, other] = [await connectClient(url), await connectClient(url)]
     await client.query(`update headrace.headrace_home set successor = 'gone'`)
-    await started(countingApp(url, { nodeName: 'b' }))
+    await startApp(countingApp(url, { nodeName: 'b' }))
     await client.query(
       `begin; update headrace.headrace_home set successor = 'b'; commit; begin; select 1 from headrace.headrace_home for update`,
     )
@@ -564,23 +564,24 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
   })
 
   it('keeps home when it hears late how home was before', async () => {
-    const url = await database()
-    await (await started(countingApp(url))).app.stop()
-    const [home, beats] = [await connected(url), await connected(url)]
+    const url = await createDatabase()
+    await (await startApp(countingApp(url))).app.stop()
+    const [home, heartbeatClient] = [await connectClient(url), await connectClient(url)]
     const waiting = 'select 1 from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))'
     await home.query(`update headrace.headrace_home set successor = 'gone'`)
-    const { app, add } = await started(countingApp(url, { nodeName: 'b' }))
+    const { app, add } = await startApp(countingApp(url, { nodeName: 'b' }))
     await home.query('begin; select 1 from headrace.headrace_home for update')
     await poll(async () => (await home.query(waiting)).rows).toHaveLength(1)
     // A sign of life is asked before this node owns home, and answered after that.
-    await beats.query('begin; select 1 from headrace.headrace_node for update')
-    await poll(async () => (await beats.query(waiting)).rows).toHaveLength(1)
+    await heartbeatClient.query('begin; select 1 from headrace.headrace_node for update')
+    await poll(async () => (await heartbeatClient.query(waiting)).rows).toHaveLength(1)
     await home.query('commit')
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed' })
-    await beats.query('commit')
-    const beat = async (): Promise<number> => Number((await beats.query('select beat from headrace.headrace_node')).rows[0].beat)
-    const seen = await beat()
-    await poll(beat).toBeGreaterThan(seen + 2)
+    await heartbeatClient.query('commit')
+    const readHeartbeat = async (): Promise<number> =>
+      Number((await heartbeatClient.query('select beat from headrace.headrace_node')).rows[0].beat)
+    const seen = await readHeartbeat()
+    await poll(readHeartbeat).toBeGreaterThan(seen + 2)
     expect((await home.query('select node, epoch::int from headrace.headrace_home')).rows).toEqual([{ node: 'b', epoch: 2 }])
   })
 })

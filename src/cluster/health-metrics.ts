@@ -1,39 +1,44 @@
 /** What a node on a shared home tells of its health, and of the other nodes (`link/health-contract.ts`). */
 import type { SharedHome } from '../home/cluster-contract.ts'
 import type { LinkClient } from '../link/client.ts'
-import type { Vitals } from '../link/health-contract.ts'
-import { troubleIn } from '../owner/health/health-metrics.ts'
-import { Rounds } from '../std/async/coalescer.ts'
-import { within } from '../std/async/timeout.ts'
-import type { Tenure } from './ownership.ts'
+import type { HealthMetrics } from '../link/health-contract.ts'
+import { storageFaultOf } from '../owner/health/health-metrics.ts'
+import { Coalescer } from '../std/async/coalescer.ts'
+import { withTimeout } from '../std/async/timeout.ts'
+import type { OwnershipController } from './ownership.ts'
 
 /** Longest wait for home to count its connections, in milliseconds: a scrape has a second. */
-const countMsMax = 400
+const connectionCountMsMax = 400
 
-export class NodeVitals {
+export class NodeHealthMetrics {
   readonly #name: string
-  readonly #tenure: Tenure
-  readonly #counting: Rounds<number>
+  readonly #ownership: OwnershipController
+  readonly #connectionCounts: Coalescer<number>
 
-  constructor(name: string, home: Pick<SharedHome, 'connectionsLeft'>, tenure: Tenure) {
+  constructor(name: string, home: Pick<SharedHome, 'connectionsLeft'>, ownership: OwnershipController) {
     this.#name = name
-    this.#tenure = tenure
-    this.#counting = new Rounds(() => home.connectionsLeft())
+    this.#ownership = ownership
+    this.#connectionCounts = new Coalescer(() => home.connectionsLeft())
   }
 
-  async read(): Promise<Vitals> {
-    const wasOwner = this.#tenure.role === 'owner'
-    const connectionsLeft = await within(this.#counting.next(), countMsMax, () => null).catch(() => null)
-    const { role, owner, link, beats } = this.#tenure
-    const own = role === 'owner' ? owner?.vitals : undefined
+  async read(): Promise<HealthMetrics> {
+    const wasOwner = this.#ownership.role === 'owner'
+    const connectionsLeft = await withTimeout(this.#connectionCounts.run(), connectionCountMsMax, () => null).catch(() => null)
+    const { role, owner, link, heartbeats } = this.#ownership
+    const ownerMetrics = role === 'owner' ? owner?.healthMetrics : undefined
     // Whether home is away, its silence for all nodes tells: this one may be cut off.
-    const ofSigns = troubleIn(beats.trouble)
+    const heartbeatFault = storageFaultOf(heartbeats.lastError)
     return {
-      hasOwner: own?.hasOwner ?? (link as LinkClient | null)?.state === 'owned',
-      troubles: [...(own?.troubles ?? []), ...(ofSigns === 'full' || ofSigns === 'crowded' ? [ofSigns] : [])],
+      hasOwner: ownerMetrics?.hasOwner ?? (link as LinkClient | null)?.state === 'owned',
+      troubles: [...(ownerMetrics?.troubles ?? []), ...(heartbeatFault === 'full' || heartbeatFault === 'crowded' ? [heartbeatFault] : [])],
       // The status of the same scrape was then that of a standby, which counts no dead letters.
-      owner: wasOwner ? (own?.owner ?? null) : null,
-      shared: { name: this.#name, homeSilentMs: performance.now() - beats.heardAt, connectionsLeft, nodes: beats.missed.read() },
+      owner: wasOwner ? (ownerMetrics?.owner ?? null) : null,
+      shared: {
+        name: this.#name,
+        homeSilentMs: performance.now() - heartbeats.lastSuccessAt,
+        connectionsLeft,
+        nodes: heartbeats.missingNodes.read(),
+      },
     }
   }
 }

@@ -1,22 +1,28 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
-import type { Census, NodeAbout, SharedHome } from '../home/cluster-contract.ts'
+import type { ClusterState, NodeInfo, SharedHome } from '../home/cluster-contract.ts'
 import { deferred } from '../std/async/deferred.ts'
-import { Beats } from './heartbeat-loop.ts'
-import { Proofs } from './peer-challenge.ts'
+import { HeartbeatLoop } from './heartbeat-loop.ts'
+import { PeerChallenge } from './peer-challenge.ts'
 
 it('a look that is asked for while one is under way follows it at once', async () => {
   vi.useFakeTimers()
   onTestFinished(() => void vi.useRealTimers())
-  const census: Census = { ownership: null, batch: 0, server: '', secret: '', nodes: [] }
-  const slow = deferred<Census>()
-  let looks = 0
-  const home = { beat: async () => (++looks === 2 ? slow.promise : census) } as unknown as SharedHome
-  const beats = await Beats.begin({ home, proofs: new Proofs(), about: () => ({}) as NodeAbout, heard: () => {}, hurry: () => false })
-  onTestFinished(() => beats.stop())
-  beats.start()
+  const clusterState: ClusterState = { ownership: null, batch: 0, server: '', secret: '', nodes: [] }
+  const slow = deferred<ClusterState>()
+  let heartbeatCount = 0
+  const home = { heartbeat: async () => (++heartbeatCount === 2 ? slow.promise : clusterState) } as unknown as SharedHome
+  const heartbeats = await HeartbeatLoop.create({
+    home,
+    peerChallenge: new PeerChallenge(),
+    nodeInfo: () => ({}) as NodeInfo,
+    onClusterState: () => {},
+    isUrgent: () => false,
+  })
+  onTestFinished(() => heartbeats.stop())
+  heartbeats.start()
   await vi.advanceTimersToNextTimerAsync()
-  beats.look()
-  slow.resolve(census)
+  heartbeats.trigger()
+  slow.resolve(clusterState)
   await vi.advanceTimersByTimeAsync(5)
-  expect(looks).toBe(3)
+  expect(heartbeatCount).toBe(3)
 })

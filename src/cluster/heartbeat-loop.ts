@@ -1,59 +1,59 @@
 /** Gives this node's signs of life, and hears those of the others: now and then, and at once when the owner is looked for. */
-import type { Census, NodeAbout, SharedHome } from '../home/cluster-contract.ts'
+import type { ClusterState, NodeInfo, SharedHome } from '../home/cluster-contract.ts'
 import { type Deferred, deferred } from '../std/async/deferred.ts'
-import { detach, tellDefect } from '../std/async/detach.ts'
+import { detach, reportDefect } from '../std/async/detach.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { Wakeup } from '../std/async/wakeup.ts'
 import { type Moment, now } from './response-age.ts'
-import { MissedNodes } from './missing-nodes.ts'
-import type { Proofs } from './peer-challenge.ts'
-import { Signs } from './failure-detector.ts'
+import { MissingNodes } from './missing-nodes.ts'
+import type { PeerChallenge } from './peer-challenge.ts'
+import { FailureDetector } from './failure-detector.ts'
 
 /** Between two signs of life, and while the owner is looked for, in milliseconds. */
-const beatMs = 200
-const hurryMs = 25
+const intervalMs = 200
+const urgentIntervalMs = 25
 
-export interface BeatsParts {
+export interface HeartbeatLoopDependencies {
   readonly home: SharedHome
-  readonly proofs: Proofs
-  readonly about: () => NodeAbout
-  /** This node was as home says at some time since `asked`. */
-  readonly heard: (census: Census, asked: Moment) => void
+  readonly peerChallenge: PeerChallenge
+  readonly nodeInfo: () => NodeInfo
+  /** This node was as home says at some time since `sentAt`. */
+  readonly onClusterState: (clusterState: ClusterState, sentAt: Moment) => void
   /** Whether there is a reason not to wait. */
-  readonly hurry: () => boolean
+  readonly isUrgent: () => boolean
 }
 
-export class Beats {
-  readonly signs = new Signs()
-  readonly missed = new MissedNodes()
-  readonly #parts: BeatsParts
-  readonly #life = new Lifetime()
+export class HeartbeatLoop {
+  readonly failureDetector = new FailureDetector()
+  readonly missingNodes = new MissingNodes()
+  readonly #dependencies: HeartbeatLoopDependencies
+  readonly #lifetime = new Lifetime()
   readonly #wakeup = new Wakeup()
-  #census: Census
+  #clusterState: ClusterState
   /** Who waits for the next look. */
-  #next: Deferred<boolean> | null = null
+  #nextResult: Deferred<boolean> | null = null
   /** Why home did not answer; null when it did. */
-  trouble: unknown = null
+  lastError: unknown = null
   /** When home answered last, on the monotonic clock. */
-  heardAt = 0
+  lastSuccessAt = 0
 
   /** This node has joined. */
-  static async begin(parts: BeatsParts): Promise<Beats> {
-    return new Beats(parts, await parts.home.beat(parts.about()))
+  static async create(dependencies: HeartbeatLoopDependencies): Promise<HeartbeatLoop> {
+    return new HeartbeatLoop(dependencies, await dependencies.home.heartbeat(dependencies.nodeInfo()))
   }
 
-  private constructor(parts: BeatsParts, census: Census) {
-    this.#parts = parts
-    this.#census = census
-    this.#hear(census)
+  private constructor(dependencies: HeartbeatLoopDependencies, clusterState: ClusterState) {
+    this.#dependencies = dependencies
+    this.#clusterState = clusterState
+    this.#observe(clusterState)
   }
 
-  get proofs(): Proofs {
-    return this.#parts.proofs
+  get peerChallenge(): PeerChallenge {
+    return this.#dependencies.peerChallenge
   }
 
-  get census(): Census {
-    return this.#census
+  get clusterState(): ClusterState {
+    return this.#clusterState
   }
 
   start(): void {
@@ -61,53 +61,53 @@ export class Beats {
   }
 
   /** Looks as soon as the look under way has ended. */
-  look(): void {
+  trigger(): void {
     this.#wakeup.wake()
   }
 
   /** Looks, and tells whether home has answered a look that began after this call. Never resolves after `stop`. */
-  answers(): Promise<boolean> {
-    this.look()
-    this.#next ??= deferred()
-    return this.#next.promise
+  probeHome(): Promise<boolean> {
+    this.trigger()
+    this.#nextResult ??= deferred()
+    return this.#nextResult.promise
   }
 
   stop(): void {
-    this.#life.end()
+    this.#lifetime.end()
   }
 
   async #run(): Promise<void> {
-    const { signal } = this.#life
+    const { signal } = this.#lifetime
     for (;;) {
-      await this.#wakeup.wait({ signal, ms: this.#parts.hurry() ? hurryMs : beatMs })
+      await this.#wakeup.wait({ signal, ms: this.#dependencies.isUrgent() ? urgentIntervalMs : intervalMs })
       if (signal.aborted) return
-      const waiting = this.#next
-      this.#next = null
+      const nextResult = this.#nextResult
+      this.#nextResult = null
       // A node without signs of life is taken for gone.
-      await this.#beat().catch(tellDefect)
-      waiting?.resolve(this.trouble === null)
+      await this.#sendHeartbeat().catch(reportDefect)
+      nextResult?.resolve(this.lastError === null)
     }
   }
 
-  #hear(census: Census): void {
-    this.signs.hear(census)
-    this.heardAt = performance.now()
-    this.missed.hear(census, this.signs)
-    if (this.proofs.hear(census)) this.look()
+  #observe(clusterState: ClusterState): void {
+    this.failureDetector.observe(clusterState)
+    this.lastSuccessAt = performance.now()
+    this.missingNodes.observe(clusterState, this.failureDetector)
+    if (this.peerChallenge.observe(clusterState)) this.trigger()
   }
 
-  async #beat(): Promise<void> {
-    const { home, about, heard } = this.#parts
-    const asked = now()
+  async #sendHeartbeat(): Promise<void> {
+    const { home, nodeInfo, onClusterState } = this.#dependencies
+    const sentAt = now()
     try {
-      this.#census = await home.beat(about())
-      this.trouble = null
-      this.#hear(this.#census)
+      this.#clusterState = await home.heartbeat(nodeInfo())
+      this.lastError = null
+      this.#observe(this.#clusterState)
     } catch (error) {
-      this.trouble = error
-      this.signs.miss()
+      this.lastError = error
+      this.failureDetector.recordMissedPoll()
       return
     }
-    if (!this.#life.isOver) heard(this.#census, asked)
+    if (!this.#lifetime.isClosed) onClusterState(this.#clusterState, sentAt)
   }
 }

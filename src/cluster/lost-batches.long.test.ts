@@ -4,7 +4,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { listen } from '../std/diagnostics.ts'
 import { serverMissing, startPostgres } from '../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
-import { countingApp, migrated, nodes, started } from './test-support/harness.ts'
+import { countingApp, migrateDatabase, nodes, startApp } from './test-support/harness.ts'
 
 const missing = serverMissing('postgres')
 const longer = { timeout: 30_000 }
@@ -15,21 +15,21 @@ it.skipIf(missing !== null)(
   async () => {
     const primary = await startPostgres()
     onTestFinished(() => primary.stop())
-    await migrated(primary.url)
+    await migrateDatabase(primary.url)
     const named: unknown[] = []
     onTestFinished(listen('headrace:notice', ({ details }) => void (details?.['lostFrom'] !== undefined && named.push(details))))
     const begun = async (nodeName: string) => {
-      const way = await TcpProxy.to(primary.port)
-      onTestFinished(() => way.close())
-      const { app, add } = await started(countingApp(`postgres://postgres@127.0.0.1:${way.port}/postgres`, { nodeName }))
+      const proxy = await TcpProxy.to(primary.port)
+      onTestFinished(() => proxy.close())
+      const { app, add } = await startApp(countingApp(`postgres://postgres@127.0.0.1:${proxy.port}/postgres`, { nodeName }))
       const order = async (times: number): Promise<void> => {
         for (let n = 0; n < times; n++) await app.submit(add, { id: 'one' })
       }
-      return { app, way, order }
+      return { app, way: proxy, order }
     }
     const [a, b] = [await begun('a'), await begun('b')]
     const owner = async (): Promise<string | undefined> => (await nodes(b.app)).find((each) => each.owner)?.name
-    const ask = async (url: string, sql: string): Promise<number> => {
+    const queryNumber = async (url: string, sql: string): Promise<number> => {
       const client = new pg.Client(url)
       await client.connect()
       const { rows } = await client.query(sql)
@@ -46,22 +46,22 @@ it.skipIf(missing !== null)(
     const standby = await startPostgres({ follows: primary })
     onTestFinished(() => standby.stop())
     // A statement that waited for the promotion would hold up the replay before it.
-    await ask(standby.url, 'select pg_promote(false)::int as n')
-    await expect.poll(() => ask(standby.url, 'select pg_is_in_recovery()::int as n'), longer).toBe(0)
-    const kept = await ask(standby.url, lastBatch)
+    await queryNumber(standby.url, 'select pg_promote(false)::int as n')
+    await expect.poll(() => queryNumber(standby.url, 'select pg_is_in_recovery()::int as n'), longer).toBe(0)
+    const replicatedBatch = await queryNumber(standby.url, lastBatch)
     await a.order(5)
-    const last = await ask(primary.url, lastBatch)
+    const last = await queryNumber(primary.url, lastBatch)
     // Two signs later, b has seen the last batch.
-    const signs = (): Promise<number> => ask(primary.url, `select beat as n from headrace.headrace_node where name = 'b'`)
-    const before = await signs()
-    await expect.poll(signs, longer).toBeGreaterThan(before + 1)
+    const heartbeatCount = (): Promise<number> => queryNumber(primary.url, `select beat as n from headrace.headrace_node where name = 'b'`)
+    const before = await heartbeatCount()
+    await expect.poll(heartbeatCount, longer).toBeGreaterThan(before + 1)
     expect(named).toEqual([])
 
     await primary.kill()
     b.way.leadTo(standby.port)
     await expect.poll(owner, longer).toBe('b')
     await b.order(10)
-    const lost = { database: 'counters', lostFrom: kept + 1, lostTo: last }
+    const lost = { database: 'counters', lostFrom: replicatedBatch + 1, lostTo: last }
     expect(named).toMatchObject([lost])
 
     a.way.leadTo(standby.port)

@@ -1,20 +1,20 @@
 import { expect, test } from 'vitest'
 import type { NodeRow } from '../home/cluster-contract.ts'
-import { MissedNodes } from './missing-nodes.ts'
-import { Signs } from './failure-detector.ts'
+import { MissingNodes } from './missing-nodes.ts'
+import { FailureDetector } from './failure-detector.ts'
 
 function watcher() {
   let now = 0
-  const signs = new Signs(() => now)
-  const missed = new MissedNodes(() => now)
-  const beats = new Map<string, number>()
+  const detector = new FailureDetector(() => now)
+  const missed = new MissingNodes(() => now)
+  const heartbeats = new Map<string, number>()
   /** Lets so many seconds pass in which home lists the nodes that `live` and those that are `silent`. Returns who is missed then. */
   return (seconds: number, live: string, silent = ''): string => {
     for (const until = now + seconds * 1_000; now < until; now += 500) {
-      for (const name of live) beats.set(name, now)
-      const nodes = [...live, ...silent].map((name) => ({ name, beat: beats.get(name) ?? 0, about: { fit: true } }) as NodeRow)
-      signs.hear({ nodes })
-      missed.hear({ nodes }, signs)
+      for (const name of live) heartbeats.set(name, now)
+      const nodes = [...live, ...silent].map((name) => ({ name, beat: heartbeats.get(name) ?? 0, about: { fit: true } }) as NodeRow)
+      detector.observe({ nodes })
+      missed.observe({ nodes }, detector)
     }
     return missed
       .read()

@@ -9,13 +9,13 @@
 import { isIPv6 } from 'node:net'
 import { identityRule } from '../app/identify.ts'
 import { noCounts } from '../home/contract.ts'
-import { checking } from '../link/validation-tracker.ts'
+import { trackValidation } from '../link/validation-tracker.ts'
 import {
   type AppDescription,
   type Caller,
   type CommandAddress,
   type CommandMessage,
-  carriageOf,
+  routingRules,
   type IdentityRule,
   type Link,
   type NodeStatus,
@@ -29,62 +29,62 @@ import {
   type Settled,
   type Taken,
 } from '../link/contract.ts'
-import { finding, quotedMax, sentence } from '../link/finding-contract.ts'
+import { finding, quotedCharactersMax, asSentence } from '../link/finding-contract.ts'
 import { nodeFindings } from '../link/node-findings.ts'
-import { operate, operationsBy } from '../link/forward.ts'
-import { endedBefore } from '../link/outbound-calls.ts'
-import { check } from '../owner/admission/validate.ts'
+import { callOperation, createOperations } from '../link/forward.ts'
+import { ownerExitedError } from '../link/outbound-calls.ts'
+import { validateCommand } from '../owner/admission/validate.ts'
 import { noServices } from '../owner/operations.ts'
-import { describeOwned } from '../owner/owner.ts'
-import { type Sighting, TroubleLog } from '../owner/health/problem-log.ts'
+import { describeOwnedApp } from '../owner/owner.ts'
+import { type DetectedProblem, ProblemLog } from '../owner/health/problem-log.ts'
 import { pause } from '../std/async/backoff.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
 import { Wakeup } from '../std/async/wakeup.ts'
-import { unless, within } from '../std/async/timeout.ts'
-import type { Beats } from './heartbeat-loop.ts'
-import { HeldCommand, HeldCommands, type Holder, waitingMax } from './pending-command.ts'
-import { OtherNames } from './remote-names.ts'
-import { provenMsMax } from './peer-challenge.ts'
-import { isNewer, successorOf } from './election.ts'
-import { Tenure, type TenureParts } from './ownership.ts'
-import { NodeVitals } from './health-metrics.ts'
+import { withAbort, withTimeout } from '../std/async/timeout.ts'
+import type { HeartbeatLoop } from './heartbeat-loop.ts'
+import { PendingCommand, PendingCommands, type CommandHolder, waitingMax } from './pending-command.ts'
+import { RemoteNames } from './remote-names.ts'
+import { proofMsMax } from './peer-challenge.ts'
+import { hasNewerCommands, successorOf } from './election.ts'
+import { OwnershipController, type OwnershipDependencies } from './ownership.ts'
+import { NodeHealthMetrics } from './health-metrics.ts'
 
 /** Pause before a command is sent again to an owner that has refused it, and may not the next time, in milliseconds. */
-const releasePauseMs = 100
+const resendDelayMs = 100
 /** A node that gave no sign for so long may be cut off, with commands that it sends later, in milliseconds. */
-const cutOffMs = 1_000
+const partitionedAfterMs = 1_000
 /** A command that only newer nodes know is refused once none of them could serve home for so long: others of its key wait behind it, in milliseconds. */
-const unfitMsMax = 5_000
+const ineligibleMsMax = 5_000
 /** A node is shown as gone after so long without a sign, in milliseconds. */
 const silentMsMax = 2_000
 /** Between two looks while the list of nodes waits for a proof, in milliseconds. */
-const proofPauseMs = 25
+const challengePollMs = 25
 
 /** Errors by which an owner says that it is none any more. */
-const leaving: ReadonlySet<string> = new Set(['owner-changed', 'stopping', 'fenced', 'storage-failed'])
+const ownerLostCodes: ReadonlySet<string> = new Set(['owner-changed', 'stopping', 'fenced', 'storage-failed'])
 
-export class NodeLink implements Link, Holder {
+export class NodeLink implements Link, CommandHolder {
   readonly identity: IdentityRule | null
   readonly operations: Required<Operations>
-  readonly #parts: TenureParts
-  readonly #tenure: Tenure
-  readonly #held = new HeldCommands()
-  readonly #life = new Lifetime()
-  readonly #otherNames: OtherNames
+  readonly #dependencies: OwnershipDependencies
+  readonly #ownership: OwnershipController
+  readonly #pending = new PendingCommands()
+  readonly #lifetime = new Lifetime()
+  readonly #remoteNames: RemoteNames
   /** Woken when a node that stops has no command without an answer. */
   readonly #idle = new Wakeup()
-  #releasing: NodeJS.Timeout | undefined
-  #order = 0
-  #unanswered = 0
+  #resendTimer: NodeJS.Timeout | undefined
+  #sequence = 0
+  #inFlight = 0
 
   /** Joins the nodes on a home. Throws what home refuses with. */
-  static async open(parts: TenureParts): Promise<NodeLink> {
-    const link = new NodeLink(parts)
+  static async open(dependencies: OwnershipDependencies): Promise<NodeLink> {
+    const link = new NodeLink(dependencies)
     try {
-      await link.#tenure.begin()
-      TroubleLog.watch(parts.definition.name, link.#life, () => troublesOf(link.#tenure.beats))
+      await link.#ownership.start()
+      ProblemLog.watch(dependencies.definition.name, link.#lifetime, () => detectClusterProblems(link.#ownership.heartbeats))
       return link
     } catch (error) {
       await link.stop()
@@ -92,138 +92,139 @@ export class NodeLink implements Link, Holder {
     }
   }
 
-  private constructor(parts: TenureParts) {
-    this.#parts = parts
-    const held = this.#held
-    this.#tenure = new Tenure(parts, {
+  private constructor(dependencies: OwnershipDependencies) {
+    this.#dependencies = dependencies
+    const pending = this.#pending
+    this.#ownership = new OwnershipController(dependencies, {
       get size() {
-        return held.size
+        return pending.size
       },
-      holds: (command) => held.size > 0 || this.#isEarly(command),
-      release: () => this.#release(),
+      holds: (command) => pending.size > 0 || this.#needsNextOwner(command),
+      resend: () => this.#resendPending(),
     })
-    this.#otherNames = new OtherNames({
-      self: parts.name,
-      beats: () => this.#tenure.beats,
-      has: (command) => this.#has(command),
-      signal: this.#life.signal,
+    this.#remoteNames = new RemoteNames({
+      self: dependencies.name,
+      heartbeats: () => this.#ownership.heartbeats,
+      definesCommand: (command) => this.#definesCommand(command),
+      signal: this.#lifetime.signal,
     })
-    this.identity = identityRule(parts.definition)
+    this.identity = identityRule(dependencies.definition)
     this.operations = this.#operations()
   }
 
   take(message: CommandMessage, caller: Caller): Taken {
-    if (this.#life.isOver) {
+    if (this.#lifetime.isClosed) {
       caller.refused(new HeadraceError('stopping'))
       return { keep: () => {} }
     }
-    this.#order += 1
-    this.#unanswered += 1
-    const command = new HeldCommand(this, this.#order, message, caller)
-    const { link } = this.#tenure
-    if (link !== null && !this.#isEarly(message.command) && !this.#held.precede(command)) command.send(link)
-    else if (!this.#held.isFull) this.#keep(command)
+    this.#sequence += 1
+    this.#inFlight += 1
+    const command = new PendingCommand(this, this.#sequence, message, caller)
+    const { link } = this.#ownership
+    if (link !== null && !this.#needsNextOwner(message.command) && !this.#pending.blocks(command)) command.send(link)
+    else if (!this.#pending.isFull) this.#addPending(command)
     else command.refused(new HeadraceError('overloaded'))
     return command
   }
 
-  #keep(command: HeldCommand): void {
-    this.#held.add(command)
+  #addPending(command: PendingCommand): void {
+    this.#pending.add(command)
     // While home changes its owner, the end of that releases what is held.
-    if (this.#tenure.link !== null) this.#releasing ??= setTimeout(() => this.#release(), releasePauseMs)
+    if (this.#ownership.link !== null) this.#resendTimer ??= setTimeout(() => this.#resendPending(), resendDelayMs)
   }
 
-  hold(command: HeldCommand, error: HeadraceError): boolean {
-    const { role } = this.#tenure
+  hold(command: PendingCommand, error: HeadraceError): boolean {
+    const { role } = this.#ownership
     // Nobody else takes it. (Another owner that is none any more has given it back: then this one does.)
-    const isLast = role === 'ended' || (role === 'owner' && this.#life.isOver && error.code !== 'owner-changed')
-    if (isLast || this.#held.size >= waitingMax) return false
+    const isLast = role === 'ended' || (role === 'owner' && this.#lifetime.isClosed && error.code !== 'owner-changed')
+    if (isLast || this.#pending.size >= waitingMax) return false
     // It was in home when that was left.
-    const goesOn = role === 'changing' && error.code === 'outcome-unknown'
-    if (!this.#nextKnows(command.name, error) && !leaving.has(error.code) && !goesOn) return false
-    this.#keep(command)
+    const mayContinue = role === 'changing' && error.code === 'outcome-unknown'
+    if (!this.#willNextOwnerAccept(command.name, error) && !ownerLostCodes.has(error.code) && !mayContinue) return false
+    this.#addPending(command)
     return true
   }
 
-  refusal(command: string, unknown: HeadraceError): Promise<HeadraceError> {
-    return this.#otherNames.refusal(command, unknown)
+  unknownCommandError(command: string, unknownError: HeadraceError): Promise<HeadraceError> {
+    return this.#remoteNames.unknownCommandError(command, unknownError)
   }
 
-  #has(command: string): boolean {
-    return this.#parts.definition.commands.has(command)
+  #definesCommand(command: string): boolean {
+    return this.#dependencies.definition.commands.has(command)
   }
 
   /** Whether a command that the owner did not know is sent again. */
-  #nextKnows(command: string, error: unknown): boolean {
-    return HeadraceError.is(error) && error.code === 'command-unknown' && this.#isComing(command)
+  #willNextOwnerAccept(command: string, error: unknown): boolean {
+    return HeadraceError.is(error) && error.code === 'command-unknown' && this.#nextOwnerDefines(command)
   }
 
   /** Throws the refusal for the caller, unless the owner did not know a command and the next one will. */
-  async #mustCome(command: string, error: unknown): Promise<void> {
+  async #throwUnlessNextOwnerDefines(command: string, error: unknown): Promise<void> {
     if (!HeadraceError.is(error) || error.code !== 'command-unknown') throw error
-    if (this.#isComing(command)) return
-    const refusal = await this.refusal(command, error)
+    if (this.#nextOwnerDefines(command)) return
+    const refusal = await this.unknownCommandError(command, error)
     // This node may have heard of the next owner only now.
-    if (!this.#isComing(command)) throw refusal
+    if (!this.#nextOwnerDefines(command)) throw refusal
   }
 
   /** Whether the owner does not know a command, and the next one will: until then it is held, and so is what comes behind it of its key. */
-  #isEarly(command: string): boolean {
-    const { role, beats } = this.#tenure
-    if (role === 'owner') return !this.#has(command) && this.#isComing(command)
-    const { nodes, ownership } = beats.census
+  #needsNextOwner(command: string): boolean {
+    const { role, heartbeats } = this.#ownership
+    if (role === 'owner') return !this.#definesCommand(command) && this.#nextOwnerDefines(command)
+    const { nodes, ownership } = heartbeats.clusterState
     const owner = nodes.find(({ name }) => name === ownership?.node)
-    return owner !== undefined && !owner.about.commands.includes(command) && this.#isComing(command)
+    return owner !== undefined && !owner.about.commands.includes(command) && this.#nextOwnerDefines(command)
   }
 
   /** Whether home goes to a node that knows a command, or has just gone there. */
-  #isComing(command: string): boolean {
-    const { role, beats } = this.#tenure
-    if ((role === 'owner' || role === 'changing') && this.#has(command)) return role === 'changing'
-    const { census } = beats
-    const knowing = census.nodes.filter(({ about }) => about.commands.includes(command))
-    return knowing.some(({ name }) => name === census.ownership?.node || isNewer({ self: name, census }))
+  #nextOwnerDefines(command: string): boolean {
+    const { role, heartbeats } = this.#ownership
+    if ((role === 'owner' || role === 'changing') && this.#definesCommand(command)) return role === 'changing'
+    const { clusterState } = heartbeats
+    const definingNodes = clusterState.nodes.filter(({ about }) => about.commands.includes(command))
+    return definingNodes.some(({ name }) => name === clusterState.ownership?.node || hasNewerCommands({ self: name, clusterState }))
   }
 
   /** Whether one of the nodes that know a command can serve home, or could until lately. */
-  #mayServe(command: string): boolean {
-    const { census, signs } = this.#tenure.beats
-    return census.nodes.some(
-      ({ name, about }) => about.commands.includes(command) && Math.max(signs.unfitMs(name), signs.silentMs(name)) < unfitMsMax,
+  #hasEligibleNodeFor(command: string): boolean {
+    const { clusterState, failureDetector } = this.#ownership.heartbeats
+    return clusterState.nodes.some(
+      ({ name, about }) =>
+        about.commands.includes(command) && Math.max(failureDetector.ineligibleMs(name), failureDetector.silentMs(name)) < ineligibleMsMax,
     )
   }
 
   /** Sends what was held, in the order in which it came. */
-  #release(): void {
-    clearTimeout(this.#releasing)
-    this.#releasing = undefined
-    const { link } = this.#tenure
+  #resendPending(): void {
+    clearTimeout(this.#resendTimer)
+    this.#resendTimer = undefined
+    const { link } = this.#ownership
     if (link === null) return
-    const held = this.#held.take()
-    const names = new Set(held.map(({ name }) => name))
-    const early = new Set([...names].filter((name) => this.#isEarly(name)))
-    for (const command of held) {
-      if (early.has(command.name) && (command.isLate || !this.#mayServe(command.name)))
-        command.giveUp(new HeadraceError('not-ready', `No node that defines the command '${command.name}' can apply commands right now.`))
-      else if (early.has(command.name) || this.#held.precede(command)) this.#keep(command)
-      else this.#checking(command.name, command.sent, () => command.send(link))
+    const pending = this.#pending.takeAll()
+    const names = new Set(pending.map(({ name }) => name))
+    const needNextOwner = new Set([...names].filter((name) => this.#needsNextOwner(name)))
+    for (const command of pending) {
+      if (needNextOwner.has(command.name) && (command.hasTimedOut || !this.#hasEligibleNodeFor(command.name)))
+        command.abandon(new HeadraceError('not-ready', `No node that defines the command '${command.name}' can apply commands right now.`))
+      else if (needNextOwner.has(command.name) || this.#pending.blocks(command)) this.#addPending(command)
+      else this.#trackValidation(command.name, command.sent, () => command.send(link))
     }
   }
 
   /** Schemas and keys of the app run then, and may never return. */
-  #checking<T>(command: string, sent: Caller['sent'], run: () => T): T {
+  #trackValidation<T>(command: string, sent: Caller['sent'], run: () => T): T {
     if (sent === undefined) return run()
-    const { watch } = this.#parts.links
-    return checking(watch, sent[0], [sent[1]], () => {
-      watch?.next?.(command)
+    const { watch } = this.#dependencies.links
+    return trackValidation(watch, sent[0], [sent[1]], () => {
+      watch?.nextInput?.(command)
       return run()
     })
   }
 
   keyOf(message: CommandMessage, sent: Caller['sent']): string | null {
-    const { commands, options } = this.#parts.definition
+    const { commands, options } = this.#dependencies.definition
     try {
-      const checked = this.#checking(message.command, sent, () => check(commands, options, message))
+      const checked = this.#trackValidation(message.command, sent, () => validateCommand(commands, options, message))
       if (!(checked instanceof Promise)) return checked.key
       checked.catch(() => undefined)
     } catch {
@@ -232,99 +233,102 @@ export class NodeLink implements Link, Holder {
     return null
   }
 
-  answered(): void {
-    this.#unanswered -= 1
-    if (this.#unanswered === 0 && this.#life.isOver) this.#idle.wake()
+  onCommandFinished(): void {
+    this.#inFlight -= 1
+    if (this.#inFlight === 0 && this.#lifetime.isClosed) this.#idle.wake()
   }
 
   async describe(): Promise<AppDescription> {
-    const { definition, dataDir } = this.#parts
-    return this.#tenure.owner?.describe() ?? describeOwned(definition, dataDir, { waiting: 0, redone: 0 })
+    const { definition, dataDir } = this.#dependencies
+    return this.#ownership.owner?.describe() ?? describeOwnedApp(definition, dataDir, { waiting: 0, redone: 0 })
   }
 
   async identify(headers: Readonly<Record<string, string>>, request?: unknown): Promise<Sender> {
-    return this.#parts.identifier.ask(headers, request)
+    return this.#dependencies.authenticator.authenticate(headers, request)
   }
 
   async ask(message: QueryMessage, signal?: AbortSignal): Promise<string> {
-    const { definition, queries } = this.#parts
-    if (definition.queries.has(message.query)) return queries.ask(message, signal)
-    const answer = await this.#otherNames.answer(message.query, () => this.#askOwner((owner) => owner.ask(message, signal), signal))
-    return answer ?? queries.ask(message, signal)
+    const { definition, queries } = this.#dependencies
+    if (definition.queries.has(message.query)) return queries.run(message, signal)
+    const result = await this.#remoteNames.forwardQuery(message.query, () => this.#callOwner((owner) => owner.ask(message, signal), signal))
+    return result ?? queries.run(message, signal)
   }
 
   async outcome(address: CommandAddress): Promise<OutcomeState> {
     // No owner may know of it.
-    if (this.#held.has(address)) return { state: 'pending' }
-    const mayCome = this.#mayCome
+    if (this.#pending.has(address)) return { state: 'pending' }
+    const mayBeUndelivered = this.#mayHaveUndeliveredCommands
     try {
-      const known = await this.#askOwner((owner) => owner.outcome(address))
-      return known.state === 'unknown' && (mayCome || this.#mayCome) ? { state: 'pending' } : known
+      const known = await this.#callOwner((owner) => owner.outcome(address))
+      return known.state === 'unknown' && (mayBeUndelivered || this.#mayHaveUndeliveredCommands) ? { state: 'pending' } : known
     } catch (error) {
-      await this.#mustCome(address.command, error)
+      await this.#throwUnlessNextOwnerDefines(address.command, error)
       return { state: 'pending' }
     }
   }
 
   /** Whether a node may have commands that the owner has not heard of. */
-  get #mayCome(): boolean {
-    const { census, signs } = this.#tenure.beats
-    if (this.#held.size > 0) return true
-    return census.nodes.some(({ name, about }) => name !== this.#parts.name && (about.sends === true || signs.silentMs(name) > cutOffMs))
+  get #mayHaveUndeliveredCommands(): boolean {
+    const { clusterState, failureDetector } = this.#ownership.heartbeats
+    if (this.#pending.size > 0) return true
+    return clusterState.nodes.some(
+      ({ name, about }) =>
+        name !== this.#dependencies.name && (about.sends === true || failureDetector.silentMs(name) > partitionedAfterMs),
+    )
   }
 
   async awaitOutcome(address: CommandAddress, signal: AbortSignal): Promise<Settled> {
     for (;;) {
-      const mayCome = this.#mayCome
+      const mayBeUndelivered = this.#mayHaveUndeliveredCommands
       try {
-        return await this.#askOwner((owner) => owner.awaitOutcome(address, signal), signal)
+        return await this.#callOwner((owner) => owner.awaitOutcome(address, signal), signal)
       } catch (error) {
         const isMissing = HeadraceError.is(error) && error.code === 'outcome-missing'
-        if (!isMissing) await this.#mustCome(address.command, error)
-        else if (!mayCome && !this.#mayCome) throw error
+        if (!isMissing) await this.#throwUnlessNextOwnerDefines(address.command, error)
+        else if (!mayBeUndelivered && !this.#mayHaveUndeliveredCommands) throw error
         if (signal.aborted) throw isMissing ? error : new HeadraceError('wait-aborted', undefined, { cause: signal.reason })
-        await pause(releasePauseMs, signal)
+        await pause(resendDelayMs, signal)
       }
     }
   }
 
   /** Asks whoever owns home, and the next one when the owner changes meanwhile. */
-  async #askOwner<Answer>(ask: (owner: Link) => Promise<Answer>, signal?: AbortSignal): Promise<Answer> {
+  async #callOwner<Result>(call: (owner: Link) => Promise<Result>, signal?: AbortSignal): Promise<Result> {
     for (;;) {
-      while (this.#tenure.role === 'changing')
-        await unless(this.#tenure.changed(), signal, () => {
+      while (this.#ownership.role === 'changing')
+        await withAbort(this.#ownership.waitForTransition(), signal, () => {
           throw new HeadraceError('wait-aborted', undefined, { cause: signal?.reason })
         })
-      const owner = this.#tenure.link
+      const owner = this.#ownership.link
       if (owner === null) throw new HeadraceError('stopping')
       try {
-        return await ask(owner)
+        return await call(owner)
       } catch (error) {
-        if (!HeadraceError.is(error) || !leaving.has(error.code) || owner === this.#tenure.link) throw error
+        if (!HeadraceError.is(error) || !ownerLostCodes.has(error.code) || owner === this.#ownership.link) throw error
       }
     }
   }
 
   get #readiness(): Readiness {
-    const { name } = this.#parts
-    const { role, owner, beats, trouble } = this.#tenure
-    const drains = beats.census.nodes.some((node) => node.name === name && node.draining)
-    const reason = drains ? `The node '${name}' drains and should receive no new requests.` : trouble
-    const own = role === 'owner' ? owner?.readiness : undefined
-    return { state: own?.state ?? (role === 'ended' ? 'stopped' : 'ready'), reason: own?.reason ?? reason }
+    const { name } = this.#dependencies
+    const { role, owner, heartbeats, unreadyReason } = this.#ownership
+    const isDraining = heartbeats.clusterState.nodes.some((node) => node.name === name && node.draining)
+    const reason = isDraining ? `The node '${name}' drains and should receive no new requests.` : unreadyReason
+    const ownerReadiness = role === 'owner' ? owner?.readiness : undefined
+    return { state: ownerReadiness?.state ?? (role === 'ended' ? 'stopped' : 'ready'), reason: ownerReadiness?.reason ?? reason }
   }
 
   async status(): Promise<OwnerStatus> {
-    const { queries } = this.#parts
-    const { role, owner } = this.#tenure
+    const { queries } = this.#dependencies
+    const { role, owner } = this.#ownership
     if (role === 'owner' && owner !== null) {
       const status = await owner.status()
       // An owner that was lost meanwhile says that it has failed, and this node goes on.
-      if (this.#tenure.owner === owner) return { ...status, ...this.#readiness }
+      if (this.#ownership.owner === owner) return { ...status, ...this.#readiness }
     }
     return {
       ...this.#readiness,
-      inFlight: this.#unanswered,
+      inFlight: this.#inFlight,
       expectedWaitMs: 0,
       counts: noCounts,
       cache: { ...queries.stats },
@@ -333,27 +337,29 @@ export class NodeLink implements Link, Holder {
 
   /** Sends what was answered to other nodes. */
   flush(): void {
-    this.#tenure.flush()
+    this.#ownership.flush()
   }
 
   /** A node that has just started is not taken for gone, and does not take the others for gone. */
   async #nodes(): Promise<NodeStatus[]> {
-    const { beats } = this.#tenure
-    const until = performance.now() + provenMsMax
-    while (beats.proofs.isAwaited && performance.now() < until && !this.#life.isOver) {
-      beats.look()
-      await pause(proofPauseMs, this.#life.signal)
+    const { heartbeats } = this.#ownership
+    const until = performance.now() + proofMsMax
+    while (heartbeats.peerChallenge.hasPendingProof && performance.now() < until && !this.#lifetime.isClosed) {
+      heartbeats.trigger()
+      await pause(challengePollMs, this.#lifetime.signal)
     }
-    return nodesOf(beats)
+    return nodeStatusesOf(heartbeats)
   }
 
   #operations(): Required<Operations> {
-    const { home, services, host } = this.#parts
-    const vitals = new NodeVitals(this.#parts.name, home, this.#tenure)
+    const { home, services, host } = this.#dependencies
+    const healthMetrics = new NodeHealthMetrics(this.#dependencies.name, home, this.#ownership)
     const { metrics, openapi, databases } = { ...noServices, ...services }
     return {
-      ...operationsBy(ownerOperationNames, (name, given) =>
-        this.#askOwner((owner) => (carriageOf[name].once ? operate(owner, name, given).catch(mayBeDone) : operate(owner, name, given))),
+      ...createOperations(ownerOperationNames, (name, args) =>
+        this.#callOwner((owner) =>
+          routingRules[name].once ? callOperation(owner, name, args).catch(rethrowAsUncertain) : callOperation(owner, name, args),
+        ),
       ),
       status: () => this.status(),
       readiness: async () => this.#readiness,
@@ -361,67 +367,67 @@ export class NodeLink implements Link, Holder {
       openapi,
       databases,
       nodes: () => this.#nodes(),
-      vitals: () => vitals.read(),
+      vitals: () => healthMetrics.read(),
       drain: async (node, draining) => {
-        const { census, signs } = this.#tenure.beats
-        if (draining && successorOf({ self: node, census, signs }) === null) throw new HeadraceError('node-alone')
+        const { clusterState, failureDetector } = this.#ownership.heartbeats
+        if (draining && successorOf({ self: node, clusterState, failureDetector }) === null) throw new HeadraceError('node-alone')
         if (!(await home.drain(node, draining)))
           throw new HeadraceError('node-unknown', `There is no node '${node}'. List the nodes: headrace nodes.`)
-        this.#tenure.beats.look()
+        this.#ownership.heartbeats.trigger()
       },
       reached: async (url, operationsUrl, ownServer) => {
         // A server that listens everywhere is reached where other nodes reach this one.
-        const here = (given: string): string => given.replace('//0.0.0.0:', `//${isIPv6(host) ? `[${host}]` : host}:`)
-        this.#tenure.urls = {
-          url: here(url),
-          ...(operationsUrl === undefined ? {} : { operationsUrl: operationsUrl && here(operationsUrl) }),
+        const toPublicUrl = (listenUrl: string): string => listenUrl.replace('//0.0.0.0:', `//${isIPv6(host) ? `[${host}]` : host}:`)
+        this.#ownership.urls = {
+          url: toPublicUrl(url),
+          ...(operationsUrl === undefined ? {} : { operationsUrl: operationsUrl && toPublicUrl(operationsUrl) }),
           ...(ownServer && { ownServer }),
         }
-        this.#tenure.beats.look()
+        this.#ownership.heartbeats.trigger()
       },
     }
   }
 
   /** Hands home over, waits until the next owner has answered what is in flight, and leaves. */
   stop(): Promise<void> {
-    return this.#life.close(() => this.#stop())
+    return this.#lifetime.close(() => this.#stop())
   }
 
   async #stop(): Promise<void> {
-    const { definition, queries } = this.#parts
-    await this.#tenure.resign()
-    if (this.#tenure.role === 'standby' && this.#unanswered > 0) await within(this.#idle.wait(), definition.options.stopTimeoutMs)
-    await this.#tenure.end()
-    clearTimeout(this.#releasing)
-    for (const command of this.#held.take()) command.giveUp(new HeadraceError('stopping'))
+    const { definition, queries } = this.#dependencies
+    await this.#ownership.resign()
+    if (this.#ownership.role === 'standby' && this.#inFlight > 0) await withTimeout(this.#idle.wait(), definition.options.stopTimeoutMs)
+    await this.#ownership.end()
+    clearTimeout(this.#resendTimer)
+    for (const command of this.#pending.takeAll()) command.abandon(new HeadraceError('stopping'))
     await queries.close()
   }
 }
 
 /** For what an owner refuses that has ended in the middle: it may have been done, and the next one is not asked. */
-function mayBeDone(error: unknown): never {
-  throw HeadraceError.is(error) && (error.code === 'fenced' || error.code === 'storage-failed') ? endedBefore() : error
+function rethrowAsUncertain(error: unknown): never {
+  throw HeadraceError.is(error) && (error.code === 'fenced' || error.code === 'storage-failed') ? ownerExitedError() : error
 }
 
 /** While home does not answer, what is known of the others is old. */
-function troublesOf(beats: Beats): Sighting[] {
-  if (beats.trouble === null)
-    return nodeFindings(nodesOf(beats)).flatMap((found) =>
+function detectClusterProblems(heartbeats: HeartbeatLoop): DetectedProblem[] {
+  if (heartbeats.lastError === null)
+    return nodeFindings(nodeStatusesOf(heartbeats)).flatMap((found) =>
       found.level === 'error' ? [{ check: found.check, explain: () => [found] }] : [],
     )
-  const found = `This node cannot reach home. ${sentence(errorMessage(beats.trouble, quotedMax))}`
+  const found = `This node cannot reach home. ${asSentence(errorMessage(heartbeats.lastError, quotedCharactersMax))}`
   const remedy = "Check home's database server, and the network between that server and this node."
   return [{ check: 'database', hides: ['owner', 'nodes'], explain: () => [finding('database', 'error', found, remedy)] }]
 }
 
 /** Balancers and load runs go to the urls, so a node that may be one of another database has none. */
-function nodesOf({ census: { ownership, batch, nodes }, signs, proofs }: Beats): NodeStatus[] {
+function nodeStatusesOf({ clusterState: { ownership, batch, nodes }, failureDetector, peerChallenge }: HeartbeatLoop): NodeStatus[] {
   return nodes.map((node) => {
     const { name, draining, about } = node
     const { version, seen } = about
-    const isProven = proofs.isProven(node)
-    const { url, operationsUrl, ownServer }: Tenure['urls'] = isProven ? about : { url: null }
-    const silentMs = Math.round(signs.silentMs(name))
+    const isProven = peerChallenge.isProven(node)
+    const { url, operationsUrl, ownServer }: OwnershipController['urls'] = isProven ? about : { url: null }
+    const silentMs = Math.round(failureDetector.silentMs(name))
     const owner = ownership?.node === name && !ownership.closed
     return {
       name,

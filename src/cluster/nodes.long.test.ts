@@ -1,19 +1,19 @@
 /** Apps in one process that share a home in PostgreSQL, as several plugins or programs would. */
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { because } from '../../test/crash/disk.ts'
-import { codeOf, next, temporaryFolder } from '../../test/support/apps.ts'
+import { skipSuffix } from '../../test/crash/disk.ts'
+import { codeOf, nextEvent, temporaryFolder } from '../../test/support/apps.ts'
 import { type App, defineApp } from '../index.ts'
 import { sqliteQueue } from '../queue/sqlite/engine.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { serverMissing } from '../dev-servers/test-support/servers.ts'
-import { connected, countingApp, database, nodes, resets, started } from './test-support/harness.ts'
+import { connectClient, countingApp, createDatabase, nodes, resets, startApp } from './test-support/harness.ts'
 
 const missing = serverMissing('postgres')
-describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () => {
   it('take commands alike, and one of them applies all', async () => {
-    const url = await database()
-    const all = [await started(countingApp(url)), await started(countingApp(url)), await started(countingApp(url))]
+    const url = await createDatabase()
+    const all = [await startApp(countingApp(url)), await startApp(countingApp(url)), await startApp(countingApp(url))]
     const results = await Promise.all(
       all.flatMap(({ app, add }, index) => Array.from({ length: 100 }, (_, n) => app.submit(add, { id: 'one' }, { id: `${index}-${n}` }))),
     )
@@ -25,15 +25,15 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
   })
 
   it('hand home over when they stop, and no caller hears of it', async () => {
-    const url = await database()
-    const all = [await started(countingApp(url)), await started(countingApp(url)), await started(countingApp(url))]
+    const url = await createDatabase()
+    const all = [await startApp(countingApp(url)), await startApp(countingApp(url)), await startApp(countingApp(url))]
     let going = true
-    const answers: unknown[] = []
+    const results: unknown[] = []
     const writers = all.map(async ({ app, add }, index) => {
       for (let n = 0; going; n++) {
         // What is sent to a node that has stopped is refused: its program knows that it stops.
         if (index === 0 && n >= 50) break
-        answers.push(await app.submit(add, { id: 'one' }, { id: `${index}-${n}` }))
+        results.push(await app.submit(add, { id: 'one' }, { id: `${index}-${n}` }))
       }
     })
     await writers[0]
@@ -44,36 +44,36 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
     await expect.poll(async () => [undefined, before].includes(await owner(last))).toBe(false)
     going = false
     await Promise.all(writers)
-    expect(answers.every((answer) => (answer as { status: string }).status === 'committed')).toBe(true)
-    expect(await last.query(all[2]!.count, { id: 'one' })).toBe(answers.length)
+    expect(results.every((result) => (result as { status: string }).status === 'committed')).toBe(true)
+    expect(await last.query(all[2]!.count, { id: 'one' })).toBe(results.length)
   })
 
   it('refuse at once what comes while they leave', async () => {
-    const url = await database()
-    await started(countingApp(url))
-    const leaving = await started(countingApp(url, { stopTimeoutMs: 600_000 }))
+    const url = await createDatabase()
+    await startApp(countingApp(url))
+    const leaving = await startApp(countingApp(url, { stopTimeoutMs: 600_000 }))
     const stopped = leaving.app.stop()
     await expect(leaving.app.submit(leaving.add, { id: 'one' })).rejects.toMatchObject({ code: 'stopping' })
     await stopped
   })
 
   it('answer what waits at a node that takes home while it stops', async () => {
-    const url = await database()
-    await (await started(countingApp(url))).app.stop()
-    const client = await connected(url)
+    const url = await createDatabase()
+    await (await startApp(countingApp(url))).app.stop()
+    const client = await connectClient(url)
     await client.query(`update headrace.headrace_home set successor = 'gone'`)
-    const { app, add } = await started(countingApp(url, { nodeName: 'b' }))
-    const answer = app.submit(add, { id: 'one' })
+    const { app, add } = await startApp(countingApp(url, { nodeName: 'b' }))
+    const result = app.submit(add, { id: 'one' })
     const stopped = app.stop()
     await client.query(`update headrace.headrace_home set successor = 'b'`)
-    expect(await answer).toMatchObject({ status: 'committed' })
+    expect(await result).toMatchObject({ status: 'committed' })
     await stopped
   })
 
   it('deny an id only as long as they own home', async () => {
-    const url = await database()
-    const client = await connected(url)
-    const { app } = await started(countingApp(url, { nodeName: 'a' }))
+    const url = await createDatabase()
+    const client = await connectClient(url)
+    const { app } = await startApp(countingApp(url, { nodeName: 'a' }))
     // As if another one had taken home, and left at once.
     await client.query(`update headrace.headrace_home set node = 'gone'`)
     expect(await app.link.outcome({ command: 'counter.add', tenant: 'default', id: 'x' })).toEqual({ state: 'unknown' })
@@ -81,8 +81,8 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
   })
 
   it('never answer a query with what a write made old, wherever both were sent', async () => {
-    const url = await database()
-    const all = [await started(countingApp(url)), await started(countingApp(url)), await started(countingApp(url))]
+    const url = await createDatabase()
+    const all = [await startApp(countingApp(url)), await startApp(countingApp(url)), await startApp(countingApp(url))]
     for (let n = 1; n <= 150; n++) {
       const [writer, reader] = [all[n % 3]!, all[(n * 7 + 1) % 3]!]
       await writer.app.submit(writer.add, { id: 'one' })
@@ -98,8 +98,8 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
   })
 
   it('answer nothing old once they own home, though nobody asked them since others wrote', async () => {
-    const url = await database()
-    const [first, second] = [await started(countingApp(url)), await started(countingApp(url))]
+    const url = await createDatabase()
+    const [first, second] = [await startApp(countingApp(url)), await startApp(countingApp(url))]
     await first.app.submit(first.add, { id: 'one' })
     expect(await second.app.query(second.count, { id: 'one' })).toBe(1)
     await first.app.submit(first.add, { id: 'one' })
@@ -111,81 +111,83 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
   })
 
   it('answer nothing of what a failover has undone, though its batches get the same numbers again', async () => {
-    const url = await database()
-    const all = [await started(countingApp(url)), await started(countingApp(url))]
+    const url = await createDatabase()
+    const all = [await startApp(countingApp(url)), await startApp(countingApp(url))]
     const [{ app, add }] = all as [(typeof all)[0], (typeof all)[0]]
     const fill = async (times: number): Promise<void> => {
       for (let n = 0; n < times; n++) await app.submit(add, { id: 'other' })
     }
-    const ask = (id: string): Promise<unknown[]> => Promise.all(all.map((each) => each.app.query(each.count, { id })))
+    const queryAll = (id: string): Promise<unknown[]> => Promise.all(all.map((each) => each.app.query(each.count, { id })))
     await fill(10)
     await app.submit(add, { id: 'one' })
-    expect([await ask('one'), await ask('two')]).toEqual([
+    expect([await queryAll('one'), await queryAll('two')]).toEqual([
       [1, 1],
       [0, 0],
     ])
     // A standby that was ten batches behind takes the place of the server.
-    const client = await connected(url)
+    const client = await connectClient(url)
     await client.query(`update headrace.headrace_home set batch = batch - 10; delete from counter where id = 'one'`)
     await app.submit(add, { id: 'two' })
-    expect([await ask('one'), await ask('two')]).toEqual([
+    expect([await queryAll('one'), await queryAll('two')]).toEqual([
       [0, 0],
       [1, 1],
     ])
     await app.submit(add, { id: 'one' })
     await fill(12)
-    expect(await ask('one')).toEqual([1, 1])
+    expect(await queryAll('one')).toEqual([1, 1])
   })
 
   it('answer nothing of what a failover has undone, though nobody writes after it', async () => {
-    const url = await database()
-    const all = [await started(countingApp(url)), await started(countingApp(url))]
+    const url = await createDatabase()
+    const all = [await startApp(countingApp(url)), await startApp(countingApp(url))]
     const [{ app, add }] = all as [(typeof all)[0], (typeof all)[0]]
     await app.submit(add, { id: 'one' })
     await app.submit(add, { id: 'one' })
-    const ask = (): Promise<unknown[]> => Promise.all(all.map((each) => each.app.query(each.count, { id: 'one' })))
-    expect(await ask()).toEqual([2, 2])
-    const said = next('headrace:notice', ({ message }) => message.includes('ends at batch 1, but batch 2 was committed and acknowledged'))
-    const named = next('headrace:notice', ({ level, message }) => level === 'error' && message.includes('has lost batches 2 to 2'))
-    await (await connected(url)).query(`update headrace.headrace_home set batch = batch - 1; update counter set n = 1`)
-    await expect.poll(ask, { timeout: 5_000 }).toEqual([1, 1])
-    await Promise.all([said, named])
+    const queryAll = (): Promise<unknown[]> => Promise.all(all.map((each) => each.app.query(each.count, { id: 'one' })))
+    expect(await queryAll()).toEqual([2, 2])
+    const notice = nextEvent('headrace:notice', ({ message }) =>
+      message.includes('ends at batch 1, but batch 2 was committed and acknowledged'),
+    )
+    const named = nextEvent('headrace:notice', ({ level, message }) => level === 'error' && message.includes('has lost batches 2 to 2'))
+    await (await connectClient(url)).query(`update headrace.headrace_home set batch = batch - 1; update counter set n = 1`)
+    await expect.poll(queryAll, { timeout: 5_000 }).toEqual([1, 1])
+    await Promise.all([notice, named])
   })
 
   it('let the one own home that has commands which the others do not know', async () => {
-    const url = await database()
-    const old = await started(countingApp(url))
-    const client = await connected(url)
+    const url = await createDatabase()
+    const old = await startApp(countingApp(url))
+    const client = await connectClient(url)
     // The owner hears late of the next one.
     await client.query(`
       create function stay() returns trigger language plpgsql as $$ begin new.successor := null; return new; end $$;
       create trigger stay before update on headrace.headrace_home for each row execute function stay()`)
-    const next = await started(countingApp(url, {}, true))
+    const next = await startApp(countingApp(url, {}, true))
     const address = { command: 'counter.reset', tenant: 'default', id: 'x' }
-    const answer = next.app.submit(next.reset, {}, { id: 'x' })
+    const result = next.app.submit(next.reset, {}, { id: 'x' })
     expect(await next.app.link.outcome(address)).toEqual({ state: 'pending' })
     const outcome = next.app.link.awaitOutcome(address, AbortSignal.timeout(60_000))
     await client.query('drop trigger stay on headrace.headrace_home')
     expect(await outcome).toMatchObject({ status: 'committed' })
-    expect(await answer).toMatchObject({ status: 'committed', result: 'done' })
+    expect(await result).toMatchObject({ status: 'committed', result: 'done' })
     expect(await old.app.submit(old.add, { id: 'one' })).toMatchObject({ status: 'committed' })
     await expect(old.app.submit(next.reset, {})).resolves.toMatchObject({ status: 'committed' })
   })
 
   it('keep a command that only a newer one knows until there is one again', async () => {
-    const url = await database()
+    const url = await createDatabase()
     const options = { retryBaseMs: 1, retryMaxMs: 20 }
-    const old = await started(countingApp(url, options))
-    const newer = await started(countingApp(url, options, true))
+    const old = await startApp(countingApp(url, options))
+    const newer = await startApp(countingApp(url, options, true))
     resets.may = false
-    const kept = await newer.app.enqueue(newer.reset, {}, { id: 'kept' })
-    expect(kept.id).toBe('kept')
+    const enqueued = await newer.app.enqueue(newer.reset, {}, { id: 'kept' })
+    expect(enqueued.id).toBe('kept')
     await newer.app.stop()
-    for (let tries = 0; tries < 5; tries++)
-      await next('headrace:retry', ({ error }) => HeadraceError.is(error) && error.code === 'command-unknown')
+    for (let attempts = 0; attempts < 5; attempts++)
+      await nextEvent('headrace:retry', ({ error }) => HeadraceError.is(error) && error.code === 'command-unknown')
     expect(await old.app.deadLetters.list()).toEqual([])
     resets.may = true
-    const newest = await started(countingApp(url, options, true))
+    const newest = await startApp(countingApp(url, options, true))
     expect(await newest.app.submit(newest.reset, {}, { id: 'kept' })).toMatchObject({ status: 'committed' })
     // For an hour: then nobody will come.
     resets.may = false
@@ -194,7 +196,7 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
     const acceptedAt = Date.now()
     vi.useFakeTimers({ toFake: ['Date'] })
     onTestFinished(() => void vi.useRealTimers())
-    const unknown = next('headrace:retry', () => Date.now() > acceptedAt + 3_000_000)
+    const unknown = nextEvent('headrace:retry', () => Date.now() > acceptedAt + 3_000_000)
     vi.setSystemTime(acceptedAt + 3_590_000)
     await unknown
     expect(await old.app.deadLetters.list()).toEqual([])
@@ -203,9 +205,9 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
   })
 
   it('deny a command that the newer version of the app has no more once the old node has left', async () => {
-    const url = await database()
-    const old = await started(countingApp(url, { nodeName: 'a' }, true))
-    const newer = await started(countingApp(url, { nodeName: 'b' }))
+    const url = await createDatabase()
+    const old = await startApp(countingApp(url, { nodeName: 'a' }, true))
+    const newer = await startApp(countingApp(url, { nodeName: 'b' }))
     await expect.poll(() => nodes(old.app)).toHaveLength(2)
     await old.app.link.operations.drain('a', true)
     await expect.poll(() => nodes(old.app)).toMatchObject([{ owner: false }, { owner: true }])
@@ -223,15 +225,15 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
   })
 
   it('count together how often commands come, and begin anew at most once with each owner', async () => {
-    const url = await database()
+    const url = await createDatabase()
     const rates = { tenant: { commands: 5, seconds: 86_400 } }
-    const all = [await started(countingApp(url, { rates })), await started(countingApp(url, { rates }))]
+    const all = [await startApp(countingApp(url, { rates })), await startApp(countingApp(url, { rates }))]
     const taken = async (senders: typeof all): Promise<number> => {
       const sent = senders.flatMap(({ app, add }) => Array.from({ length: 8 }, () => app.submit(add, { id: 'one' })))
-      const answers = await Promise.allSettled(sent)
-      const refused = answers.flatMap((answer) => (answer.status === 'rejected' ? [answer.reason as unknown] : []))
+      const results = await Promise.allSettled(sent)
+      const refused = results.flatMap((result) => (result.status === 'rejected' ? [result.reason as unknown] : []))
       for (const error of refused) expect(error).toMatchObject({ code: 'rate-limited', details: { rateLimit: { policy: 'tenant' } } })
-      return answers.length - refused.length
+      return results.length - refused.length
     }
     expect(await taken(all)).toBe(5)
     await all[0]?.app.stop()
@@ -240,8 +242,8 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
   })
 
   it('drain, and take requests again, as operators say', async () => {
-    const url = await database()
-    const [a, b] = [await started(countingApp(url, { nodeName: 'a' })), await started(countingApp(url, { nodeName: 'b' }))]
+    const url = await createDatabase()
+    const [a, b] = [await startApp(countingApp(url, { nodeName: 'a' })), await startApp(countingApp(url, { nodeName: 'b' }))]
     await expect
       .poll(() => nodes(a.app))
       .toMatchObject([
@@ -264,7 +266,7 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
   })
 
   it.each(['a queue in front', 'events'])('own home again after each was drained and resumed, with %s', async (kind) => {
-    const url = await database()
+    const url = await createDatabase()
     const file = join(temporaryFolder(), 'queue.sqlite')
     const begun = async (nodeName: string): Promise<ReturnType<typeof countingApp>> => {
       const queue = sqliteQueue({ file })
@@ -291,61 +293,61 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
   })
 
   it('keep what they have cached when they hand home over', async () => {
-    const url = await database()
-    const [a, b] = [await started(countingApp(url, { nodeName: 'a' })), await started(countingApp(url, { nodeName: 'b' }))]
+    const url = await createDatabase()
+    const [a, b] = [await startApp(countingApp(url, { nodeName: 'a' })), await startApp(countingApp(url, { nodeName: 'b' }))]
     for (let n = 0; n < 50; n++) await a.app.submit(a.add, { id: 'one' })
     await expect.poll(async () => (await nodes(a.app)).length).toBe(2)
-    const ask = (): Promise<unknown[]> => Promise.all([a, b].map(({ app, count }) => app.query(count, { id: 'one' })))
-    expect(await ask()).toEqual([50, 50])
+    const queryAll = (): Promise<unknown[]> => Promise.all([a, b].map(({ app, count }) => app.query(count, { id: 'one' })))
+    expect(await queryAll()).toEqual([50, 50])
     await a.app.link.operations.drain('a', true)
     await expect.poll(async () => (await nodes(b.app)).find(({ name }) => name === 'b')?.owner).toBe(true)
     // It need not ask home about its own batches, nor empty its cache when they were many.
     await expect.poll(async () => (await nodes(b.app)).find(({ name }) => name === 'a')?.lag).toBeLessThan(10)
-    expect(await ask()).toEqual([50, 50])
+    expect(await queryAll()).toEqual([50, 50])
     for (const { app } of [a, b]) expect((await app.status()).cache).toMatchObject({ hits: 1, misses: 1 })
   })
 
   it('are behind only with answers that they have cached', async () => {
-    const url = await database()
-    const [owner, asked] = [await started(countingApp(url, { nodeName: 'a' })), await started(countingApp(url, { nodeName: 'b' }))]
-    await started(countingApp(url, { nodeName: 'c' }))
+    const url = await createDatabase()
+    const [owner, queried] = [await startApp(countingApp(url, { nodeName: 'a' })), await startApp(countingApp(url, { nodeName: 'b' }))]
+    await startApp(countingApp(url, { nodeName: 'c' }))
     await owner.app.submit(owner.add, { id: 'one' })
-    await asked.app.query(asked.count, { id: 'one' })
+    await queried.app.query(queried.count, { id: 'one' })
     await owner.app.submit(owner.add, { id: 'one' })
     const lags = async (): Promise<unknown> => Object.fromEntries((await nodes(owner.app)).map(({ name, lag }) => [name, lag]))
     await expect.poll(lags).toEqual({ a: 0, b: 1, c: 0 })
   })
 
   it('say so when they cannot reach the owner', async () => {
-    const url = await database()
-    await started(countingApp(url, { nodeName: 'a' }))
-    const client = await connected(url)
+    const url = await createDatabase()
+    await startApp(countingApp(url, { nodeName: 'a' }))
+    const client = await connectClient(url)
     // As if 'a' had told an address that leads nowhere.
     await client.query(`
       create function astray() returns trigger language plpgsql as $$
       begin new.about := regexp_replace(new.about, '"port":\\d+', '"port":1'); return new; end $$;
       create trigger astray before update on headrace.headrace_node for each row when (new.name = 'a') execute function astray()`)
     await expect.poll(async () => (await client.query('select about from headrace.headrace_node')).rows[0].about).toContain('"port":1,')
-    const { app } = await started(countingApp(url, { nodeName: 'b' }))
+    const { app } = await startApp(countingApp(url, { nodeName: 'b' }))
     await expect.poll(async () => (await app.status()).reason).toContain("cannot reach the node 'a'")
   })
 
   it('are told the address of another machine, which leads to them', async () => {
-    const url = await database()
+    const url = await createDatabase()
     // Nobody has this address, so it cannot be listened at; whoever forwards it is not here.
-    await started(countingApp(url, { linkHost: '203.0.113.7' }))
+    await startApp(countingApp(url, { linkHost: '203.0.113.7' }))
     expect(() => countingApp(url, { linkHost: '0.0.0.0' })).toThrow('cannot connect to 0.0.0.0')
   })
 
   it('have each a name of its own', async () => {
-    const url = await database()
-    await started(countingApp(url, { nodeName: 'a' }))
+    const url = await createDatabase()
+    await startApp(countingApp(url, { nodeName: 'a' }))
     await expect(countingApp(url, { nodeName: 'a' }).app.start()).rejects.toMatchObject({ code: 'node-name-taken' })
   })
 
   it('refuse the home of another app', async () => {
-    const url = await database()
-    await started(countingApp(url))
+    const url = await createDatabase()
+    await startApp(countingApp(url))
     const { add } = countingApp(url)
     await expect(defineApp({ name: 'other', commands: [add] }).start()).rejects.toMatchObject({ code: 'database-claimed' })
   })

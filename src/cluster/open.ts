@@ -5,32 +5,32 @@
 import type { Definition } from '../app/definition.ts'
 import { limitTable } from '../app/options.ts'
 import type { OpenHome } from '../home/contract.ts'
-import type { BatchMemory, Life } from '../home/cluster-contract.ts'
+import type { LastBatchStore, NodeIdentity } from '../home/cluster-contract.ts'
 import { findHome, firstOutcomesMax, openHome, shareHome } from '../home/open.ts'
 import { openReaders } from '../home/readers.ts'
 import type { Link, NodeStatus, Operations, OwnerStatus, QueryLoader } from '../link/contract.ts'
 import type { LinkServerOptions } from '../link/server.ts'
 import { databasesOperation } from '../owner/health/database-probes.ts'
-import { Identifier } from '../owner/authenticator.ts'
+import { Authenticator } from '../owner/authenticator.ts'
 import { homeOptions, type OpenOwnerOptions, openOwner } from '../owner/open.ts'
 import { Queries } from '../owner/queries/queries.ts'
 import { checkDeclaredTables, declaredTables } from '../owner/tables/schemas.ts'
-import { tell } from '../std/diagnostics.ts'
+import { publish } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { Freshness } from './cache-freshness.ts'
+import { CacheFreshness } from './cache-freshness.ts'
 import { NodeLink } from './node-link.ts'
 
 export interface OpenAppOptions
-  extends Pick<OpenOwnerOptions, 'definition' | 'dataDir' | 'leaveQueue' | 'stopping' | 'past' | 'watch' | 'now'> {
+  extends Pick<OpenOwnerOptions, 'definition' | 'dataDir' | 'leaveQueue' | 'stopping' | 'previousOwner' | 'watch' | 'now'> {
   readonly identify: Link['identify']
   /** Called when home is open, so that the files of the app are there. */
   readonly openLoader: () => Promise<QueryLoader>
   readonly services: Pick<OpenOwnerOptions['services'], 'metrics' | 'openapi'>
   /** What becomes of a home in files once it is open. */
-  readonly seen?: ((open: OpenHome) => OpenHome) | undefined
-  readonly life: Life
+  readonly wrapOpenHome?: ((open: OpenHome) => OpenHome) | undefined
+  readonly nodeIdentity: NodeIdentity
   /** Where the process of the owner may be started anew. */
-  readonly memory?: BatchMemory
+  readonly memory?: LastBatchStore
   /** Of Headrace. */
   readonly version: string
   /** For the links of other nodes. */
@@ -45,63 +45,78 @@ export interface RunningApp extends Link {
 }
 
 /** An `outcomesMax` from here on is always heeded. It was a default, which homes have noted for apps that had set nothing. */
-const heededOutcomesMin = 50_000_000
+const alwaysHonoredOutcomesMin = 50_000_000
 
 /** Throws what home refuses with. */
 export async function openApp(options: OpenAppOptions): Promise<RunningApp> {
   const { definition } = options
   const { outcomesMax } = definition.options
-  const given = homeOptions(options)
-  const home = await findHome(given, { named: definition.namesHome ?? true, commands: [...definition.commands.keys()], outcomesMax })
-  const isFirst = outcomesMax < heededOutcomesMin && firstOutcomesMax({ ...given, home }) === outcomesMax
+  const baseHomeOptions = homeOptions(options)
+  const home = await findHome(baseHomeOptions, {
+    named: definition.namesHome ?? true,
+    commands: [...definition.commands.keys()],
+    outcomesMax,
+  })
+  const isLegacyLimit = outcomesMax < alwaysHonoredOutcomesMin && firstOutcomesMax({ ...baseHomeOptions, home }) === outcomesMax
   const app = await openOnHome({
     ...options,
-    definition: { ...definition, home, options: isFirst ? withRoomForOutcomes(definition) : definition.options },
+    definition: { ...definition, home, options: isLegacyLimit ? withDefaultOutcomesMax(definition) : definition.options },
   })
-  const { room } = await app.describe()
-  if (room !== undefined && options.past === null)
-    tell('headrace:notice', () => ({ app: definition.name, level: 'info', message: room, details: { check: 'room' } }))
+  const { room: capacityNotice } = await app.describe()
+  if (capacityNotice !== undefined && options.previousOwner === null)
+    publish('headrace:notice', () => ({ app: definition.name, level: 'info', message: capacityNotice, details: { check: 'room' } }))
   return app
 }
 
 /** In the first release `outcomesMax` made room for new commands, and today it refuses them. An app that still has its value of then must not stop for it. */
-function withRoomForOutcomes({ name: app, options }: Definition): Definition['options'] {
+function withDefaultOutcomesMax({ name: app, options }: Definition): Definition['options'] {
   const outcomesMax = limitTable.outcomesMax.default
   const message = `outcomesMax is ${options.outcomesMax}, a value from the release that deleted the oldest ids at this limit. Ids are no longer deleted early, so ${outcomesMax} applies instead. Remove the option, or set a different value. At that value, new commands are refused.`
-  tell('headrace:notice', () => ({ app, level: 'warn', message }))
+  publish('headrace:notice', () => ({ app, level: 'warn', message }))
   return { ...options, outcomesMax }
 }
 
 async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
-  const { definition, identify, openLoader: open, seen, life, memory, version, links = {}, services: given, ...parts } = options
+  const {
+    definition,
+    identify,
+    openLoader: open,
+    wrapOpenHome,
+    nodeIdentity,
+    memory,
+    version,
+    links = {},
+    services: baseServices,
+    ...ownerOptions
+  } = options
   const openLoader = (): Promise<QueryLoader> => checkTables(options).then(open)
-  const services = { ...given, databases: databasesOperation(definition.databases) }
-  const identifier = new Identifier(identify, definition.options.queriesMax)
-  const { nodeName = life.name, linkHost, linkPort } = definition.options
-  const home = await shareHome(homeOptions(options), { ...life, name: nodeName }, memory)
+  const services = { ...baseServices, databases: databasesOperation(definition.databases) }
+  const authenticator = new Authenticator(identify, definition.options.queriesMax)
+  const { nodeName = nodeIdentity.name, linkHost, linkPort } = definition.options
+  const home = await shareHome(homeOptions(options), { ...nodeIdentity, name: nodeName }, memory)
   if (home === null) {
     const owner = await openOwner({
-      ...parts,
+      ...ownerOptions,
       definition,
-      identifier,
-      others: false,
-      openHome: seen?.(openHome) ?? openHome,
+      authenticator,
+      hasOtherNodes: false,
+      openHome: wrapOpenHome?.(openHome) ?? openHome,
       openQueries: async () => new Queries(definition, await openLoader()),
-      services: { ...services, ...alone(nodeName, version) },
+      services: { ...services, ...singleNodeOperations(nodeName, version) },
     })
     return owner
   }
-  const freshness = new Freshness(home)
+  const freshness = new CacheFreshness(home)
   const loader = await openLoader().catch(async (error: unknown) => {
     await home.close()
     throw error
   })
-  const load: QueryLoader['load'] = (message, timeoutMs) => loader.load({ ...message, silences: home.silences }, timeoutMs)
-  const queries: Queries = new Queries(definition, { load }, () => freshness.current(queries))
+  const load: QueryLoader['load'] = (message, timeoutMs) => loader.load({ ...message, silences: home.timeoutCount }, timeoutMs)
+  const queries: Queries = new Queries(definition, { load }, () => freshness.refresh(queries))
   return NodeLink.open({
-    ...parts,
+    ...ownerOptions,
     definition,
-    identifier,
+    authenticator,
     services,
     name: nodeName,
     home,
@@ -115,8 +130,8 @@ async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
 }
 
 /** Throws 'table-invalid' at the start of a node. An owner that is restarted goes on, so that only the commands of such a table fail. */
-async function checkTables({ definition, dataDir, past }: OpenAppOptions): Promise<void> {
-  if (past !== null || declaredTables(definition).length === 0) return
+async function checkTables({ definition, dataDir, previousOwner }: OpenAppOptions): Promise<void> {
+  if (previousOwner !== null || declaredTables(definition).length === 0) return
   const readers = await openReaders({ dataDir, databases: definition.databases, statementTimeoutMs: definition.options.statementTimeoutMs })
   try {
     await checkDeclaredTables(definition, (name) => readers.database(name))
@@ -126,7 +141,7 @@ async function checkTables({ definition, dataDir, past }: OpenAppOptions): Promi
 }
 
 /** What a node answers about nodes when it can only be one. */
-function alone(name: string, version: string): Pick<Operations, 'nodes' | 'drain' | 'reached'> {
+function singleNodeOperations(name: string, version: string): Pick<Operations, 'nodes' | 'drain' | 'reached'> {
   let urls: Pick<NodeStatus, 'url' | 'operationsUrl' | 'ownServer'> = { url: null }
   const self = (): NodeStatus => ({ name, ...urls, state: 'ready', owner: true, epoch: null, lag: 0, version, silentMs: 0 })
   return {

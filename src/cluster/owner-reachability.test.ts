@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { Reach } from './owner-reachability.ts'
+import { OwnerReachability } from './owner-reachability.ts'
 
 /** Each character of `polls` is one poll of home: a digit is the owner's latest heartbeat, and '+' is a response over the link. */
 it.each([
@@ -9,10 +9,10 @@ it.each([
   { name: 'at no time while the owner sends no new heartbeat', polls: '11111111', everyMs: 60_000, brokenAt: '' },
   { name: 'later if heartbeats are less than 150 ms apart', polls: '12345678', everyMs: 149, brokenAt: '7' },
 ])('the link to the owner counts as broken $name', ({ polls, isConnected = true, everyMs = 150, brokenAt }) => {
-  const reach = new Reach()
+  const reach = new OwnerReachability()
   let found = ''
   for (const [index, poll] of [...polls].entries()) {
-    if (poll === '+') reach.heard()
+    if (poll === '+') reach.markReachable()
     else if (reach.isBroken(poll, isConnected, index * everyMs)) found += poll
   }
   expect(found).toBe(brokenAt)

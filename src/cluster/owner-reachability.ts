@@ -7,29 +7,29 @@
  */
 
 /** Signs in home, five a second, that may come while the link has no answer, and then while it has no connection. */
-const unansweredMax = 4
-const unconnectedMax = 6
+const heartbeatsWithoutReplyMax = 4
+const heartbeatsWithoutConnectionMax = 6
 /** A node that looks for the owner gives signs faster: those count as one, in milliseconds. */
-const signMsMin = 150
+const heartbeatGapMsMin = 150
 
-export class Reach {
-  #sign: string | null = null
-  #signAt = Number.NEGATIVE_INFINITY
-  #signs = 0
+export class OwnerReachability {
+  #lastHeartbeat: string | null = null
+  #lastHeartbeatAt = Number.NEGATIVE_INFINITY
+  #heartbeatCount = 0
 
   /** The process of the owner has answered, or taken a connection; or nobody waits for that. */
-  heard(): void {
-    this.#signs = 0
+  markReachable(): void {
+    this.#heartbeatCount = 0
   }
 
   /** Notes the owner's last sign in home, while the link waits for it. Returns whether that has lasted too long. */
-  isBroken(sign: string, isConnected: boolean, now: number): boolean {
-    if (sign === this.#sign || now - this.#signAt < signMsMin) return false
-    this.#sign = sign
-    this.#signAt = now
-    this.#signs += 1
-    if (this.#signs < (isConnected ? unansweredMax : unconnectedMax)) return false
-    this.#signs = 0
+  isBroken(heartbeat: string, isConnected: boolean, now: number): boolean {
+    if (heartbeat === this.#lastHeartbeat || now - this.#lastHeartbeatAt < heartbeatGapMsMin) return false
+    this.#lastHeartbeat = heartbeat
+    this.#lastHeartbeatAt = now
+    this.#heartbeatCount += 1
+    if (this.#heartbeatCount < (isConnected ? heartbeatsWithoutReplyMax : heartbeatsWithoutConnectionMax)) return false
+    this.#heartbeatCount = 0
     return true
   }
 }

@@ -35,19 +35,19 @@ it.each(['1', '0'])(
     captureWarnings(/NODE_TLS_REJECT_UNAUTHORIZED/)
     vi.stubEnv('NODE_TLS_REJECT_UNAUTHORIZED', rejects)
     onTestFinished(() => void vi.unstubAllEnvs())
-    let heard = ''
-    const stranger = tls.createServer(trustedCertificate(), (socket) => {
-      socket.on('error', () => {}).on('data', (data) => (heard += String(data)))
+    let received = ''
+    const impostor = tls.createServer(trustedCertificate(), (socket) => {
+      socket.on('error', () => {}).on('data', (data) => (received += String(data)))
       socket.write('welcome')
     })
-    onTestFinished(() => void stranger.close())
-    await once(stranger.listen(0, host), 'listening')
-    const socket = connectToPeer({ host, port: (stranger.address() as AddressInfo).port }, pass)
+    onTestFinished(() => void impostor.close())
+    await once(impostor.listen(0, host), 'listening')
+    const socket = connectToPeer({ host, port: (impostor.address() as AddressInfo).port }, pass)
     onTestFinished(() => void socket.destroy())
-    socket.on('data', (data) => (heard += String(data))).write('an order')
+    socket.on('data', (data) => (received += String(data))).write('an order')
     await expect(once(socket, 'secureConnect')).rejects.toMatchObject({ code: 'link-broken' })
-    await once(stranger.close(), 'close')
-    expect(heard).toBe('')
+    await once(impostor.close(), 'close')
+    expect(received).toBe('')
   },
 )
 
@@ -65,9 +65,9 @@ describe('a node that listens for others', () => {
     await closed(connectToPeer({ host, port }, { ...pass, psk: Buffer.alloc(32, 2) }))
     await closed(connectToPeer({ host, port }, { ...pass, psk: Buffer.alloc(0) }))
     await closed(connectToPeer({ host, port }, { ...pass, identity: 'c' }))
-    const shown = trustedCertificate()
+    const certificate = trustedCertificate()
     for (const maxVersion of ['TLSv1.3', 'TLSv1.2'] as const)
-      await closed(tls.connect({ host, port, ...shown, maxVersion, rejectUnauthorized: false }))
+      await closed(tls.connect({ host, port, ...certificate, maxVersion, rejectUnauthorized: false }))
     expect(isOpen).not.toHaveBeenCalled()
     await closed(connectToPeer({ host, port }, pass).resume())
     expect(isOpen).toHaveBeenCalledOnce()

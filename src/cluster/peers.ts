@@ -15,8 +15,14 @@ const minVersion = 'TLSv1.3'
 /** Longest time for a node to show that it has the key, in milliseconds. */
 const handshakeTimeoutMs = 5_000
 /** After so long without a byte, TCP asks whether the other node is there, in milliseconds: one whose machine has vanished ends no connection. */
-const idleMsMax = 30_000
-const serving = { ciphers, minVersion, handshakeTimeout: handshakeTimeoutMs, keepAlive: true, keepAliveInitialDelay: idleMsMax } as const
+const keepAliveDelayMs = 30_000
+const serverOptions = {
+  ciphers,
+  minVersion,
+  handshakeTimeout: handshakeTimeoutMs,
+  keepAlive: true,
+  keepAliveInitialDelay: keepAliveDelayMs,
+} as const
 
 export interface Address {
   readonly host: string
@@ -24,7 +30,7 @@ export interface Address {
 }
 
 /** Who connects, and with which key. */
-export interface Pass {
+export interface PeerCredentials {
   readonly identity: string
   readonly psk: Buffer
 }
@@ -45,7 +51,7 @@ export async function listenForPeers(
       at,
       toNodes: true,
       make: (accept) =>
-        createServer({ ...serving, pskCallback: (_socket, identity) => keyFor(identity) }, (socket) => {
+        createServer({ ...serverOptions, pskCallback: (_socket, identity) => keyFor(identity) }, (socket) => {
           socket.setNoDelay(true)
           if (isOpen()) accept(socket)
           else socket.destroy()
@@ -67,13 +73,13 @@ export async function listenForPeers(
   }
 }
 
-export function connectToPeer({ host, port }: Address, pass: Pass): Socket {
+export function connectToPeer({ host, port }: Address, credentials: PeerCredentials): Socket {
   const socket = connect({
     host,
     port,
     ciphers,
     minVersion,
-    pskCallback: () => pass,
+    pskCallback: () => credentials,
     // Whatever NODE_TLS_REJECT_UNAUTHORIZED says.
     rejectUnauthorized: true,
     // Asked only when the other side has shown a certificate in place of the key.

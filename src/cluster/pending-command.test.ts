@@ -1,7 +1,7 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { awayMsMax, type CommandMessage, type Link } from '../link/contract.ts'
+import { unavailableMsMax, type CommandMessage, type Link } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { HeldCommand, HeldCommands, type Holder, waitingUnitsMax } from './pending-command.ts'
+import { PendingCommand, PendingCommands, type CommandHolder, waitingUnitsMax } from './pending-command.ts'
 
 const message: CommandMessage = {
   command: 'c',
@@ -15,58 +15,58 @@ const message: CommandMessage = {
   suspect: false,
 }
 
-const holder: Holder = {
+const holder: CommandHolder = {
   hold: () => false,
-  refusal: async () => new HeadraceError('not-ready'),
-  answered: () => {},
+  unknownCommandError: async () => new HeadraceError('not-ready'),
+  onCommandFinished: () => {},
   keyOf: () => null,
 }
 
 it('a command that an owner may have applied is not refused as if nobody had', async () => {
-  const heard: string[] = []
+  const received: string[] = []
   const refusing = (code: 'owner-changed' | 'stopping' | 'command-unknown'): Pick<Link, 'take'> => ({
     take: (_message, caller) => {
       caller.refused(new HeadraceError(code))
       return { keep: () => {} }
     },
   })
-  const command = (): HeldCommand =>
-    new HeldCommand({ ...holder, hold: (_command, { code }) => code === 'owner-changed' }, 1, message, {
+  const command = (): PendingCommand =>
+    new PendingCommand({ ...holder, hold: (_command, { code }) => code === 'owner-changed' }, 1, message, {
       settled: () => {},
       kept: () => {},
-      refused: ({ code }) => heard.push(code),
+      refused: ({ code }) => received.push(code),
     })
   const [fresh, sent, passedOn, neverSent] = [command(), command(), command(), command()]
   fresh.send(refusing('stopping'))
   for (const held of [sent, passedOn]) held.send(refusing('owner-changed'))
-  sent.giveUp(new HeadraceError('stopping'))
+  sent.abandon(new HeadraceError('stopping'))
   passedOn.send(refusing('stopping'))
-  neverSent.giveUp(new HeadraceError('stopping'))
-  expect(heard).toEqual(['stopping', 'outcome-unknown', 'outcome-unknown', 'stopping'])
+  neverSent.abandon(new HeadraceError('stopping'))
+  expect(received).toEqual(['stopping', 'outcome-unknown', 'outcome-unknown', 'stopping'])
 
   const toOlder = command()
   toOlder.send(refusing('owner-changed'))
   toOlder.send(refusing('command-unknown'))
-  await expect.poll(() => heard.slice(4)).toEqual(['outcome-unknown'])
+  await expect.poll(() => received.slice(4)).toEqual(['outcome-unknown'])
 })
 
 it('a node without an owner keeps no more text than its bound, however few the commands are', () => {
   const caller = { settled: () => {}, kept: () => {}, refused: () => {} }
   const large = { ...message, input: 'x'.repeat(waitingUnitsMax / 1024) }
-  const held = new HeldCommands()
-  while (!held.isFull) held.add(new HeldCommand(holder, held.size, large, caller))
-  expect(held.take()).toHaveLength(1024)
+  const held = new PendingCommands()
+  while (!held.isFull) held.add(new PendingCommand(holder, held.size, large, caller))
+  expect(held.takeAll()).toHaveLength(1024)
   expect(held.isFull).toBe(false)
 })
 
 it('a command under which owner after owner fails is given back to its caller, once that one has waited long enough', () => {
   const refused = vi.fn()
-  const command = (): HeldCommand =>
-    new HeldCommand({ ...holder, hold: () => true }, 1, message, { settled: () => {}, kept: () => {}, refused })
+  const command = (): PendingCommand =>
+    new PendingCommand({ ...holder, hold: () => true }, 1, message, { settled: () => {}, kept: () => {}, refused })
   const [often, once] = [command(), command()]
   const failure = new HeadraceError('storage-failed')
   for (let owners = 0; owners < 10; owners++) often.refused(failure)
-  const later = vi.spyOn(performance, 'now').mockReturnValue(performance.now() + awayMsMax + 1)
+  const later = vi.spyOn(performance, 'now').mockReturnValue(performance.now() + unavailableMsMax + 1)
   onTestFinished(() => later.mockRestore())
   once.refused(failure)
   expect(refused).not.toHaveBeenCalled()

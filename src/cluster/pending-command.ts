@@ -1,5 +1,13 @@
 /** A command on its way to whoever owns home. When the owner changes before it has its answer, it is sent to the next one. */
-import { awayMsMax, type Caller, type CommandAddress, type CommandMessage, type Link, type Settled, type Taken } from '../link/contract.ts'
+import {
+  unavailableMsMax,
+  type Caller,
+  type CommandAddress,
+  type CommandMessage,
+  type Link,
+  type Settled,
+  type Taken,
+} from '../link/contract.ts'
 import { detach } from '../std/async/detach.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 
@@ -12,36 +20,36 @@ export const waitingUnitsMax = 1024 ** 3
 const failedOwnersMax = 3
 
 /** Refusals of who has not looked whether the command was applied before. */
-const notTaken: ReadonlySet<string> = new Set(['stopping', 'not-ready'])
+const notAdmittedCodes: ReadonlySet<string> = new Set(['stopping', 'not-ready'])
 
 /** Who sends commands on, and keeps them while nobody can take them. */
-export interface Holder {
+export interface CommandHolder {
   /** Keeps a command that an owner gave back. False when the error is for its caller. */
-  hold(command: HeldCommand, error: HeadraceError): boolean
+  hold(command: PendingCommand, error: HeadraceError): boolean
   /** What a caller is told of a command that the owner does not know. Never rejects. */
-  refusal(command: string, unknown: HeadraceError): Promise<HeadraceError>
-  answered(): void
+  unknownCommandError(command: string, unknownError: HeadraceError): Promise<HeadraceError>
+  onCommandFinished(): void
   /** The key of a command, as the owner finds it; null when that takes time, or the owner refuses it. */
   keyOf(message: CommandMessage, sent: Caller['sent']): string | null
 }
 
-export class HeldCommand implements Caller, Taken {
+export class PendingCommand implements Caller, Taken {
   /** Its place among the commands that came to this node. */
-  readonly order: number
-  readonly #holder: Holder
+  readonly sequence: number
+  readonly #holder: CommandHolder
   readonly #caller: Caller
   #message: CommandMessage
-  readonly #since = performance.now()
-  #taken: Taken | null = null
-  #keep = false
+  readonly #receivedAt = performance.now()
+  #handle: Taken | null = null
+  #wantsPersist = false
   /** An owner had it before the one that has it now, or had it last. */
   #wasSent = false
   #failedOwners = 0
-  #line: string | null = null
+  #orderingKey: string | null = null
 
-  constructor(holder: Holder, order: number, message: CommandMessage, caller: Caller) {
+  constructor(holder: CommandHolder, sequence: number, message: CommandMessage, caller: Caller) {
     this.#holder = holder
-    this.order = order
+    this.sequence = sequence
     this.#message = message
     this.#caller = caller
   }
@@ -59,14 +67,14 @@ export class HeldCommand implements Caller, Taken {
   }
 
   /** What orders it: its key, or its name while only the owner can find the key. */
-  get line(): string {
-    if (this.#line !== null) return this.#line
+  get orderingKey(): string {
+    if (this.#orderingKey !== null) return this.#orderingKey
     const key = this.#holder.keyOf(this.#message, this.sent)
-    this.#line = key === null ? `name ${this.name}` : `key ${key}`
-    return this.#line
+    this.#orderingKey = key === null ? `name ${this.name}` : `key ${key}`
+    return this.#orderingKey
   }
 
-  isAt({ command, tenant, id }: CommandAddress): boolean {
+  matches({ command, tenant, id }: CommandAddress): boolean {
     const message = this.#message
     return message.id === id && message.command === command && message.tenant === tenant
   }
@@ -76,55 +84,56 @@ export class HeldCommand implements Caller, Taken {
     this.#wasSent = message.again
     // Whoever had it may have applied it.
     if (!message.again) this.#message = { ...message, again: true }
-    this.#taken = link.take(message, this)
-    if (this.#keep) this.#taken.keep()
+    this.#handle = link.take(message, this)
+    if (this.#wantsPersist) this.#handle.keep()
   }
 
   keep(): void {
-    this.#keep = true
-    this.#taken?.keep()
+    this.#wantsPersist = true
+    this.#handle?.keep()
   }
 
   /** Whether its caller has waited for as long as callers wait for an owner. */
-  get isLate(): boolean {
-    return performance.now() - this.#since > awayMsMax
+  get hasTimedOut(): boolean {
+    return performance.now() - this.#receivedAt > unavailableMsMax
   }
 
   /** `reason`: for a command that nobody can have applied. */
-  giveUp(reason: HeadraceError): void {
+  abandon(reason: HeadraceError): void {
     this.refused(this.#message.again ? new HeadraceError('outcome-unknown') : reason)
   }
 
   settled(outcome: Settled): void {
-    this.#holder.answered()
+    this.#holder.onCommandFinished()
     this.#caller.settled(outcome)
   }
 
   kept(): void {
-    this.#holder.answered()
+    this.#holder.onCommandFinished()
     this.#caller.kept()
   }
 
   refused(error: HeadraceError): void {
-    this.#taken = null
-    const isInVain = error.code === 'storage-failed' && ++this.#failedOwners >= failedOwnersMax && this.isLate
-    if (!isInVain && this.#holder.hold(this, error)) return
-    if (error.code === 'command-unknown') detach(this.#holder.refusal(this.name, error).then((refusal) => this.#refuse(refusal)))
+    this.#handle = null
+    const isFutile = error.code === 'storage-failed' && ++this.#failedOwners >= failedOwnersMax && this.hasTimedOut
+    if (!isFutile && this.#holder.hold(this, error)) return
+    if (error.code === 'command-unknown')
+      detach(this.#holder.unknownCommandError(this.name, error).then((refusal) => this.#refuse(refusal)))
     else this.#refuse(error)
   }
 
   #refuse(error: HeadraceError): void {
-    this.#holder.answered()
-    this.#caller.refused(this.#wasSent && notTaken.has(error.code) ? new HeadraceError('outcome-unknown') : error)
+    this.#holder.onCommandFinished()
+    this.#caller.refused(this.#wasSent && notAdmittedCodes.has(error.code) ? new HeadraceError('outcome-unknown') : error)
   }
 }
 
 /** Commands that nobody can take now. Later ones of their keys wait behind them. */
-export class HeldCommands {
-  #all: HeldCommand[] = []
-  readonly #lines = new Set<string>()
+export class PendingCommands {
+  #all: PendingCommand[] = []
+  readonly #orderingKeys = new Set<string>()
   /** How many have their line in the set: to find a key costs as much as to accept a command, and mostly nobody has to know. */
-  #lined = 0
+  #indexedCount = 0
   #units = 0
 
   get size(): number {
@@ -136,29 +145,29 @@ export class HeldCommands {
     return this.#all.length >= waitingMax || this.#units >= waitingUnitsMax
   }
 
-  add(command: HeldCommand): void {
+  add(command: PendingCommand): void {
     this.#units += command.units
     this.#all.push(command)
   }
 
   /** Whether a command has to wait behind one of these. */
-  precede(command: HeldCommand): boolean {
+  blocks(command: PendingCommand): boolean {
     if (this.#all.length === 0) return false
-    for (const { line } of this.#all.slice(this.#lined)) this.#lines.add(line)
-    this.#lined = this.#all.length
-    return this.#lines.has(command.line)
+    for (const { orderingKey } of this.#all.slice(this.#indexedCount)) this.#orderingKeys.add(orderingKey)
+    this.#indexedCount = this.#all.length
+    return this.#orderingKeys.has(command.orderingKey)
   }
 
   has(address: CommandAddress): boolean {
-    return this.#all.some((command) => command.isAt(address))
+    return this.#all.some((command) => command.matches(address))
   }
 
   /** Takes all of them out, in the order in which they came. */
-  take(): HeldCommand[] {
-    const all = this.#all.sort((a, b) => a.order - b.order)
+  takeAll(): PendingCommand[] {
+    const all = this.#all.sort((a, b) => a.sequence - b.sequence)
     this.#all = []
-    this.#lines.clear()
-    this.#lined = 0
+    this.#orderingKeys.clear()
+    this.#indexedCount = 0
     this.#units = 0
     return all
   }

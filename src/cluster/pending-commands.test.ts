@@ -2,22 +2,22 @@
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { because } from '../../test/crash/disk.ts'
+import { skipSuffix } from '../../test/crash/disk.ts'
 import { afterTest, codeOf, temporaryFolder } from '../../test/support/apps.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import { accept, type App, command, defineApp } from '../index.ts'
 import type { CommandAddress, QueryLoader } from '../link/contract.ts'
 import { sqliteQueue } from '../queue/sqlite/engine.ts'
 import { serverMissing } from '../dev-servers/test-support/servers.ts'
-import { newLife } from './node-identity.ts'
-import { database, started } from './test-support/harness.ts'
+import { newNodeIdentity } from './node-identity.ts'
+import { createDatabase, startApp } from './test-support/harness.ts'
 import { openApp, type RunningApp } from './open.ts'
 
 const missing = serverMissing('postgres')
-describe.skipIf(missing !== null)(`a node that holds commands${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`a node that holds commands${skipSuffix(missing)}`, () => {
   /** An owner that does not know the command 'early', and a node that waits for one that does. `checks`: what is checked, and what is declared then. */
   async function holding(): Promise<{ owner: App; node: RunningApp; checks: unknown[]; send(name: string, n: number): CommandAddress }> {
-    const counters = postgres('counters', { url: await database() })
+    const counters = postgres('counters', { url: await createDatabase() })
     let declared: readonly number[] = []
     const checks: unknown[] = []
     const make = (name: string) =>
@@ -31,7 +31,7 @@ describe.skipIf(missing !== null)(`a node that holds commands${because(missing)}
         run: async () => accept(),
       })
     const [known, early] = [make('known'), make('early')]
-    const owner = await started({ app: defineApp({ name: 'held', commands: [known], nodeName: 'a' }) })
+    const owner = await startApp({ app: defineApp({ name: 'held', commands: [known], nodeName: 'a' }) })
     const queue = sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') })
     // So it cannot serve home.
     await queue.close()
@@ -40,14 +40,14 @@ describe.skipIf(missing !== null)(`a node that holds commands${because(missing)}
         .definition,
       dataDir: temporaryFolder(),
       leaveQueue: false,
-      past: null,
-      life: newLife(),
+      previousOwner: null,
+      nodeIdentity: newNodeIdentity(),
       version: '0',
       services: {},
       identify: async () => ({ tenant: 'default', caller: '' }),
       openLoader: async () => ({}) as QueryLoader,
       watch: null,
-      links: { watch: { checks: (_client, numbers) => (declared = numbers), checked: () => (declared = []) } },
+      links: { watch: { validationStarted: (_client, numbers) => (declared = numbers), validationEnded: () => (declared = []) } },
     })
     afterTest(() => node.stop())
     const send = (name: string, n: number): CommandAddress => {

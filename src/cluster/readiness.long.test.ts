@@ -4,19 +4,19 @@ import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { z } from 'zod'
-import { because, fill, smallDisk, whyNoSmallDisk } from '../../test/crash/disk.ts'
-import { codeOf, notes, temporaryFolder } from '../../test/support/apps.ts'
+import { skipSuffix, fill, smallDisk, whyNoSmallDisk } from '../../test/crash/disk.ts'
+import { codeOf, createNotesApp, temporaryFolder } from '../../test/support/apps.ts'
 import { sampled } from '../../test/support/sample.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import { sqlite } from '../databases/sqlite/database.ts'
 import { type App, accept, command, defineApp } from '../index.ts'
 import { postgresQueue } from '../queue/postgres/engine.ts'
-import { raisingAsServer } from '../queue/test-support/protocol-proxy.ts'
+import { urlWithServerErrors } from '../queue/test-support/protocol-proxy.ts'
 import { pause } from '../std/async/backoff.ts'
 import { serverMissing, startPostgres } from '../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
-import { connected, countingApp, database, nodes, resets, started } from './test-support/harness.ts'
+import { connectClient, countingApp, createDatabase, nodes, resets, startApp } from './test-support/harness.ts'
 
 const missing = serverMissing('postgres')
 const noDisk = whyNoSmallDisk() ?? missing
@@ -24,7 +24,7 @@ const noDisk = whyNoSmallDisk() ?? missing
 const reasonOf = async ({ app }: { readonly app: App }): Promise<string> => (await app.status()).reason ?? 'ready'
 
 /** Resolves when all of these nodes say so. */
-async function say(words: RegExp, ...all: { readonly app: App }[]): Promise<void> {
+async function expectReason(words: RegExp, ...all: { readonly app: App }[]): Promise<void> {
   await expect.poll(() => Promise.all(all.map(reasonOf))).toEqual(all.map(() => expect.stringMatching(words)))
 }
 
@@ -37,7 +37,7 @@ async function behindProxy(url: string): Promise<{ readonly proxy: TcpProxy; rea
 }
 
 const two = async (url: string) =>
-  [await started(countingApp(url, { nodeName: 'a' })), await started(countingApp(url, { nodeName: 'b' }))] as const
+  [await startApp(countingApp(url, { nodeName: 'a' })), await startApp(countingApp(url, { nodeName: 'b' }))] as const
 
 const outages = sampled(
   [
@@ -49,44 +49,44 @@ const outages = sampled(
 
 describe.skipIf(missing !== null)('owner and standby', () => {
   it.each(outages)('are not ready while home is %s, and tell their status all the same', async (_, fault) => {
-    const { proxy, url } = await behindProxy(await database())
+    const { proxy, url } = await behindProxy(await createDatabase())
     const [a, b] = await two(url)
     // With a command that waits, the counts of a status come from the server.
-    const waits = await started(countingApp(url, { nodeName: 'c' }, true))
+    const waits = await startApp(countingApp(url, { nodeName: 'c' }, true))
     resets.may = false
     onTestFinished(() => {
       resets.may = true
     })
     await waits.app.enqueue(waits.reset, {})
-    await say(/^ready$/, a, b, waits)
+    await expectReason(/^ready$/, a, b, waits)
     proxy[fault]()
-    await say(/^Home (does not respond|does not accept writes: PostgreSQL 'counters')/, a, b, waits)
+    await expectReason(/^Home (does not respond|does not accept writes: PostgreSQL 'counters')/, a, b, waits)
     expect((await waits.app.status()).counts.waiting).toBe(1)
     proxy.heal()
-    await say(/^ready$/, a, b, waits)
+    await expectReason(/^ready$/, a, b, waits)
     await b.app.submit(b.add, { id: 'one' })
   })
 
   it('are not ready while home refuses the writes of the owner', async () => {
-    const url = await database()
-    const client = await connected(url)
+    const url = await createDatabase()
+    const client = await connectClient(url)
     const grant = 'grant all on all tables in schema public, headrace to refused'
     await client.query(`create role refused login; grant usage on schema headrace to refused; ${grant}`)
     const [a, b] = await two(Object.assign(new URL(url), { username: 'refused' }).href)
     await client.query(`revoke insert on ${[3, 4, 5, 6, 7].map((n) => `headrace.headrace_outcome_${n}`).join()} from refused`)
     const outcome = b.app.submit(b.add, { id: 'one' })
-    await say(/keeps failing: .*headrace_outcome/, a, b)
+    await expectReason(/keeps failing: .*headrace_outcome/, a, b)
     await client.query(grant)
     expect(await outcome).toMatchObject({ status: 'committed' })
-    await say(/^ready$/, a, b)
+    await expectReason(/^ready$/, a, b)
   })
 
   it('stay ready through a hand-over under load, and count no caller twice or never', async () => {
-    const [a, b] = await two(await database())
+    const [a, b] = await two(await createDatabase())
     const seen = new Set<string>()
     let least = 0
     let goesOn = true
-    const look = async (): Promise<void> => {
+    const pollStatus = async (): Promise<void> => {
       while (goesOn) {
         const [mine, other] = await Promise.all([a.app.status(), b.app.status()])
         seen.add(`${other.state} ${other.reason}`)
@@ -97,7 +97,7 @@ describe.skipIf(missing !== null)('owner and standby', () => {
     const order = async (node: typeof a): Promise<void> => {
       while (goesOn) await node.app.submit(node.add, { id: 'one' })
     }
-    const work = Promise.all([look(), ...[a, a, a, b, b, b].map(order)])
+    const work = Promise.all([pollStatus(), ...[a, a, a, b, b, b].map(order)])
     await expect.poll(async () => (await nodes(a.app)).map(({ state }) => state)).toEqual(['ready', 'ready'])
     await a.app.link.operations.drain('a', true)
     await expect.poll(async () => (await nodes(b.app)).find(({ owner }) => owner)?.name).toBe('b')
@@ -110,7 +110,7 @@ describe.skipIf(missing !== null)('owner and standby', () => {
 })
 
 /** An app with its home in a file, or else in the server, whose command needs new pages on the server. */
-async function filling(url: string, nodeName: string, besideFile: boolean) {
+async function filling(url: string, nodeName: string, withFileDatabase: boolean) {
   const big = postgres('big', { url, schema: 'create table if not exists item (id text primary key, note text)' })
   const participant = await big.connect()
   await participant.migrate()
@@ -118,45 +118,48 @@ async function filling(url: string, nodeName: string, besideFile: boolean) {
   const put = command('item.put', {
     input: z.object({}),
     key: () => 'item',
-    databases: besideFile ? { big, small: sqlite('small') } : { big },
+    databases: withFileDatabase ? { big, small: sqlite('small') } : { big },
     timeoutMs: 20_000,
     async run({ id, databases }) {
       await databases.big.insertMany('item', [{ id, note: randomBytes(100_000).toString('hex') }])
       return accept()
     },
   })
-  return started({ app: defineApp({ name: 'filling', nodeName, dataDir: temporaryFolder(), commands: [put] }), put })
+  return startApp({ app: defineApp({ name: 'filling', nodeName, dataDir: temporaryFolder(), commands: [put] }), put })
 }
 
-it.skipIf(noDisk !== null)(`no node is ready while the disk of PostgreSQL is full, though small writes fit${because(noDisk)}`, async () => {
-  vi.stubEnv('TMPDIR', smallDisk(400 * 1024 ** 2, onTestFinished))
-  const server = await startPostgres({ args: ['-c', 'max_wal_size=64MB', '-c', 'min_wal_size=32MB'] }).finally(() => vi.unstubAllEnvs())
-  onTestFinished(() => server.stop())
-  await (await connected(server.url)).query('create database beside')
-  const owner = await filling(server.url, 'a', false)
-  const standby = await filling(server.url, 'b', false)
-  const single = await filling(Object.assign(new URL(server.url), { pathname: '/beside' }).href, 'c', true)
-  for (const { app, put } of [standby, single]) await app.submit(put, {})
-  const free = fill(server.directory, 0)
-  for (const { app, put } of [standby, single]) expect(await codeOf(app.submit(put, {}))).toBe('disk-full')
-  await say(/^The node 'a', which owns home, cannot write\. PostgreSQL 'big' has no disk space left/, standby)
-  // Longer than it takes the owners to try a write of their own.
-  await pause(2_000)
-  for (const node of [owner, standby, single]) expect(await reasonOf(node)).toContain('has no disk space left')
-  free()
-  await say(/^ready$/, owner, standby, single)
-  for (const { app, put } of [standby, single]) await app.submit(put, {})
-})
+it.skipIf(noDisk !== null)(
+  `no node is ready while the disk of PostgreSQL is full, though small writes fit${skipSuffix(noDisk)}`,
+  async () => {
+    vi.stubEnv('TMPDIR', smallDisk(400 * 1024 ** 2, onTestFinished))
+    const server = await startPostgres({ args: ['-c', 'max_wal_size=64MB', '-c', 'min_wal_size=32MB'] }).finally(() => vi.unstubAllEnvs())
+    onTestFinished(() => server.stop())
+    await (await connectClient(server.url)).query('create database beside')
+    const owner = await filling(server.url, 'a', false)
+    const standby = await filling(server.url, 'b', false)
+    const single = await filling(Object.assign(new URL(server.url), { pathname: '/beside' }).href, 'c', true)
+    for (const { app, put } of [standby, single]) await app.submit(put, {})
+    const free = fill(server.directory, 0)
+    for (const { app, put } of [standby, single]) expect(await codeOf(app.submit(put, {}))).toBe('disk-full')
+    await expectReason(/^The node 'a', which owns home, cannot write\. PostgreSQL 'big' has no disk space left/, standby)
+    // Longer than it takes the owners to try a write of their own.
+    await pause(2_000)
+    for (const node of [owner, standby, single]) expect(await reasonOf(node)).toContain('has no disk space left')
+    free()
+    await expectReason(/^ready$/, owner, standby, single)
+    for (const { app, put } of [standby, single]) await app.submit(put, {})
+  },
+)
 
-const noRoom = `create function no_room() returns trigger language plpgsql as
+const diskFullTrigger = `create function no_room() returns trigger language plpgsql as
       $$begin raise exception 'No space left on device' using errcode = '53100'; end$$`
 
-const troublesOf = async ({ app }: { readonly app: App }) => (await app.link.operations.vitals?.())?.troubles
+const problemsOf = async ({ app }: { readonly app: App }) => (await app.link.operations.vitals?.())?.troubles
 
 describe.skipIf(missing !== null)('a node with a database beside home', () => {
   it('does not write to it while idle, and stays ready without it for the commands that do not use it', async () => {
     const direct = await newDatabase('postgres')
-    const { proxy, url } = await behindProxy(await raisingAsServer(direct))
+    const { proxy, url } = await behindProxy(await urlWithServerErrors(direct))
     const far = postgres('far', { url, schema: 'create table if not exists item (id text primary key)' })
     const participant = await far.connect()
     await participant.migrate()
@@ -173,21 +176,21 @@ describe.skipIf(missing !== null)('a node with a database beside home', () => {
       },
     })
     const commands = [near, put]
-    const node = await started({ app: defineApp({ name: 'both', dataDir: temporaryFolder(), commands }) })
-    const client = await connected(direct)
+    const node = await startApp({ app: defineApp({ name: 'both', dataDir: temporaryFolder(), commands }) })
+    const client = await connectClient(direct)
     // Whoever locks a row writes its transaction there.
     const locker = async () => (await client.query('select xmax::text from headrace.headrace_epoch')).rows
     const before = await locker()
     await pause(1_200)
     expect(await locker()).toEqual(before)
     proxy.hold()
-    await expect.poll(() => troublesOf(node)).toEqual(['away'])
+    await expect.poll(() => problemsOf(node)).toEqual(['away'])
     expect(await reasonOf(node)).toBe('ready')
     expect(await node.app.link.operations.troubles?.()).toContainEqual(expect.objectContaining({ check: 'database', level: 'error' }))
     expect(await node.app.submit(near, {})).toMatchObject({ status: 'committed' })
     proxy.heal()
-    await expect.poll(() => troublesOf(node)).toEqual([])
-    await client.query(`${noRoom}; create trigger no_room before insert on item execute function no_room()`)
+    await expect.poll(() => problemsOf(node)).toEqual([])
+    await client.query(`${diskFullTrigger}; create trigger no_room before insert on item execute function no_room()`)
     const together = [node.app.submit(put, {}), node.app.submit(near, {})]
     expect([...(await Promise.all(together.map(codeOf))), await reasonOf(node)]).toEqual(['disk-full', 'nothing', 'ready'])
   })
@@ -196,44 +199,44 @@ describe.skipIf(missing !== null)('a node with a database beside home', () => {
 describe('a single node is not ready', () => {
   it.skipIf(missing !== null)('while the queue in front answers, but takes no command', async () => {
     const url = await newDatabase('postgres')
-    const queued = notes({ queuePartitions: 1, queueTimeoutMs: 1_000 })
+    const queued = createNotesApp({ queuePartitions: 1, queueTimeoutMs: 1_000 })
     onTestFinished(() => queued.app.stop())
-    await queued.app.start({ queue: postgresQueue({ url: await raisingAsServer(url) }) })
-    const client = await connected(url)
-    await client.query(noRoom)
+    await queued.app.start({ queue: postgresQueue({ url: await urlWithServerErrors(url) }) })
+    const client = await connectClient(url)
+    await client.query(diskFullTrigger)
     for (const table of ['message', 'status'])
       await client.query(`create trigger no_room before insert on headrace_queue_${table} execute function no_room()`)
     await codeOf(queued.app.submit(queued.run, { key: 'a', value: 1 }))
     // Longer than it takes to count the messages again.
     await pause(1_500)
-    expect([await reasonOf(queued), await troublesOf(queued)]).toEqual([expect.stringContaining('no disk space'), ['full']])
+    expect([await reasonOf(queued), await problemsOf(queued)]).toEqual([expect.stringContaining('no disk space'), ['full']])
     await client.query('drop function no_room cascade')
-    await say(/^ready$/, queued)
+    await expectReason(/^ready$/, queued)
   })
 
   it.skipIf(missing !== null).each(outages)('while a database beside home, or the queue in front, is %s', async (_, fault) => {
     const { proxy, url } = await behindProxy(await newDatabase('postgres'))
-    const beside = await filling(url, 'a', true)
-    const queued = notes({ queuePartitions: 1 })
+    const mixedApp = await filling(url, 'a', true)
+    const queued = createNotesApp({ queuePartitions: 1 })
     onTestFinished(() => queued.app.stop())
     await queued.app.start({ queue: postgresQueue({ url }) })
-    await say(/^ready$/, beside, queued)
+    await expectReason(/^ready$/, mixedApp, queued)
     proxy[fault]()
-    await say(/'big'/, beside)
-    await say(/^The command queue/, queued)
-    expect(await troublesOf(queued)).toEqual(['away'])
+    await expectReason(/'big'/, mixedApp)
+    await expectReason(/^The command queue/, queued)
+    expect(await problemsOf(queued)).toEqual(['away'])
     proxy.heal()
-    await say(/^ready$/, beside, queued)
+    await expectReason(/^ready$/, mixedApp, queued)
   })
 
   it('while another program keeps its home locked', async () => {
-    const n = await started(notes({ batchRetriesMax: 0 }))
+    const n = await startApp(createNotesApp({ batchRetriesMax: 0 }))
     const other = new DatabaseSync(join(n.dataDir, 'book.sqlite'))
     onTestFinished(() => other.close())
     other.exec('begin immediate')
     expect(await codeOf(n.app.submit(n.run, { key: 'a', value: 1 }))).toBe('sql-busy')
-    await say(/'book'/, n)
+    await expectReason(/'book'/, n)
     other.exec('rollback')
-    await say(/^ready$/, n)
+    await expectReason(/^ready$/, n)
   })
 })

@@ -9,109 +9,111 @@
  *
  * A change of the owner is none of these: callers only wait for it.
  */
-import type { Census } from '../home/cluster-contract.ts'
-import { lookMs, Trouble } from '../std/async/health-probe.ts'
+import type { ClusterState } from '../home/cluster-contract.ts'
+import { pollMs, SustainedFailure } from '../std/async/health-probe.ts'
 import { detach } from '../std/async/detach.ts'
 import type { Lifetime } from '../std/async/lifetime.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
 
 /** After an owner has failed, the next one has so many milliseconds to fail, too. */
-const calmMs = 2_000
+const stabilizationMs = 2_000
 /** Between two looks for what an owner lacks, in milliseconds. */
-const restMs = 750
+const retryDelayMs = 750
 /** Longest reason that goes with a sign of life, in characters. */
-const toldCharactersMax = 1_000
+const reasonCharactersMax = 1_000
 
-export interface ReadinessParts {
+export interface ReadinessDependencies {
   /** The name of this node. */
   readonly self: string
   /** Why the last sign of life failed; null when it did not. */
-  readonly missed: () => unknown
+  readonly heartbeatError: () => unknown
   /** Why the owner in this process cannot write; null when it can, or there is none. */
-  readonly ownerTrouble: () => string | null
+  readonly ownerProblem: () => string | null
   /** Throws what an owner would lack. */
-  readonly tryNeeds: () => Promise<void>
+  readonly checkPrerequisites: () => Promise<void>
 }
 
 /** An owner has failed, or was found to lack something. */
 interface Failure {
-  readonly triesFrom: number
+  readonly nextAttemptAt: number
   /** The last one of home then. */
   readonly batch: number
 }
 
-export class Readiness {
-  readonly #parts: ReadinessParts
-  readonly #signs = new Trouble()
-  readonly #owners = new Trouble()
-  #census: Pick<Census, 'ownership' | 'nodes' | 'batch'> = { ownership: null, nodes: [], batch: 0 }
+export class NodeReadiness {
+  readonly #dependencies: ReadinessDependencies
+  readonly #heartbeatFailure = new SustainedFailure()
+  readonly #ownerFailure = new SustainedFailure()
+  #clusterState: Pick<ClusterState, 'ownership' | 'nodes' | 'batch'> = { ownership: null, nodes: [], batch: 0 }
   /** Null once nothing is missing. */
   #failure: Failure | null = null
-  #isTrying = false
+  #isChecking = false
 
-  constructor(parts: ReadinessParts) {
-    this.#parts = parts
+  constructor(dependencies: ReadinessDependencies) {
+    this.#dependencies = dependencies
   }
 
   /** This node gives signs of life from now on. */
-  start(life: Lifetime): void {
-    life.every(lookMs, 'idle', () => this.#look())
+  start(lifetime: Lifetime): void {
+    lifetime.every(pollMs, 'idle', () => this.#poll())
   }
 
   /** A sign of life went through. */
-  heard(census: Pick<Census, 'ownership' | 'nodes' | 'batch'>): void {
-    this.#census = census
-    this.#signs.over()
+  observe(clusterState: Pick<ClusterState, 'ownership' | 'nodes' | 'batch'>): void {
+    this.#clusterState = clusterState
+    this.#heartbeatFailure.reset()
   }
 
   /** An owner in this process has ended, or did not begin, and not because another node took home. */
-  ownerFailed(error: unknown): void {
-    this.#failed(error, calmMs)
+  recordOwnerFailure(error: unknown): void {
+    this.#recordFailure(error, stabilizationMs)
   }
 
   /** What this node tells the others: it counts while home names this node. */
-  get told(): string | undefined {
-    return (this.#parts.ownerTrouble() ?? this.#owners.reason)?.slice(0, toldCharactersMax)
+  get localProblem(): string | undefined {
+    return (this.#dependencies.ownerProblem() ?? this.#ownerFailure.reason)?.slice(0, reasonCharactersMax)
   }
 
   get reason(): string | null {
-    if (this.#signs.reason !== null) return this.#signs.reason
-    if (!this.#isOfAnother) return this.told ?? null
-    const { ownership, nodes } = this.#census
-    const trouble = nodes.find(({ name }) => name === ownership?.node)?.about.trouble
-    return trouble === undefined ? null : `The node '${ownership?.node}', which owns home, cannot write. ${trouble}`
+    if (this.#heartbeatFailure.reason !== null) return this.#heartbeatFailure.reason
+    if (!this.#isOwnedElsewhere) return this.localProblem ?? null
+    const { ownership, nodes } = this.#clusterState
+    const problem = nodes.find(({ name }) => name === ownership?.node)?.about.trouble
+    return problem === undefined ? null : `The node '${ownership?.node}', which owns home, cannot write. ${problem}`
   }
 
   /** Whether home names another node. */
-  get #isOfAnother(): boolean {
-    const { ownership } = this.#census
-    return ownership !== null && ownership.node !== this.#parts.self
+  get #isOwnedElsewhere(): boolean {
+    const { ownership } = this.#clusterState
+    return ownership !== null && ownership.node !== this.#dependencies.self
   }
 
-  #failed(error: unknown, pauseMs: number): void {
-    this.#failure = { triesFrom: performance.now() + pauseMs, batch: this.#census.batch }
-    this.#owners.seen(`The owner keeps failing: ${errorMessage(error)}`)
+  #recordFailure(error: unknown, pauseMs: number): void {
+    this.#failure = { nextAttemptAt: performance.now() + pauseMs, batch: this.#clusterState.batch }
+    this.#ownerFailure.record(`The owner keeps failing: ${errorMessage(error)}`)
   }
 
-  #look(): void {
-    const missed = this.#parts.missed()
-    this.#signs.seen(missed === null ? 'Home does not respond.' : `Home does not accept writes: ${errorMessage(missed)}`)
+  #poll(): void {
+    const heartbeatError = this.#dependencies.heartbeatError()
+    this.#heartbeatFailure.record(
+      heartbeatError === null ? 'Home does not respond.' : `Home does not accept writes: ${errorMessage(heartbeatError)}`,
+    )
     const failure = this.#failure
-    if (failure !== null && !this.#isTrying && performance.now() >= failure.triesFrom) detach(this.#tryNeeds(failure))
+    if (failure !== null && !this.#isChecking && performance.now() >= failure.nextAttemptAt) detach(this.#checkPrerequisites(failure))
   }
 
-  async #tryNeeds(failure: Failure): Promise<void> {
-    this.#isTrying = true
+  async #checkPrerequisites(failure: Failure): Promise<void> {
+    this.#isChecking = true
     try {
       // A commit since then says more than any look.
-      if (!this.#isOfAnother && this.#census.batch <= failure.batch) await this.#parts.tryNeeds()
+      if (!this.#isOwnedElsewhere && this.#clusterState.batch <= failure.batch) await this.#dependencies.checkPrerequisites()
       if (this.#failure !== failure) return
       this.#failure = null
-      this.#owners.over()
+      this.#ownerFailure.reset()
     } catch (error) {
-      this.#failed(error, restMs)
+      this.#recordFailure(error, retryDelayMs)
     } finally {
-      this.#isTrying = false
+      this.#isChecking = false
     }
   }
 }

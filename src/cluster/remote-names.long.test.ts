@@ -1,14 +1,14 @@
 /** An old node that is asked for commands and queries of a newer version of its app. */
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { z } from 'zod'
-import { because } from '../../test/crash/disk.ts'
+import { skipSuffix } from '../../test/crash/disk.ts'
 import { bulk } from '../../test/http/bulk-client.ts'
 import { codeOf } from '../../test/support/apps.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import { serve } from '../edge/server/serve.ts'
 import { accept, type App, command, defineApp, query } from '../index.ts'
 import { serverMissing } from '../dev-servers/test-support/servers.ts'
-import { connected, database, nodes, started } from './test-support/harness.ts'
+import { connectClient, createDatabase, nodes, startApp } from './test-support/harness.ts'
 
 const sender = { tenant: 'default', caller: '', input: '{}' }
 
@@ -21,7 +21,7 @@ async function node(url: string, nodeName: string, { commands = [] as string[], 
     commands: ['old', ...commands].map((name) => command(name, { ...common, key: () => 'k', run: async () => accept(nodeName) })),
     queries: queries.map((name) => query(name, { ...common, load: async () => nodeName })),
   })
-  return (await started({ app })).app
+  return (await startApp({ app })).app
 }
 
 /** The node that has applied a command, or the code of its refusal. */
@@ -35,39 +35,39 @@ function send({ link }: App, name: string, id: string): Promise<string> {
   })
 }
 
-const ask = ({ link }: App, name: string): Promise<string> => link.ask({ ...sender, query: name })
+const runQuery = ({ link }: App, name: string): Promise<string> => link.ask({ ...sender, query: name })
 
 const missing = serverMissing('postgres')
-describe.skipIf(missing !== null)(`an old node${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`an old node${skipSuffix(missing)}`, () => {
   it('holds a new command until the newer node owns home, as the owner and as a standby', async () => {
-    const url = await database()
+    const url = await createDatabase()
     const old = [await node(url, 'a'), await node(url, 'b')]
-    const client = await connected(url)
+    const client = await connectClient(url)
     // The owner hears late of the next one.
     await client.query(`
       create function stay() returns trigger language plpgsql as $$ begin new.successor := null; return new; end $$;
       create trigger stay before update on headrace.headrace_home for each row execute function stay()`)
     await node(url, 'c', { commands: ['new'] })
     for (const { link } of old) expect(await link.outcome({ command: 'new', tenant: 'default', id: 'x' })).toEqual({ state: 'pending' })
-    const answers = old.map((app, place) => send(app, 'new', String(place)))
+    const results = old.map((app, place) => send(app, 'new', String(place)))
     for (const app of old) expect(await send(app, 'old', 'beside')).toBe('a')
     await client.query('drop trigger stay on headrace.headrace_home')
-    expect(await Promise.all(answers)).toEqual(['c', 'c'])
+    expect(await Promise.all(results)).toEqual(['c', 'c'])
   })
 
   it('denies no name of a node that it has not heard of yet', async () => {
-    const url = await database()
+    const url = await createDatabase()
     const old = await node(url, 'a')
-    const client = await connected(url)
+    const client = await connectClient(url)
     await client.query(`
       insert into headrace.headrace_node (name, life, joined, beat, beat_at, draining, about)
       select 'b', 'b', joined + 1, 1, now(), false, (about::jsonb || '{"commands":["new"],"queries":["fresh"],"challenge":"b"}')::text
       from headrace.headrace_node`)
-    expect(await Promise.all([send(old, 'new', '1'), codeOf(ask(old, 'fresh'))])).toEqual(['not-ready', 'not-ready'])
+    expect(await Promise.all([send(old, 'new', '1'), codeOf(runQuery(old, 'fresh'))])).toEqual(['not-ready', 'not-ready'])
   })
 
   it('denies no command of a newer node that drains, and neither does that node', async () => {
-    const url = await database()
+    const url = await createDatabase()
     const [old, newer] = [await node(url, 'a'), await node(url, 'b', { commands: ['new'] })]
     expect(await send(newer, 'new', '1')).toBe('b')
     await newer.link.operations.drain('b', true)
@@ -75,8 +75,8 @@ describe.skipIf(missing !== null)(`an old node${because(missing)}`, () => {
       await expect.poll(() => nodes(app), { timeout: 15_000 }).toMatchObject([{ owner: true }, { owner: false }])
     const address = { command: 'new', tenant: 'default', id: '2' }
     for (const app of [old, newer]) {
-      const asked = [app.link.outcome(address), app.link.awaitOutcome(address, AbortSignal.timeout(15_000))]
-      expect(await Promise.all([send(app, 'new', '3'), ...asked.map(codeOf)])).toEqual(['not-ready', 'not-ready', 'not-ready'])
+      const lookups = [app.link.outcome(address), app.link.awaitOutcome(address, AbortSignal.timeout(15_000))]
+      expect(await Promise.all([send(app, 'new', '3'), ...lookups.map(codeOf)])).toEqual(['not-ready', 'not-ready', 'not-ready'])
       // A resend gets its stored outcome from an owner that does not have the command.
       expect(await send(app, 'new', '1')).toBe('b')
     }
@@ -85,7 +85,7 @@ describe.skipIf(missing !== null)(`an old node${because(missing)}`, () => {
   })
 
   it('passes a bulk request and a query on to a newer owner, and denies what no node has', async () => {
-    const url = await database()
+    const url = await createDatabase()
     const old = await node(url, 'a')
     const server = await serve(old, { port: 0, logLevel: 'silent' })
     onTestFinished(() => server.close())
@@ -93,38 +93,38 @@ describe.skipIf(missing !== null)(`an old node${because(missing)}`, () => {
     await expect.poll(() => nodes(old), { timeout: 15_000 }).toMatchObject([{ owner: false }, { owner: true }])
     const lines = [{ id: '1', input: {} }]
     expect(JSON.parse((await bulk(server.url, 'new', lines)).text)).toMatchObject({ status: 'committed', result: 'b' })
-    expect(await ask(old, 'fresh')).toBe('"b"')
+    expect(await runQuery(old, 'fresh')).toBe('"b"')
     expect(await bulk(server.url, 'none', lines)).toMatchObject({ status: 404, json: { code: 'command-unknown' } })
-    expect([await send(old, 'none', '1'), await codeOf(ask(old, 'none'))]).toEqual(['command-unknown', 'query-unknown'])
+    expect([await send(old, 'none', '1'), await codeOf(runQuery(old, 'none'))]).toEqual(['command-unknown', 'query-unknown'])
   })
 
   it('denies a name after one look at home', async () => {
-    const url = await database()
+    const url = await createDatabase()
     const old = await node(url, 'a')
-    const client = await connected(url)
-    const beats = async (): Promise<number> => Number((await client.query('select beat from headrace.headrace_node')).rows[0].beat)
-    const looks: number[] = []
+    const client = await connectClient(url)
+    const heartbeatCount = async (): Promise<number> => Number((await client.query('select beat from headrace.headrace_node')).rows[0].beat)
+    const refreshCounts: number[] = []
     // Signs are given meanwhile, too.
     for (let n = 0; n < 20; n++) {
-      const before = await beats()
+      const before = await heartbeatCount()
       expect(await send(old, 'none', '1')).toBe('command-unknown')
-      looks.push((await beats()) - before)
+      refreshCounts.push((await heartbeatCount()) - before)
     }
-    expect(looks).toContain(1)
+    expect(refreshCounts).toContain(1)
   })
 
   it('shares its looks at home among all unknown names, and lets no more than a thousand wait', async () => {
-    const url = await database()
+    const url = await createDatabase()
     const old = await node(url, 'a')
-    const client = await connected(url)
-    const beats = async (): Promise<number> => Number((await client.query('select beat from headrace.headrace_node')).rows[0].beat)
-    const before = await beats()
+    const client = await connectClient(url)
+    const heartbeatCount = async (): Promise<number> => Number((await client.query('select beat from headrace.headrace_node')).rows[0].beat)
+    const before = await heartbeatCount()
     const codes: string[] = []
     const sent = Array.from({ length: 1_200 }, async (_, n) => codes.push(await send(old, `none-${n % 600}`, '1')))
     await new Promise(setImmediate)
     expect(codes).toHaveLength(200)
     await Promise.all(sent)
     expect(new Set(codes)).toEqual(new Set(['command-unknown']))
-    expect((await beats()) - before).toBeLessThan(100)
+    expect((await heartbeatCount()) - before).toBeLessThan(100)
   })
 })

@@ -11,93 +11,94 @@ import { isName } from '../app/command.ts'
 import type { NodeRow } from '../home/cluster-contract.ts'
 import { pause } from '../std/async/backoff.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { Rounds } from '../std/async/coalescer.ts'
-import { unless, within } from '../std/async/timeout.ts'
-import type { Beats } from './heartbeat-loop.ts'
+import { Coalescer } from '../std/async/coalescer.ts'
+import { withAbort, withTimeout } from '../std/async/timeout.ts'
+import type { HeartbeatLoop } from './heartbeat-loop.ts'
 
 /** Callers that wait for a look. Past it, the last look answers. */
 const waitingMax = 1_000
 /** From the start of one look to the next, in milliseconds: each writes a sign of life. */
-const gapMs = 25
+const refreshGapMs = 25
 /** Longest wait for home, in milliseconds. Past it, the last look answers. */
-const lookMsMax = 1_000
+const refreshMsMax = 1_000
 /** The names of a node count until it has given no sign for so long, in milliseconds. */
 const silentMsMax = 5_000
 
-export interface OtherNamesParts {
+export interface RemoteNamesDependencies {
   /** The name of this node. */
   readonly self: string
-  readonly beats: () => Pick<Beats, 'census' | 'signs' | 'answers'>
+  readonly heartbeats: () => Pick<HeartbeatLoop, 'clusterState' | 'failureDetector' | 'probeHome'>
   /** Whether the app of this node has a command. */
-  readonly has: (command: string) => boolean
+  readonly definesCommand: (command: string) => boolean
   /** Aborts when this node stops. */
   readonly signal: AbortSignal
 }
 
-export class OtherNames {
-  readonly #parts: OtherNamesParts
-  readonly #looks: Rounds
+export class RemoteNames {
+  readonly #dependencies: RemoteNamesDependencies
+  readonly #refreshes: Coalescer
   #waiting = 0
-  #lookedAt = Number.NEGATIVE_INFINITY
+  #refreshedAt = Number.NEGATIVE_INFINITY
 
-  constructor(parts: OtherNamesParts) {
-    this.#parts = parts
-    this.#looks = new Rounds(
-      () => this.#look(),
-      () => this.#gap(),
+  constructor(dependencies: RemoteNamesDependencies) {
+    this.#dependencies = dependencies
+    this.#refreshes = new Coalescer(
+      () => this.#refresh(),
+      () => this.#waitForGap(),
     )
   }
 
   /** The 404 of the owner when no node has the command, else 'not-ready': such a node may own home later, or have applied the id. */
-  async refusal(command: string, unknown: HeadraceError): Promise<HeadraceError> {
-    const isKnown = (): boolean => this.#parts.has(command) || this.#others.some(({ about }) => about.commands.includes(command))
-    if (!isKnown()) await this.#lookFor(command)
-    return isKnown() ? elsewhere('command', command) : unknown
+  async unknownCommandError(command: string, unknownError: HeadraceError): Promise<HeadraceError> {
+    const isKnown = (): boolean =>
+      this.#dependencies.definesCommand(command) || this.#otherNodes.some(({ about }) => about.commands.includes(command))
+    if (!isKnown()) await this.#refreshFor(command)
+    return isKnown() ? definedElsewhereError('command', command) : unknownError
   }
 
   /** The answer of the owner to a query; null when no node has the query. Throws 'not-ready' when only a standby has it. */
-  async answer(query: string, askOwner: () => Promise<string>): Promise<string | null> {
-    const has = ({ about }: NodeRow): boolean => about.queries?.includes(query) === true
-    if (!this.#others.some(has)) await this.#lookFor(query)
-    const { census } = this.#parts.beats()
-    const owner = this.#others.find(({ name }) => name === census.ownership?.node)
+  async forwardQuery(query: string, queryOwner: () => Promise<string>): Promise<string | null> {
+    const definesQuery = ({ about }: NodeRow): boolean => about.queries?.includes(query) === true
+    if (!this.#otherNodes.some(definesQuery)) await this.#refreshFor(query)
+    const { clusterState } = this.#dependencies.heartbeats()
+    const owner = this.#otherNodes.find(({ name }) => name === clusterState.ownership?.node)
     try {
-      if (owner !== undefined && (has(owner) || owner.about.queries === undefined)) return await askOwner()
+      if (owner !== undefined && (definesQuery(owner) || owner.about.queries === undefined)) return await queryOwner()
     } catch (error) {
       if (!HeadraceError.is(error) || error.code !== 'query-unknown') throw error
     }
-    if (this.#others.some(has)) throw elsewhere('query', query)
+    if (this.#otherNodes.some(definesQuery)) throw definedElsewhereError('query', query)
     return null
   }
 
-  get #others(): NodeRow[] {
-    const { census, signs } = this.#parts.beats()
-    return census.nodes.filter(({ name }) => name !== this.#parts.self && signs.silentMs(name) < silentMsMax)
+  get #otherNodes(): NodeRow[] {
+    const { clusterState, failureDetector } = this.#dependencies.heartbeats()
+    return clusterState.nodes.filter(({ name }) => name !== this.#dependencies.self && failureDetector.silentMs(name) < silentMsMax)
   }
 
-  async #lookFor(name: string): Promise<void> {
+  async #refreshFor(name: string): Promise<void> {
     if (!isName(name) || this.#waiting >= waitingMax) return
     this.#waiting += 1
-    await this.#looks.next()
+    await this.#refreshes.run()
     this.#waiting -= 1
   }
 
-  async #gap(): Promise<void> {
-    const leftMs = this.#lookedAt + gapMs - performance.now()
-    if (leftMs > 0) await pause(leftMs, this.#parts.signal)
+  async #waitForGap(): Promise<void> {
+    const leftMs = this.#refreshedAt + refreshGapMs - performance.now()
+    if (leftMs > 0) await pause(leftMs, this.#dependencies.signal)
   }
 
-  async #look(): Promise<void> {
-    const { beats, signal } = this.#parts
-    this.#lookedAt = performance.now()
-    const until = this.#lookedAt + lookMsMax
+  async #refresh(): Promise<void> {
+    const { heartbeats, signal } = this.#dependencies
+    this.#refreshedAt = performance.now()
+    const until = this.#refreshedAt + refreshMsMax
     while (!signal.aborted && performance.now() < until) {
-      if ((await within(unless(beats().answers(), signal), until - performance.now())) !== false) return
-      await pause(gapMs, signal)
+      if ((await withTimeout(withAbort(heartbeats().probeHome(), signal), until - performance.now())) !== false) return
+      await pause(refreshGapMs, signal)
     }
   }
 }
 
-function elsewhere(kind: 'command' | 'query', name: string): HeadraceError {
+function definedElsewhereError(kind: 'command' | 'query', name: string): HeadraceError {
   return new HeadraceError('not-ready', `The ${kind} '${name}' is defined only on a node that is not the owner. Retry the request.`)
 }

@@ -1,10 +1,10 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { currentAnswer } from './response-age.ts'
+import { repeatUntilFresh } from './response-age.ts'
 
 it.each(['performance', 'Date'] as const)('asks again when this process stood still meanwhile, by the clock of %s', async (clock) => {
   vi.useFakeTimers({ toFake: [clock] })
   onTestFinished(() => void vi.useRealTimers())
   const tookMs = [60_000, 2_000, 1_900, 0]
-  await currentAnswer(async () => void vi.advanceTimersByTime(tookMs.shift() ?? 0))
+  await repeatUntilFresh(async () => void vi.advanceTimersByTime(tookMs.shift() ?? 0))
   expect(tookMs).toEqual([0])
 })

@@ -1,7 +1,7 @@
 /** How old an answer of home is, whatever the process or its machine went through since it asked. */
 
 /** An answer of home that took longer says nothing of now, in milliseconds: less than others wait before they take the place of an owner. */
-const answerMsMax = 2_000
+const responseAgeMsMax = 2_000
 
 /** A time on both clocks: while the machine sleeps the monotonic one stands still, and the other one goes on. */
 export interface Moment {
@@ -17,10 +17,10 @@ export const now = (): Moment => ({ at: performance.now(), date: Date.now() })
 export const msSince = ({ at, date }: Moment): number => Math.max(performance.now() - at, Date.now() - date)
 
 /** Asks home again until its answer is one of now: a process that stood still reads what was true before that. */
-export async function currentAnswer(ask: (asked: Moment) => Promise<void>): Promise<void> {
+export async function repeatUntilFresh(request: (sentAt: Moment) => Promise<void>): Promise<void> {
   for (;;) {
-    const asked = now()
-    await ask(asked)
-    if (msSince(asked) < answerMsMax) return
+    const sentAt = now()
+    await request(sentAt)
+    if (msSince(sentAt) < responseAgeMsMax) return
   }
 }

@@ -1,44 +1,44 @@
 /** The link of a standby to the node that owns home. It follows the owner that home names, once that is proven to use this database. */
 import type { NodeRow } from '../home/cluster-contract.ts'
 import { LinkClient } from '../link/client.ts'
-import { awayMsMax } from '../link/contract.ts'
+import { unavailableMsMax } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
-import type { Beats } from './heartbeat-loop.ts'
+import type { HeartbeatLoop } from './heartbeat-loop.ts'
 import { waitingMax, waitingUnitsMax } from './pending-command.ts'
 import { connectToPeer } from './peers.ts'
-import { Reach } from './owner-reachability.ts'
+import { OwnerReachability } from './owner-reachability.ts'
 
 /** A node that has not reached the owner for so long wants no new requests, in milliseconds: by then there would be another owner. */
-const unreachedMsMax = 5_000
+const unreachableMsMax = 5_000
 
 /** Commands of this node that it sends to no owner now. */
-export interface Kept {
+export interface PendingQueue {
   readonly size: number
   /** Whether a command has to wait here, perhaps behind others. */
   holds(command: string): boolean
   /** There is somebody new to send them to. */
-  release(): void
+  resend(): void
 }
 
 export class StandbyLink {
   readonly #self: string
-  readonly #kept: Kept
-  readonly #beats: () => Beats
-  readonly #reach = new Reach()
+  readonly #pending: PendingQueue
+  readonly #heartbeats: () => HeartbeatLoop
+  readonly #reachability = new OwnerReachability()
   #client: LinkClient | null = null
   /** The opening of home whose owner the link leads to. */
-  #linked: string | null = null
+  #linkedOwner: string | null = null
   /** The opening of home whose owner was sent what waits in the link. */
   #sentTo: string | null = null
   /** When the owner was reached last, or had not to be. */
   #reachedAt = performance.now()
 
   /** `self` is the name of this node. */
-  constructor(self: string, kept: Kept, beats: () => Beats) {
+  constructor(self: string, pending: PendingQueue, heartbeats: () => HeartbeatLoop) {
     this.#self = self
-    this.#kept = kept
-    this.#beats = beats
+    this.#pending = pending
+    this.#heartbeats = heartbeats
   }
 
   /** Null unless it is open. */
@@ -49,24 +49,24 @@ export class StandbyLink {
   open(): void {
     this.#client ??= new LinkClient({
       connect: () => {
-        const { census, proofs } = this.#beats()
-        const { ownership, nodes } = census
+        const { clusterState, peerChallenge } = this.#heartbeats()
+        const { ownership, nodes } = clusterState
         const owner = nodes.find(({ name }) => name === ownership?.node)
-        this.#linked = null
+        this.#linkedOwner = null
         if (owner === undefined || ownership?.closed !== false || owner.name === this.#self) return null
-        const pass = proofs.passTo(owner)
-        if (pass === null) return null
-        this.#linked = ownership.owner
-        if (this.#sentTo !== ownership.owner) this.#sendTo(ownership.owner)
-        const heard = (): void => this.#reach.heard()
-        return connectToPeer(owner.about, pass).on('secureConnect', heard).on('data', heard)
+        const credentials = peerChallenge.credentialsFor(owner)
+        if (credentials === null) return null
+        this.#linkedOwner = ownership.owner
+        if (this.#sentTo !== ownership.owner) this.#switchOwner(ownership.owner)
+        const markReachable = (): void => this.#reachability.markReachable()
+        return connectToPeer(owner.about, credentials).on('secureConnect', markReachable).on('data', markReachable)
       },
-      awayMsMax,
+      unavailableMsMax,
       waitingMax,
       waitingUnitsMax,
-      expected: true,
-      asksWhenIdle: true,
-      gone: () => this.#beats().look(),
+      expectsOwner: true,
+      pingsWhenIdle: true,
+      onDisconnect: () => this.#heartbeats().trigger(),
     })
   }
 
@@ -77,52 +77,52 @@ export class StandbyLink {
   }
 
   /** Another owner may not know a command that the last one has not answered: then later ones must not pass it. */
-  #sendTo(owner: string): void {
+  #switchOwner(owner: string): void {
     this.#sentTo = owner
-    this.#reach.heard()
-    this.#client?.giveBack((command) => this.#kept.holds(command))
-    this.#kept.release()
+    this.#reachability.markReachable()
+    this.#client?.returnCommands((command) => this.#pending.holds(command))
+    this.#pending.resend()
   }
 
   /** Notes whether the owner is reached now. */
-  look(): void {
+  checkReachability(): void {
     const now = performance.now()
-    if (!this.#isUnreached) this.#reachedAt = now
+    if (!this.#isUnreachable) this.#reachedAt = now
     const client = this.#client
-    const { ownership, nodes } = this.#beats().census
+    const { ownership, nodes } = this.#heartbeats().clusterState
     const owner = nodes.find(({ name }) => name === ownership?.node)
     const isConnected = client?.state === 'owned'
-    const isLinked = owner !== undefined && ownership?.closed === false && this.#linked === ownership.owner
-    if (client === null || !isLinked || !client.isUnanswered) this.#reach.heard()
-    else if (this.#reach.isBroken(`${owner.name} ${owner.beat}`, isConnected, now)) {
-      if (isConnected) client.leave()
+    const isLinked = owner !== undefined && ownership?.closed === false && this.#linkedOwner === ownership.owner
+    if (client === null || !isLinked || !client.isUnresponsive) this.#reachability.markReachable()
+    else if (this.#reachability.isBroken(`${owner.name} ${owner.beat}`, isConnected, now)) {
+      if (isConnected) client.reconnect()
       // Its callers are better off at another node. The try to connect goes on: it may only be slow.
-      else client.lose(new HeadraceError('not-ready', unreached(owner)), 'Requests cannot be forwarded to the owner.')
+      else client.markLost(new HeadraceError('not-ready', unreachableMessage(owner)), 'Requests cannot be forwarded to the owner.')
     }
   }
 
   /** Home names this opening. The last owner may stand still, and never say that it is none any more. */
   follow(owner: string | undefined): void {
-    if (this.#linked !== null && this.#linked !== owner) this.#client?.leave()
+    if (this.#linkedOwner !== null && this.#linkedOwner !== owner) this.#client?.reconnect()
   }
 
-  get #isUnreached(): boolean {
+  get #isUnreachable(): boolean {
     return this.#client !== null && this.#client.state !== 'owned'
   }
 
   /** Why this node has not reached the owner for long; null when it has, or may still. */
-  get trouble(): string | null {
-    if (!this.#isUnreached || (this.#client?.state !== 'lost' && performance.now() - this.#reachedAt < unreachedMsMax)) return null
-    const { census, proofs, trouble } = this.#beats()
-    if (trouble !== null) return `Home does not respond: ${errorMessage(trouble)}`
-    const owner = census.nodes.find(({ name }) => name === census.ownership?.node)
+  get unreachableReason(): string | null {
+    if (!this.#isUnreachable || (this.#client?.state !== 'lost' && performance.now() - this.#reachedAt < unreachableMsMax)) return null
+    const { clusterState, peerChallenge, lastError } = this.#heartbeats()
+    if (lastError !== null) return `Home does not respond: ${errorMessage(lastError)}`
+    const owner = clusterState.nodes.find(({ name }) => name === clusterState.ownership?.node)
     if (owner === undefined) return 'No node owns home.'
-    if (!proofs.isProven(owner))
+    if (!peerChallenge.isProven(owner))
       return `The node '${owner.name}', which owns home, has not proved that it uses this database. If this database is a copy that still replicates from the original, exclude Headrace's tables from the replication.`
-    return unreached(owner)
+    return unreachableMessage(owner)
   }
 }
 
-function unreached({ name, about }: NodeRow): string {
+function unreachableMessage({ name, about }: NodeRow): string {
   return `This node cannot reach the node '${name}', which owns home, at ${about.host}:${about.port}. Check the network between the two nodes, and set the owner's linkHost and linkPort to an address that other nodes can reach.`
 }

@@ -3,7 +3,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { postgres } from '../databases/postgres/database.ts'
 import { serverMissing, startPostgres } from '../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
-import { connected, countingApp, migrated, started } from './test-support/harness.ts'
+import { connectClient, countingApp, migrateDatabase, startApp } from './test-support/harness.ts'
 
 const missing = serverMissing('postgres')
 
@@ -15,13 +15,13 @@ it.skipIf(missing !== null)('a standby that has not replayed all yet answers no 
   const address = await TcpProxy.to(primary.port)
   onTestFinished(() => address.close())
 
-  const url = await migrated(`postgres://postgres@127.0.0.1:${address.port}/postgres`)
-  const { app, add, count } = await started(countingApp(url))
-  const ask = (): Promise<number> => app.query(count, { id: 'one' })
+  const url = await migrateDatabase(`postgres://postgres@127.0.0.1:${address.port}/postgres`)
+  const { app, add, count } = await startApp(countingApp(url))
+  const queryCount = (): Promise<number> => app.query(count, { id: 'one' })
   const order = async (times: number): Promise<void> => {
     for (let n = 0; n < times; n++) await app.submit(add, { id: 'one' })
   }
-  const [there, here] = [await connected(primary.url), await connected(standby.url)]
+  const [there, here] = [await connectClient(primary.url), await connectClient(standby.url)]
   // It is killed below.
   there.on('error', () => {})
   const reached = async (which: 'replay' | 'receive'): Promise<void> => {
@@ -36,26 +36,26 @@ it.skipIf(missing !== null)('a standby that has not replayed all yet answers no 
   await expect.poll(async () => (await here.query('select pg_get_wal_replay_pause_state() as state')).rows[0].state).toBe('paused')
   await order(2)
   await reached('receive')
-  expect(await ask()).toBe(5)
+  expect(await queryCount()).toBe(5)
 
   await primary.kill()
   address.leadTo(standby.port)
-  const heard = new Set<unknown>()
-  const answer = async (): Promise<unknown> => {
-    const said = await ask().catch(({ code }: { readonly code: unknown }) => code)
-    heard.add(said)
-    return said
+  const results = new Set<unknown>()
+  const recordResult = async (): Promise<unknown> => {
+    const result = await queryCount().catch(({ code }: { readonly code: unknown }) => code)
+    results.add(result)
+    return result
   }
-  const beside = await postgres('stock', { url: standby.url }).connect()
-  onTestFinished(() => beside.close())
-  await expect(beside.reader.sql`select 1`).rejects.toMatchObject({ code: 'engine-unavailable' })
-  expect(await beside.check()).toContainEqual(expect.objectContaining({ name: 'writable', level: 'error' }))
-  await expect.poll(() => ask().catch(String)).toMatch(/is a standby/)
-  expect(await answer()).toBe('engine-unavailable')
+  const participant = await postgres('stock', { url: standby.url }).connect()
+  onTestFinished(() => participant.close())
+  await expect(participant.reader.sql`select 1`).rejects.toMatchObject({ code: 'engine-unavailable' })
+  expect(await participant.check()).toContainEqual(expect.objectContaining({ name: 'writable', level: 'error' }))
+  await expect.poll(() => queryCount().catch(String)).toMatch(/is a standby/)
+  expect(await recordResult()).toBe('engine-unavailable')
   await here.query('select pg_wal_replay_resume()')
   await here.query('select pg_promote()')
-  await expect.poll(answer).toBe(5)
+  await expect.poll(recordResult).toBe(5)
   await order(1)
-  expect(await ask()).toBe(6)
-  expect([...heard].filter((said) => typeof said === 'number')).toEqual([5])
+  expect(await queryCount()).toBe(6)
+  expect([...results].filter((result) => typeof result === 'number')).toEqual([5])
 })

@@ -6,11 +6,12 @@
 import { HeadraceError } from '../std/errors/errors.ts'
 
 /** To be spread into the details of an error. Null: the error is of another kind. */
-export const violated = (names: readonly string[] | null): { readonly violated?: readonly string[] } =>
+export const violationDetails = (names: readonly string[] | null): { readonly violated?: readonly string[] } =>
   names === null ? {} : { violated: names }
 
 /** For a value that is not sent, since its column would refuse or change it. */
-export const unfitValue = (message: string): HeadraceError => new HeadraceError('sql-failed', message, { details: violated([]) })
+export const invalidValueError = (message: string): HeadraceError =>
+  new HeadraceError('sql-failed', message, { details: violationDetails([]) })
 
 /** No engine has a name for it, and the bare column is how SQLite and MySQL call a unique key. */
 export const notNullNames = (table: string, column: string): string[] => [

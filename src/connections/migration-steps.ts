@@ -63,12 +63,12 @@ export type TablesByEngine = Readonly<Record<'postgres' | 'mysql' | 'sqlite', Pi
 export const lastVersion = ({ steps }: Pick<Tables, 'steps'>): number => steps.at(-1)?.version ?? 1
 
 /** `where` names the database, such as PostgreSQL 'stock'. `version` is a text where a script fills it in. */
-export const newerMessage = (tables: Tables, where: string, version: number | string): string =>
+export const newerVersionMessage = (tables: Tables, where: string, version: number | string): string =>
   `A newer version of Headrace has created ${tables.name} in ${where}: their format is ${version}, and this version supports up to ${lastVersion(tables)}. Use the newer Headrace; nothing was changed.`
 
-/** `said`: what the engine has said of `columnsProbe`. */
-export const unknownMessage = (tables: Tables, where: string, said: string): string =>
-  `No version of Headrace matches the layout of ${tables.name} in ${where} (${said}). Restore the tables from a backup, or drop them if you do not need their data.`
+/** `engineMessage`: what the engine has said of `columnsProbe`. */
+export const unknownLayoutMessage = (tables: Tables, where: string, engineMessage: string): string =>
+  `No version of Headrace matches the layout of ${tables.name} in ${where} (${engineMessage}). Restore the tables from a backup, or drop them if you do not need their data.`
 
 interface ErrorExtras {
   readonly details?: Readonly<Record<string, string | number>>
@@ -80,7 +80,8 @@ export function versionRefusal(tables: Tables, where: string, version: number, {
   const needed = lastVersion(tables)
   if (version === needed) return null
   const options = { details: { ...details, version, needed }, cause }
-  if (!(version < needed)) return new HeadraceError(tables.newerCode ?? 'tables-outdated', newerMessage(tables, where, version), options)
+  if (!(version < needed))
+    return new HeadraceError(tables.newerCode ?? 'tables-outdated', newerVersionMessage(tables, where, version), options)
   const { name, remedy = 'Run headrace migrate: it upgrades them in place.' } = tables
   return new HeadraceError(
     'tables-outdated',
@@ -94,7 +95,7 @@ export function refuseNewer(tables: Tables, where: string, version: number, extr
   if (!(version <= lastVersion(tables))) throw versionRefusal(tables, where, version, extras)
 }
 
-export interface MadeTable {
+export interface CreatedTable {
   readonly name: string
   readonly columns: readonly string[]
 }
@@ -103,7 +104,7 @@ export interface MadeTable {
 const notColumn = /^(?:primary key|constraint |unique |key \w+ \()/i
 
 /** The tables that step 1 makes unless they exist. It reads the plain SQL of our own steps, no other. */
-export function madeTables({ steps }: Pick<Tables, 'steps'>): MadeTable[] {
+export function createdTables({ steps }: Pick<Tables, 'steps'>): CreatedTable[] {
   const sql = steps.find(({ version }) => version === 1)?.sql.replace(/--.*/g, '') ?? ''
   return [...sql.matchAll(/create table if not exists (\S+) \(([^;]*)/gi)].map(([, name = '', rest = '']) => {
     const lines = ['']
@@ -123,17 +124,17 @@ export function madeTables({ steps }: Pick<Tables, 'steps'>): MadeTable[] {
  * reads nothing, and fails when a table lacks a column of step 1. Null when step 1 passes over none.
  */
 export function columnsProbe(tables: Tables): string | null {
-  const made = madeTables(tables)
-  if (made.length === 0) return null
-  const columns = made.map(({ columns }, place) => columns.map((column) => `t${place}.${column}`).join(', '))
-  return `${columns.join(',\n  ')}\nfrom ${made.map(({ name }, place) => `${name} t${place}`).join(', ')} where false`
+  const created = createdTables(tables)
+  if (created.length === 0) return null
+  const columns = created.map(({ columns }, index) => columns.map((column) => `t${index}.${column}`).join(', '))
+  return `${columns.join(',\n  ')}\nfrom ${created.map(({ name }, index) => `${name} t${index}`).join(', ')} where false`
 }
 
 /** The table that has the note with the version, for tables without a record of their own. */
-export const notedTable = (tables: Tables): MadeTable => madeTables(tables)[0] as MadeTable
+export const versionNoteTable = (tables: Tables): CreatedTable => createdTables(tables)[0] as CreatedTable
 
 /** Statements that others may follow. The script of the fence is one without a semicolon. */
-export const ended = (sql: string): string => sql.trim().replace(/[^;]$/, '$&;')
+export const withSemicolon = (sql: string): string => sql.trim().replace(/[^;]$/, '$&;')
 
 /** A text as SQL quotes it. It has no backslash, which MySQL reads in two ways. */
-export const sqlText = (text: string): string => `'${text.replaceAll("'", "''")}'`
+export const sqlLiteral = (text: string): string => `'${text.replaceAll("'", "''")}'`

@@ -8,9 +8,9 @@
 import { HeadraceError } from '../std/errors/errors.ts'
 
 /** How long a connection reads without asking again, in milliseconds: less than any switchover takes. */
-export const trustedMs = 100
+export const readOnlyCheckIntervalMs = 100
 
 /** What a server has refused since it is read-only, as an error that passes. */
-export function readOnlyNow({ message, details, cause }: Pick<HeadraceError, 'message' | 'details' | 'cause'>): HeadraceError {
+export function transientReadOnlyError({ message, details, cause }: Pick<HeadraceError, 'message' | 'details' | 'cause'>): HeadraceError {
   return new HeadraceError('engine-unavailable', message, { details: { ...details, readOnly: true }, cause })
 }

@@ -10,74 +10,74 @@ export interface ClientMethods {
   /** They send, or end the session: those of the client, and of the statements that it prepares. */
   readonly sends: ReadonlySet<PropertyKey>
   /** They give the client back, or close one that is shared. That is left to the lender: code of the app calls them by habit. */
-  readonly givesBack: ReadonlySet<PropertyKey>
+  readonly releases: ReadonlySet<PropertyKey>
 }
 
-export const postgresMethods: ClientMethods = { sends: new Set(['query', 'end']), givesBack: new Set(['release']) }
+export const postgresMethods: ClientMethods = { sends: new Set(['query', 'end']), releases: new Set(['release']) }
 
 export const mysqlMethods: ClientMethods = {
   sends: new Set(['query', 'execute', 'prepare', 'beginTransaction', 'commit', 'rollback', 'changeUser', 'reset', 'destroy']),
   // `end` releases a connection of a pool, too.
-  givesBack: new Set(['release', 'end', Symbol.asyncDispose]),
+  releases: new Set(['release', 'end', Symbol.asyncDispose]),
 }
 
 /** Methods that make a statement, or something that keeps statements. */
 const prepares = new Set<PropertyKey>(['prepare', 'createTagStore'])
 
 /**
- * Runs `run` with `client`. Once it has ended, or `isOver` says so, what sends is
+ * Runs `run` with `client`. Once it has ended, or `hasEnded` says so, what sends is
  * refused with 'transaction-closed'.
  */
-export async function lend<Client extends object, T>(
+export async function withScopedClient<Client extends object, T>(
   client: Client,
   methods: ClientMethods,
   run: (client: Client) => Promise<T>,
-  isOver = (): boolean => false,
+  hasEnded = (): boolean => false,
 ): Promise<T> {
   let ended = false
-  const mustGoOn = (): void => {
-    if (ended || isOver())
+  const checkOpen = (): void => {
+    if (ended || hasEnded())
       throw new HeadraceError(
         'transaction-closed',
         'This call was not sent: its transaction has ended. Await every statement before the function returns, even when another statement fails. Do not send a statement that ends the transaction.',
       )
   }
   try {
-    return await run(lentClient(client, methods, mustGoOn))
+    return await run(scopedClient(client, methods, checkOpen))
   } finally {
     ended = true
   }
 }
 
 /**
- * `mustGoOn` throws when a call may not be sent, or gives a promise that the call has
+ * `checkOpen` throws when a call may not be sent, or gives a promise that the call has
  * to wait for; `target` is the client, or a statement. `refuse` answers a call for
  * which it has thrown.
  */
-export function lentClient<Client extends object>(
+export function scopedClient<Client extends object>(
   client: Client,
-  { sends, givesBack }: ClientMethods,
-  mustGoOn: (target: object, given: readonly unknown[]) => unknown,
-  refuse: (error: unknown, given: readonly unknown[]) => unknown = refuser(),
+  { sends, releases }: ClientMethods,
+  checkOpen: (target: object, args: readonly unknown[]) => unknown,
+  refuse: (error: unknown, args: readonly unknown[]) => unknown = createRejecter(),
 ): Client {
-  const lentStatement = (statement: object): object => lentClient(statement, { sends, givesBack: new Set() }, mustGoOn, refuse)
+  const scopedStatement = (statement: object): object => scopedClient(statement, { sends, releases: new Set() }, checkOpen, refuse)
   return new Proxy(client, {
     get(target, name) {
       const value: unknown = Reflect.get(target, name, target)
       if (typeof value !== 'function' || name === 'constructor') return value
-      if (givesBack.has(name)) return async () => {}
+      if (releases.has(name)) return async () => {}
       if (!sends.has(name)) return value.bind(target)
-      return (...given: unknown[]): unknown => {
+      return (...args: unknown[]): unknown => {
         const send = (): unknown => {
-          const made = Reflect.apply(value, target, given) as object | PromiseLike<object>
-          if (!prepares.has(name)) return made
-          return 'then' in made ? made.then(lentStatement) : lentStatement(made)
+          const result = Reflect.apply(value, target, args) as object | PromiseLike<object>
+          if (!prepares.has(name)) return result
+          return 'then' in result ? result.then(scopedStatement) : scopedStatement(result)
         }
         let ready: unknown
         try {
-          ready = mustGoOn(target, given)
+          ready = checkOpen(target, args)
         } catch (error) {
-          return refuse(error, given)
+          return refuse(error, args)
         }
         if (!(ready instanceof Promise)) return send()
         const sent: Promise<unknown> = ready.then(send, (error: unknown) => {
@@ -96,42 +96,42 @@ export function lentClient<Client extends object>(
  * the `catch` of a promise. Of the promises that nobody awaits, the first is told by
  * a warning of the process.
  */
-function refuser(): (error: unknown, given: readonly unknown[]) => unknown {
-  let isTold = false
-  const tell = (error: Error): void => {
-    if (!isTold) process.emitWarning(error)
-    isTold = true
+function createRejecter(): (error: unknown, args: readonly unknown[]) => unknown {
+  let hasWarned = false
+  const warnOnce = (error: Error): void => {
+    if (!hasWarned) process.emitWarning(error)
+    hasWarned = true
   }
-  return (error, given) => {
-    const callback = given.at(-1)
-    const query = given[0] as { handleError?: (error: unknown) => void } | undefined
+  return (error, args) => {
+    const callback = args.at(-1)
+    const query = args[0] as { handleError?: (error: unknown) => void } | undefined
     const isQuery = typeof query?.handleError === 'function'
     if (typeof callback === 'function') process.nextTick(callback, error)
     else if (isQuery) process.nextTick(() => query.handleError?.(error))
-    else return new Refusal(error as Error, tell)
+    else return new TrackedRejection(error as Error, warnOnce)
     return isQuery ? query : undefined
   }
 }
 
 /**
  * A rejected promise that does not end the process when nobody awaits it, as code
- * does that has sent several calls and awaits the first. It calls `unheard` instead.
+ * does that has sent several calls and awaits the first. It calls `onUnhandled` instead.
  */
-class Refusal extends Promise<never> {
+class TrackedRejection extends Promise<never> {
   static override readonly [Symbol.species] = Promise
-  #isHeard = false
+  #isHandled = false
 
-  constructor(error: Error, unheard: (error: Error) => void) {
+  constructor(error: Error, onUnhandled: (error: Error) => void) {
     super((_, reject) => reject(error))
     super.then(null, () => {})
     setImmediate(() => {
-      if (!this.#isHeard) unheard(error)
+      if (!this.#isHandled) onUnhandled(error)
     })
   }
 
   // biome-ignore lint/suspicious/noThenProperty: whoever awaits it calls this.
-  override then<Value, Reason>(...heard: Parameters<Promise<never>['then']>): Promise<Value | Reason> {
-    this.#isHeard = true
-    return super.then(...heard) as Promise<Value | Reason>
+  override then<Value, Reason>(...handlers: Parameters<Promise<never>['then']>): Promise<Value | Reason> {
+    this.#isHandled = true
+    return super.then(...handlers) as Promise<Value | Reason>
   }
 }

@@ -15,7 +15,7 @@ export interface Parameter {
 }
 
 /** What one parameter says. */
-interface Said {
+interface TlsSetting {
   readonly encrypted?: boolean
   readonly check?: TlsCheck
   /** It is a word that checks no certificate in libpq. */
@@ -26,22 +26,22 @@ interface Said {
   readonly direct?: boolean
 }
 
-type Words = Readonly<Record<string, Said>>
+type SettingsByValue = Readonly<Record<string, TlsSetting>>
 
-const on: Said = { encrypted: true }
-const lax: Said = { encrypted: true, lax: true }
-const off: Said = { encrypted: false }
-const unchecked: Said = { encrypted: true, check: 'none' }
-const signed: Said = { encrypted: true, check: 'authority' }
-const checked: Said = { encrypted: true, check: 'name' }
-const flag = (yes: Said, no: Said): Words => ({ true: yes, false: no, 1: yes, 0: no })
+const on: TlsSetting = { encrypted: true }
+const lax: TlsSetting = { encrypted: true, lax: true }
+const off: TlsSetting = { encrypted: false }
+const unchecked: TlsSetting = { encrypted: true, check: 'none' }
+const authorityChecked: TlsSetting = { encrypted: true, check: 'authority' }
+const nameChecked: TlsSetting = { encrypted: true, check: 'name' }
+const flag = (yes: TlsSetting, no: TlsSetting): SettingsByValue => ({ true: yes, false: no, 1: yes, 0: no })
 
-const usualModes = { 'require': lax, 'verify-full': checked, 'verify-ca': signed, 'no-verify': unchecked, 'disable': off }
+const usualModes = { 'require': lax, 'verify-full': nameChecked, 'verify-ca': authorityChecked, 'no-verify': unchecked, 'disable': off }
 
-const modes: Words = {
+const modes: SettingsByValue = {
   ...usualModes,
   'required': on,
-  'verify-identity': checked,
+  'verify-identity': nameChecked,
   'skip-verify': unchecked,
   'trust': unchecked,
   'disabled': off,
@@ -51,7 +51,7 @@ const modes: Words = {
   ...flag(on, off),
 }
 
-const words: Readonly<Record<string, Words>> = {
+const settingsByParameter: Readonly<Record<string, SettingsByValue>> = {
   sslmode: modes,
   ssl: modes,
   tls: modes,
@@ -81,89 +81,89 @@ const files: Readonly<Record<string, keyof TlsFiles>> = {
 /** What `ssl={…}` may have beside its two checks: the options of `tls.connect` that every client hands on. */
 const inlineNames = ['ca', 'cert', 'key', 'passphrase', 'ciphers', 'minVersion', 'maxVersion']
 
-export const tlsNames: readonly string[] = [...Object.keys(words), ...Object.keys(files), 'sslpassword']
+export const tlsNames: readonly string[] = [...Object.keys(settingsByParameter), ...Object.keys(files), 'sslpassword']
 
 /** `ssl-mode`, `ssl_mode` and `sslMode` are one word. */
-export const folded = (word: string): string => word.toLowerCase().replace(/[-_]/g, '')
+export const normalizeName = (word: string): string => word.toLowerCase().replace(/[-_]/g, '')
 
-export const isAboutTls = (name: string): boolean => tlsNames.some((each) => folded(each) === folded(name))
+export const isTlsParameter = (name: string): boolean => tlsNames.some((each) => normalizeName(each) === normalizeName(name))
 
 const lookUp = <Value>(table: Readonly<Record<string, Value>>, word: string): Value | undefined =>
-  Object.entries(table).find(([each]) => folded(each) === folded(word))?.[1]
+  Object.entries(table).find(([each]) => normalizeName(each) === normalizeName(word))?.[1]
 
 /** False where they forbid TLS; undefined where they say nothing. `source` begins messages. Throws 'option-invalid'. */
 export function tlsOf(source: string, parameters: readonly Parameter[], profiles: readonly string[] = []): Tls | false | undefined {
   const invalid = (why: string): HeadraceError => new HeadraceError('option-invalid', `${source} ${why}.`)
-  const said: (Said & { readonly by: string })[] = []
-  const named: { -readonly [Name in keyof TlsFiles]: string } = {}
+  const settings: (TlsSetting & { readonly by: string })[] = []
+  const filePaths: { -readonly [Name in keyof TlsFiles]: string } = {}
   const inline: Record<string, unknown> = {}
   let profile: string | undefined
   for (const { name, value } of parameters) {
     const file = lookUp(files, name)
-    const known = lookUp(words, name) ?? modes
-    if (file === 'ca' && folded(value) === 'system') said.push({ by: name, check: 'name' })
-    else if (file !== undefined) Object.assign(named, value === '' ? {} : { [file]: value })
-    else if (folded(name) === 'sslpassword') inline['passphrase'] = value
+    const known = lookUp(settingsByParameter, name) ?? modes
+    if (file === 'ca' && normalizeName(value) === 'system') settings.push({ by: name, check: 'name' })
+    else if (file !== undefined) Object.assign(filePaths, value === '' ? {} : { [file]: value })
+    else if (normalizeName(name) === 'sslpassword') inline['passphrase'] = value
     else if (known === modes && profiles.includes(value)) {
       profile = value
-      said.push({ by: name, ...on })
+      settings.push({ by: name, ...on })
     } else if (known === modes && value.startsWith('{')) {
-      const object = objectIn(value)
+      const object = parseObject(value)
       const { rejectUnauthorized, verifyIdentity, ...others } = object ?? {}
       if (object === null || !Object.keys(others).every((each) => inlineNames.includes(each)))
         throw invalid(
           `has ${name}={…}, which must be JSON with no fields other than rejectUnauthorized, verifyIdentity, ${inlineNames.join(', ')}`,
         )
       Object.assign(inline, others)
-      said.push({ by: name, ...(rejectUnauthorized === false ? unchecked : verifyIdentity === false ? signed : on) })
+      settings.push({ by: name, ...(rejectUnauthorized === false ? unchecked : verifyIdentity === false ? authorityChecked : on) })
     } else {
       const meaning = lookUp(known, value)
-      const shown = Object.keys(known === modes ? usualModes : known)
-      if (meaning === undefined) throw invalid(`has an unknown value for ${name}: write one of ${shown.join(', ')}`)
-      said.push({ by: name, ...meaning })
+      const allowedValues = Object.keys(known === modes ? usualModes : known)
+      if (meaning === undefined) throw invalid(`has an unknown value for ${name}: write one of ${allowedValues.join(', ')}`)
+      settings.push({ by: name, ...meaning })
     }
   }
 
-  const refuseBoth = (one: (each: Said) => boolean, other: (each: Said) => boolean, what: string): void => {
-    const [first, second] = [said.find(one), said.find(other)]
+  const refuseConflict = (one: (each: TlsSetting) => boolean, other: (each: TlsSetting) => boolean, what: string): void => {
+    const [first, second] = [settings.find(one), settings.find(other)]
     if (first !== undefined && second !== undefined)
       throw invalid(`requires ${what} with ${first.by}, but forbids it with ${second.by}: leave one of them out`)
   }
-  refuseBoth(
+  refuseConflict(
     (each) => each.encrypted === true,
     (each) => each.encrypted === false,
     'TLS',
   )
-  if (said.some((each) => each.encrypted === false)) return false
+  if (settings.some((each) => each.encrypted === false)) return false
   // `pg` logs in without channel binding when the server offers none, so the certificate must prove who the server is.
-  refuseBoth(
+  refuseConflict(
     (each) => each.check === 'name' || each.check === 'authority' || each.binding === 'required',
     (each) => each.check === 'none',
     'a certificate check',
   )
-  if (!said.some((each) => each.encrypted === true || each.check !== undefined) && Object.keys(named).length === 0) return undefined
+  if (!settings.some((each) => each.encrypted === true || each.check !== undefined) && Object.keys(filePaths).length === 0) return undefined
 
   // To Prisma `sslcert` is the authority. A certificate of the client is of no use without its key.
-  const { cert, ...others } = named
-  const isAuthority = cert !== undefined && named.key === undefined && inline['key'] === undefined
-  const paths = isAuthority ? { ca: cert, ...others } : named
+  const { cert, ...others } = filePaths
+  const isAuthority = cert !== undefined && filePaths.key === undefined && inline['key'] === undefined
+  const paths = isAuthority ? { ca: cert, ...others } : filePaths
   const hasAuthority = (paths.ca ?? inline['ca'] ?? profile) !== undefined
-  const [channelBinding, direct] = [said.some((each) => each.binding !== undefined), said.some((each) => each.direct === true)]
-  return { check: checkOf(said, hasAuthority), files: paths, inline, profile, channelBinding, direct }
+  const [channelBinding, direct] = [settings.some((each) => each.binding !== undefined), settings.some((each) => each.direct === true)]
+  return { check: checkOf(settings, hasAuthority), files: paths, inline, profile, channelBinding, direct }
 }
 
-function checkOf(said: readonly Said[], hasAuthority: boolean): TlsCheck {
-  const has = (check: TlsCheck): boolean => said.some((each) => each.check === check)
+function checkOf(settings: readonly TlsSetting[], hasAuthority: boolean): TlsCheck {
+  const has = (check: TlsCheck): boolean => settings.some((each) => each.check === check)
   if (has('none')) return 'none'
   // Anybody gets a certificate from a public authority: without its name, it proves nothing.
   if (has('authority')) return hasAuthority && !has('name') ? 'authority' : 'name'
-  const isLax = said.some((each) => each.libpq === true) && said.some((each) => each.lax === true)
+  const isLax = settings.some((each) => each.libpq === true) && settings.some((each) => each.lax === true)
   if (has('name') || !isLax) return 'name'
   if (hasAuthority) return 'authority'
-  return said.some((each) => each.binding === 'required') ? 'name' : 'none'
+  return settings.some((each) => each.binding === 'required') ? 'name' : 'none'
 }
 
-function objectIn(json: string): Record<string, unknown> | null {
+function parseObject(json: string): Record<string, unknown> | null {
   try {
     return JSON.parse(json) as Record<string, unknown>
   } catch {

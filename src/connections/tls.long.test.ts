@@ -12,14 +12,14 @@ import { z } from 'zod'
 import { temporaryFolder } from '../../test/support/apps.ts'
 import { startBalancer } from '../balance/start.ts'
 import { MemcachedConnection } from '../cache/memcached/connection.ts'
-import { readServer } from '../cli/demo/read-databases.ts'
-import { probe } from '../cli/load/preflight.ts'
+import { queryServer } from '../cli/demo/read-databases.ts'
+import { runPreflight } from '../cli/load/preflight.ts'
 import { createTransport } from '../cli/load/transport.ts'
-import { askNode } from '../cli/shell/node-requests.ts'
+import { requestNode } from '../cli/shell/node-requests.ts'
 import { mysql } from '../databases/mysql/database.ts'
 import type { ParticipantHandle } from '../databases/participant-contract.ts'
 import { postgres } from '../databases/postgres/database.ts'
-import { untilItAnswers } from '../home/servers/recovery.ts'
+import { retryWhileUnavailable } from '../home/servers/recovery.ts'
 import { accept, command, defineApp } from '../index.ts'
 import { postgresLocks } from '../lock/postgres/engine.ts'
 import { postgresQueue } from '../queue/postgres/engine.ts'
@@ -157,35 +157,35 @@ const cipherOnMysql = "select variable_value <> '' as yes from information_schem
 const cipherOnPostgres = 'select ssl as yes from pg_stat_ssl where pid = pg_backend_pid()'
 const isYes = (rows: unknown): boolean => Number((rows as { yes: unknown }[])[0]?.yes) === 1
 
-const ask = async (handle: ParticipantHandle, text: string): Promise<boolean> =>
+const query = async (handle: ParticipantHandle, text: string): Promise<boolean> =>
   using(await handle.connect(), async ({ reader }) => isYes(await reader.sql(Object.assign([text], { raw: [text] }))))
 
 /** For a port, or an account, that takes nothing but TLS. */
-const answered = (call: Promise<unknown>): Promise<boolean> => call.then(() => true)
+const succeeds = (call: Promise<unknown>): Promise<boolean> => call.then(() => true)
 const onlyTls = (url: string): string => url.replace('postgres@', 'only_tls@')
 const topic = { name: 'orders', partitions: 1, groups: ['main'], messagesMax: 10 }
 
 /** Whatever takes a url: each makes a call, and tells whether the server says that it was encrypted. */
 const places = {
-  'a MySQL database': ['mysql', (url) => ask(mysql('wallet', { url, connectTimeoutMs: timeoutMs }), cipherOnMysql)],
-  'a PostgreSQL database': ['postgres', (url) => ask(postgres('stock', { url, connectTimeoutMs: timeoutMs }), cipherOnPostgres)],
+  'a MySQL database': ['mysql', (url) => query(mysql('wallet', { url, connectTimeoutMs: timeoutMs }), cipherOnMysql)],
+  'a PostgreSQL database': ['postgres', (url) => query(postgres('stock', { url, connectTimeoutMs: timeoutMs }), cipherOnPostgres)],
   'locks on PostgreSQL': [
     'postgres',
-    (url) => using(postgresLocks({ url: onlyTls(url), timeoutMs }), (locks) => answered(locks.release('key', 'id'))),
+    (url) => using(postgresLocks({ url: onlyTls(url), timeoutMs }), (locks) => succeeds(locks.release('key', 'id'))),
   ],
   'a queue on PostgreSQL': [
     'postgres',
-    (url) => using(postgresQueue({ url: onlyTls(url), timeoutMs }), (queue) => answered(queue.topics())),
+    (url) => using(postgresQueue({ url: onlyTls(url), timeoutMs }), (queue) => succeeds(queue.topics())),
   ],
   'Redis': [
     'redis',
     (url) =>
       using(new RedisConnection({ url, timeoutMs, connectTimeoutMs: timeoutMs }), (redis) =>
-        answered(redis.call('a ping', (client) => client.ping())),
+        succeeds(redis.call('a ping', (client) => client.ping())),
       ),
   ],
-  'Memcached': ['memcached', (url) => using(new MemcachedConnection({ url, timeoutMs }), (memcached) => answered(memcached.get('key')))],
-  'RabbitMQ': ['rabbitmq', (url) => using(rabbitmqQueue({ url, timeoutMs }), (queue) => answered(queue.declare(topic)))],
+  'Memcached': ['memcached', (url) => using(new MemcachedConnection({ url, timeoutMs }), (memcached) => succeeds(memcached.get('key')))],
+  'RabbitMQ': ['rabbitmq', (url) => using(rabbitmqQueue({ url, timeoutMs }), (queue) => succeeds(queue.declare(topic)))],
 } satisfies Record<string, [keyof typeof urls, (url: string) => Promise<boolean>]>
 
 const [, onMysql] = places['a MySQL database']
@@ -238,8 +238,8 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
 
     it.each(['expired', 'early'] as const)('calls a certificate that is %s so', async (name) => {
       const url = `${urls[server]}?sslmode=require&sslrootcert=${redate('authority', name)}`
-      const [said, remedy] = times[name].slice(2)
-      expect(await refusal(isEncrypted(url))).toMatch(new RegExp(`${said}: .*${remedy}`))
+      const [message, remedy] = times[name].slice(2)
+      expect(await refusal(isEncrypted(url))).toMatch(new RegExp(`${message}: .*${remedy}`))
     })
 
     it('refuses a certificate for another address, unless the url says verify-ca', async () => {
@@ -252,19 +252,19 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
   it.each([
     ['expired', 'certificate has expired'],
     ['early', 'certificate is not yet valid'],
-  ] as const)('calls the certificate of a node or a service that is %s so', async (name, said) => {
+  ] as const)('calls the certificate of a node or a service that is %s so', async (name, message) => {
     const server = createHttpsServer({ cert: readFileSync(redate('stranger', name)), key: readFileSync(file('stranger.key')) })
     onTestFinished(() => void server.close())
     await once(server.listen(0, '127.0.0.1'), 'listening')
     const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}`
-    const told = { message: expect.stringContaining(said), hint: expect.stringContaining(times[name][3]) }
-    await expect(askNode({ url }, 'GET', '/admin/status')).rejects.toMatchObject(told)
+    const expected = { message: expect.stringContaining(message), hint: expect.stringContaining(times[name][3]) }
+    await expect(requestNode({ url }, 'GET', '/admin/status')).rejects.toMatchObject(expected)
     await using(createTransport({ urls: [url], connections: 1, requestTimeoutMs: timeoutMs }), (transport) =>
-      expect(probe(transport, url, { command: null, query: null })).rejects.toMatchObject(told),
+      expect(runPreflight(transport, url, { command: null, query: null })).rejects.toMatchObject(expected),
     )
-    await expect(startBalancer({ program: 'haproxy', nodes: [url] })).rejects.toThrow(said)
+    await expect(startBalancer({ program: 'haproxy', nodes: [url] })).rejects.toThrow(message)
     await using(createHttpClient({ allow: [url], retriesMax: 0 }), (client) =>
-      expect(client.call({ url, gid: 'g', branch: 'b', operation: 'action', attempt: 1, idempotencyKey: 'k' })).rejects.toThrow(said),
+      expect(client.call({ url, gid: 'g', branch: 'b', operation: 'action', attempt: 1, idempotencyKey: 'k' })).rejects.toThrow(message),
     )
   })
 
@@ -280,7 +280,7 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
     expect(await refusal(places.Redis[1](redis))).toContain('not trusted')
     expect(await refusal(places.RabbitMQ[1](rabbitmq))).toContain('not trusted')
     const own = rabbitmqQueue({ url: rabbitmq, tls: { ca: readFileSync(file('authority.crt')) } })
-    expect(await using(own, (queue) => answered(queue.declare(topic)))).toBe(true)
+    expect(await using(own, (queue) => succeeds(queue.declare(topic)))).toBe(true)
   })
 
   it('is asked for by PGSSLMODE where the url says nothing', async () => {
@@ -313,7 +313,7 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
     expect(await refusal(onMysql(without), 'engine-refused')).toContain('sslcert')
     expect(await onMysql(url)).toBe(true)
     await using(await mysql('wallet', { url }).connect(), (wallet) => wallet.migrate())
-    expect(isYes(await readServer(url, cipherOnMysql))).toBe(true)
+    expect(isYes(await queryServer(url, cipherOnMysql))).toBe(true)
     const other = await mysql('wallet', { url: (await elsewhere(url)).url }).connect()
     expect(await refusal(using(other, (wallet) => wallet.migrate()))).toContain('another host')
   })
@@ -374,14 +374,14 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
   it('lets a process that is started anew wait for a certificate that fails', async () => {
     const queries = [trusted(), 'sslmode=require']
     const call = () => onPostgres(`${urls.postgres}?${queries.pop()}`)
-    expect(await untilItAnswers(call, Number.POSITIVE_INFINITY, { isRestart: true })).toBe(true)
+    expect(await retryWhileUnavailable(call, Number.POSITIVE_INFINITY, { isRestart: true })).toBe(true)
   })
 
   it('encrypts the request that cancels a statement of PostgreSQL', async () => {
     const { url, firsts } = await elsewhere(urls.postgres)
     const config = { connectionString: url, ssl: { ca: readFileSync(file('authority.crt')), checkServerIdentity: () => undefined } }
     await using(ConnectionPool.open(config, { name: 'stock', connectTimeoutMs: timeoutMs, statementsMax: 0 }), async (connections) => {
-      const connection = await connections.take()
+      const connection = await connections.acquire()
       const sleep = connection.client.query('select pg_sleep(60)').catch((error: unknown) => error)
       await expect.poll(async () => (await admin.query("select from pg_stat_activity where wait_event = 'PgSleep'")).rowCount).toBe(1)
       connection.cancel()

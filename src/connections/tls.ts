@@ -29,23 +29,23 @@ export interface Tls {
 }
 
 /**
- * The options for a client, with `more` of its own. The files are read again for
+ * The options for a client, with `extra` of its own. The files are read again for
  * each connection, since certificates are renewed while a process runs: do not copy
  * the answer. Throws 'engine-refused' when they are of no use now.
  */
-export function tlsOptions<More extends object>(of: string, tls: Tls, more: More): ConnectionOptions & More {
-  let read = readFiles(of, tls)
+export function tlsOptions<Extra extends object>(server: string, tls: Tls, extra: Extra): ConnectionOptions & Extra {
+  let read = readFiles(server, tls)
   const options = {
     ...tls.inline,
     // Always given, so that NODE_TLS_REJECT_UNAUTHORIZED has no say.
     rejectUnauthorized: tls.check !== 'none',
     ...(tls.check === 'authority' ? { checkServerIdentity: () => undefined } : {}),
-    ...more,
+    ...extra,
   }
   for (const name of Object.keys(tls.files) as (keyof TlsFiles)[]) {
     const get = (): string | undefined => {
       try {
-        read = readFiles(of, tls)
+        read = readFiles(server, tls)
       } catch {
         // They are being replaced. Clients ask in the listener of a socket, where an error would end the process.
       }
@@ -59,7 +59,7 @@ export function tlsOptions<More extends object>(of: string, tls: Tls, more: More
 /** The name for the handshake, by which hosters choose the certificate. An IP address is not sent (RFC 6066, section 3). */
 export const serverName = (host: string): { readonly servername?: string } => (host === '' || isIP(host) !== 0 ? {} : { servername: host })
 
-function readFiles(of: string, { files, inline }: Tls): { readonly [Name in keyof TlsFiles]: string } {
+function readFiles(server: string, { files, inline }: Tls): { readonly [Name in keyof TlsFiles]: string } {
   try {
     const read: Record<string, string> = {}
     for (const [name, path] of Object.entries(files) as [string, string][]) {
@@ -72,15 +72,15 @@ function readFiles(of: string, { files, inline }: Tls): { readonly [Name in keyo
   } catch (error) {
     throw new HeadraceError(
       'engine-refused',
-      `The certificates in the url of ${of} cannot be used: ${errorMessage(error, 300)}. Correct sslrootcert, or sslcert, sslkey and sslpassword.`,
+      `The certificates in the url of ${server} cannot be used: ${errorMessage(error, 300)}. Correct sslrootcert, or sslcert, sslkey and sslpassword.`,
     )
   }
 }
 
 /** By the text, which is all that some clients hand on: what the server has, and the remedy. */
-type Trouble = readonly [RegExp, string, string]
+type TlsProblem = readonly [RegExp, string, string]
 
-const timeTroubles: readonly Trouble[] = [
+const timeProblems: readonly TlsProblem[] = [
   [
     /certificate has expired/,
     'has an expired certificate',
@@ -93,11 +93,12 @@ const timeTroubles: readonly Trouble[] = [
   ],
 ]
 
-/** What to do when a client has `said` that a certificate has expired or is not yet valid; else null. */
-export const certificateTimeRemedy = (said: string): string | null => timeTroubles.find(([pattern]) => pattern.test(said))?.[2] ?? null
+/** What to do when a client has `message` that a certificate has expired or is not yet valid; else null. */
+export const certificateTimeRemedy = (message: string): string | null =>
+  timeProblems.find(([pattern]) => pattern.test(message))?.[2] ?? null
 
-const troubles: readonly Trouble[] = [
-  ...timeTroubles,
+const problems: readonly TlsProblem[] = [
+  ...timeProblems,
   [
     /alert certificate expired/,
     'refuses the certificate of this client as expired',
@@ -126,17 +127,17 @@ const troubles: readonly Trouble[] = [
 ]
 
 /**
- * The error when the client of the server `where` has `said` that TLS failed; else null.
+ * The error when the client of the server `server` has `message` that TLS failed; else null.
  * Such a server counts as away, since a certificate may be renewed, or be that of somebody
  * in between: what was accepted waits, and is not blamed. A first start does not wait (`isTlsFailure`).
  */
-export function tlsFailure(where: string, said: string, details: object = {}): HeadraceError | null {
-  for (const [pattern, what, remedy] of troubles) {
-    const found = pattern.exec(said)
+export function tlsFailure(server: string, message: string, details: object = {}): HeadraceError | null {
+  for (const [pattern, what, remedy] of problems) {
+    const found = pattern.exec(message)
     if (found === null) continue
     // OpenSSL puts its codes and the path of its source around the cause.
-    const reason = said.includes('SSL routines') ? found[0] : (said.slice(0, 300).split('\n')[0] ?? '').replace(/[.:\s]+$/, '')
-    return new HeadraceError('engine-unavailable', `${where} ${what}: ${reason}. ${remedy}`, { details: { ...details, tls: true } })
+    const reason = message.includes('SSL routines') ? found[0] : (message.slice(0, 300).split('\n')[0] ?? '').replace(/[.:\s]+$/, '')
+    return new HeadraceError('engine-unavailable', `${server} ${what}: ${reason}. ${remedy}`, { details: { ...details, tls: true } })
   }
   return null
 }

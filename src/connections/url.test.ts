@@ -5,14 +5,15 @@ import { mysql } from '../databases/mysql/database.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import { postgresLocks } from '../lock/postgres/engine.ts'
 import { postgresQueue } from '../queue/postgres/engine.ts'
-import { knownOptions } from '../queue/rabbitmq/options.ts'
+import { resolveOptions } from '../queue/rabbitmq/options.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 import { postgresSettings } from './postgres/url.ts'
 import { RedisConnection } from './redis/connection.ts'
-import { readUrl } from './url.ts'
+import { parseServerUrl } from './url.ts'
 
 const secret = 'hunter2'
-const read = (query: string, scheme = 'db') => readUrl('it', `${scheme}://user:${secret}@host/name?${query}`, { parameters: ['password'] })
+const read = (query: string, scheme = 'db') =>
+  parseServerUrl('it', `${scheme}://user:${secret}@host/name?${query}`, { parameters: ['password'] })
 
 function refusal(make: () => unknown): HeadraceError {
   try {
@@ -87,7 +88,9 @@ describe('the parameters of a url', () => {
   it.each(['/0&ssl=true', '/0;sslmode=require', ',ssl=True', '/0?timeout=5;useSSL=true', '/0?timeout=5?tls=1'])(
     'are refused where they would not be read: %s',
     (rest) => {
-      expect(refusal(() => readUrl('it', `db://user:${secret}@host${rest}`, { parameters: [] })).message).toContain('where it is not read')
+      expect(refusal(() => parseServerUrl('it', `db://user:${secret}@host${rest}`, { parameters: [] })).message).toContain(
+        'where it is not read',
+      )
     },
   )
 
@@ -97,7 +100,7 @@ describe('the parameters of a url', () => {
 
   it('are not named where they may be the rest of a password', () => {
     for (const url of [`db://user:1?${secret}=x@host/name`, `db://host/name?password=a&${secret}`])
-      expect(refusal(() => readUrl('it', url, { parameters: ['password'] })).message).toContain('%26')
+      expect(refusal(() => parseServerUrl('it', url, { parameters: ['password'] })).message).toContain('%26')
   })
 
   it('reach the client as they were written, without those of other programs', () => {
@@ -108,7 +111,7 @@ describe('the parameters of a url', () => {
       ssl: false,
     })
     expect(mysql('wallet', { url: 'mysql://host/name?charset=utf8mb4&reconnect=true&connection_limit=5' }).name).toBe('wallet')
-    expect(knownOptions({ url: 'amqp://host?heartbeat=7' }).heartbeatSeconds).toBe(7)
+    expect(resolveOptions({ url: 'amqp://host?heartbeat=7' }).heartbeatSeconds).toBe(7)
   })
 
   it.each<[string, (query: string) => unknown]>([
@@ -117,7 +120,7 @@ describe('the parameters of a url', () => {
     ['postgresLocks', (query) => postgresLocks({ url: `postgres://user:${secret}@host/name?${query}` })],
     ['postgresQueue', (query) => postgresQueue({ url: `postgres://user:${secret}@host/name?${query}` })],
     ['Redis', (query) => new RedisConnection({ url: `redis://user:${secret}@host?${query}` })],
-    ['RabbitMQ', (query) => knownOptions({ url: `amqp://user:${secret}@host?${query}` })],
+    ['RabbitMQ', (query) => resolveOptions({ url: `amqp://user:${secret}@host?${query}` })],
     ['Memcached', (query) => memcachedCache({ url: `memcached://host:11211?${query}` })],
   ])('are refused by name where nobody knows them: %s', (_, make) => {
     expect(refusal(() => make('sslmod=require'))).toMatchObject({
@@ -128,8 +131,8 @@ describe('the parameters of a url', () => {
 
   it('must say whether the option tls of RabbitMQ is used', () => {
     const tls = { servername: 'broker' }
-    expect(refusal(() => knownOptions({ url: 'amqp://host', tls })).message).toContain('amqps://')
-    expect(knownOptions({ url: 'amqp://host?sslmode=disable', tls }).target.protocol).toBe('amqp')
+    expect(refusal(() => resolveOptions({ url: 'amqp://host', tls })).message).toContain('amqps://')
+    expect(resolveOptions({ url: 'amqp://host?sslmode=disable', tls }).target.protocol).toBe('amqp')
   })
 
   it('show no secret in a handle that is printed', () => {

@@ -28,8 +28,8 @@ test('an implementation that knows neither lists nor returning is a database', (
   const counting: Database = {
     ...database,
     sql: (_text, ...values) => note(values),
-    insertMany: async (_table, rows, given) => (given?.onConflict === 'ignore' ? 0 : rows.length),
-    upsertMany: (table, key, rows, given) => database.upsertMany(table, key, rows, given),
+    insertMany: async (_table, rows, options) => (options?.onConflict === 'ignore' ? 0 : rows.length),
+    upsertMany: (table, key, rows, options) => database.upsertMany(table, key, rows, options),
   }
   const spelled: Database = {
     ...counting,

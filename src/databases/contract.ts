@@ -37,7 +37,7 @@ export interface SelectOptions {
  * What Headrace itself may ask besides. `keepsKeys`: the lock of an update, which in PostgreSQL is not in the way of those who refer to the rows.
  * `limit`: the engine may stop once it has so many rows.
  */
-export type Selecting = SelectOptions & { readonly keepsKeys?: boolean; readonly limit?: number | undefined }
+export type InternalSelectOptions = SelectOptions & { readonly keepsKeys?: boolean; readonly limit?: number | undefined }
 
 export interface InsertOptions {
   /** What to do with a row whose key exists: fail the batch, or leave the old row. Default: 'fail'. */

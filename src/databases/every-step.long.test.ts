@@ -6,35 +6,35 @@ import { expect, it, onTestFinished } from 'vitest'
 import { sampled } from '../../test/support/sample.ts'
 import { detach } from '../std/async/detach.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { insist, isPassing } from '../std/async/retry.ts'
-import { atEveryStep, type Ending, type Strike, type Subject } from '../../test/support/every-step.ts'
+import { retry, isRetryable } from '../std/async/retry.ts'
+import { injectAtEveryStep, type CallResult, type Fault, type Subject } from '../../test/support/every-step.ts'
 import { type Engine, engines, newGid, titleOf } from './test-support/engines.ts'
 import type { Branch, Participant } from './participant-contract.ts'
 import { sqliteTransactions } from './sqlite/transactions.ts'
 
-interface Stage {
+interface Fixture {
   readonly participant: Participant
   /** Another participant of the same database, which reaches it directly. */
   readonly witness: Participant
   readonly limitMs: number
 }
 
-interface Play {
+interface Scenario {
   readonly name: string
-  readonly strikes: readonly Strike[]
+  readonly faults: readonly Fault[]
   readonly needsServer?: boolean
-  stage(stage: Stage): Promise<Omit<Subject, 'close'>>
+  setUp(fixture: Fixture): Promise<Omit<Subject, 'close'>>
 }
 
-const ofServer: readonly Strike[] = ['cut', 'silence', 'silence-and-close']
-const patiently = <T>(call: () => Promise<T>): Promise<T> =>
-  insist(call, { passes: isPassing, signal: AbortSignal.timeout(30_000), baseMs: 10, maxMs: 200 })
+const serverFaults: readonly Fault[] = ['cut', 'silence', 'silence-and-close']
+const withRetry = <T>(call: () => Promise<T>): Promise<T> =>
+  retry(call, { shouldRetry: isRetryable, signal: AbortSignal.timeout(30_000), baseMs: 10, maxMs: 200 })
 const hasRow = async ({ reader }: Participant, id: string): Promise<boolean> => (await reader.selectIn('item', 'id', [id])).length > 0
-const isUnknown = (ending: Ending): boolean =>
+const isUnknown = (ending: CallResult): boolean =>
   ending.status === 'rejected' && HeadraceError.is(ending.reason) && ending.reason.code === 'transaction-unknown'
 
 /** A row in one phase. The marker, the row and what the caller was told must agree. `abortsItself`: the signal calls `abort()` instead. */
-function committing({ participant, witness, limitMs }: Stage, abortsItself = false): Omit<Subject, 'close'> {
+function committing({ participant, witness, limitMs }: Fixture, abortsItself = false): Omit<Subject, 'close'> {
   const gids: string[] = []
   return {
     async call(signal) {
@@ -47,7 +47,7 @@ function committing({ participant, witness, limitMs }: Stage, abortsItself = fal
     },
     async check(ending) {
       const gid = gids[0] as string
-      const isCommitted = (await patiently(() => witness.settle(gid))) === 'committed'
+      const isCommitted = (await withRetry(() => witness.settle(gid))) === 'committed'
       expect(await hasRow(witness, gid)).toBe(isCommitted)
       if (!isUnknown(ending)) expect(isCommitted).toBe(ending.status === 'fulfilled')
     },
@@ -55,7 +55,7 @@ function committing({ participant, witness, limitMs }: Stage, abortsItself = fal
 }
 
 /** A row in two phases. What was prepared can be committed by anybody, and everything else can be undone. */
-function preparing({ participant, witness, limitMs }: Stage, abortsItself = false): Omit<Subject, 'close'> {
+function preparing({ participant, witness, limitMs }: Fixture, abortsItself = false): Omit<Subject, 'close'> {
   const voted = new Map<string, boolean>()
   return {
     async call(signal) {
@@ -69,7 +69,7 @@ function preparing({ participant, witness, limitMs }: Stage, abortsItself = fals
     },
     async check() {
       for (const [gid, isPrepared] of voted) {
-        await patiently(() => (isPrepared ? witness.commitPrepared(gid) : witness.rollbackPrepared(gid)))
+        await withRetry(() => (isPrepared ? witness.commitPrepared(gid) : witness.rollbackPrepared(gid)))
         expect(await hasRow(witness, gid)).toBe(isPrepared)
       }
     },
@@ -86,25 +86,35 @@ async function writing(branch: Branch, end: () => Promise<void>): Promise<void> 
 }
 
 /** So that the steps are those of the call itself: its connection is open, and its table is known. */
-async function warm(stage: Stage): Promise<Stage> {
-  await committing(stage).call(new AbortController().signal)
-  return stage
+async function warm(fixture: Fixture): Promise<Fixture> {
+  await committing(fixture).call(new AbortController().signal)
+  return fixture
 }
 
-const plays: readonly Play[] = [
-  { name: 'its first transaction', strikes: ['close', 'abort', ...ofServer], stage: async (stage) => committing(stage) },
-  { name: 'a commit that is aborted', strikes: ['abort'], stage: async (stage) => committing(await warm(stage), true) },
-  { name: 'two phases', strikes: ['close', 'abort', ...ofServer], needsServer: true, stage: async (stage) => preparing(await warm(stage)) },
-  { name: 'a prepare that is aborted', strikes: ['abort'], needsServer: true, stage: async (stage) => preparing(await warm(stage), true) },
+const scenarios: readonly Scenario[] = [
+  { name: 'its first transaction', faults: ['close', 'abort', ...serverFaults], setUp: async (fixture) => committing(fixture) },
+  { name: 'a commit that is aborted', faults: ['abort'], setUp: async (fixture) => committing(await warm(fixture), true) },
+  {
+    name: 'two phases',
+    faults: ['close', 'abort', ...serverFaults],
+    needsServer: true,
+    setUp: async (fixture) => preparing(await warm(fixture)),
+  },
+  {
+    name: 'a prepare that is aborted',
+    faults: ['abort'],
+    needsServer: true,
+    setUp: async (fixture) => preparing(await warm(fixture), true),
+  },
   {
     name: 'a read',
-    strikes: ['close', ...ofServer],
-    stage: async ({ participant }) => ({ call: () => hasRow(participant, 'none') }),
+    faults: ['close', ...serverFaults],
+    setUp: async ({ participant }) => ({ call: () => hasRow(participant, 'none') }),
   },
   {
     name: 'the calls of recovery',
-    strikes: ['close', ...ofServer],
-    async stage({ participant }) {
+    faults: ['close', ...serverFaults],
+    async setUp({ participant }) {
       const gid = newGid()
       await participant.marker(gid)
       return {
@@ -119,37 +129,39 @@ const plays: readonly Play[] = [
   // A silent server has the ten minutes of a migration.
   {
     name: 'a migration',
-    strikes: ['close', 'cut', 'silence-and-close'],
-    stage: async ({ participant }) => ({ call: () => participant.migrate() }),
+    faults: ['close', 'cut', 'silence-and-close'],
+    setUp: async ({ participant }) => ({ call: () => participant.migrate() }),
   },
 ]
 
 const cases = engines.flatMap((engine) =>
-  plays
+  scenarios
     .filter(({ needsServer = false }) => engine.hasServer || !needsServer)
-    .flatMap((play) =>
-      play.strikes.filter((strike) => engine.hasServer || !ofServer.includes(strike)).map((strike) => ({ engine, play, strike })),
+    .flatMap((scenario) =>
+      scenario.faults
+        .filter((fault) => engine.hasServer || !serverFaults.includes(fault))
+        .map((fault) => ({ engine, play: scenario, strike: fault })),
     ),
 )
 
-async function strikeAt(engine: Engine, play: Play, strike: Strike): Promise<void> {
-  const place = await engine.place()
-  const witness = await place.open()
-  const limitMs = strike === 'silence' ? 1_500 : 20_000
+async function injectFault(engine: Engine, scenario: Scenario, fault: Fault): Promise<void> {
+  const database = await engine.createDatabase()
+  const witness = await database.open()
+  const limitMs = fault === 'silence' ? 1_500 : 20_000
   const open = async (port: number): Promise<Subject> => {
-    const participant = await place.open({ port, limitMs })
-    return { ...(await play.stage({ participant, witness, limitMs })), close: () => participant.close() }
+    const participant = await database.open({ port, limitMs })
+    return { ...(await scenario.setUp({ participant, witness, limitMs })), close: () => participant.close() }
   }
-  await atEveryStep(strike, { ...(place.port === undefined ? {} : { port: place.port }), open })
+  await injectAtEveryStep(fault, { ...(database.port === undefined ? {} : { port: database.port }), open })
 }
 
-const isSlow = ({ strike }: (typeof cases)[number]): boolean => strike === 'silence'
+const isSlow = ({ strike: fault }: (typeof cases)[number]): boolean => fault === 'silence'
 const quick = cases.filter((each) => !isSlow(each))
 
-for (const { engine, play, strike } of [...sampled(quick, 4), ...sampled(cases.filter(isSlow), 1)])
-  it.skipIf(engine.missing !== null)(
-    titleOf(engine, `${play.name} bears '${strike}' at every step`),
-    () => strikeAt(engine, play, strike),
+for (const { engine, play: scenario, strike: fault } of [...sampled(quick, 4), ...sampled(cases.filter(isSlow), 1)])
+  it.skipIf(engine.skipReason !== null)(
+    titleOf(engine, `${scenario.name} bears '${fault}' at every step`),
+    () => injectFault(engine, scenario, fault),
     600_000,
   )
 
@@ -172,5 +184,5 @@ it('transactions on a file of the user bear close() at every step, and leave the
       },
     }
   }
-  await atEveryStep('close', { open })
+  await injectAtEveryStep('close', { open })
 })

@@ -4,29 +4,29 @@ import { textFieldOf } from '../std/errors/thrown.ts'
 import type { Database } from './contract.ts'
 
 /** How PostgreSQL and MySQL say that the server, or an account, has all the connections or statements that it may have. */
-const crowded: readonly unknown[] = ['53300', 1040, 1203, 1226]
-const deadlocked: readonly unknown[] = ['40P01', 1213, 1614]
+const outOfConnectionsCodes: readonly unknown[] = ['53300', 1040, 1203, 1226]
+const deadlockCodes: readonly unknown[] = ['40P01', 1213, 1614]
 
 /** A call of a handler, with its arguments. A statement of a query builder stands as one of `sql`. */
-export interface Call {
+export interface HandlerCall {
   readonly method: Exclude<keyof Database, 'run'>
-  readonly given: readonly unknown[]
+  readonly args: readonly unknown[]
 }
 
 /** The calls that met another transaction, by their errors. An error goes to logs and callers, and must hold no values itself. */
-export const failedCalls = new WeakMap<HeadraceError, Call>()
+export const failedCalls = new WeakMap<HeadraceError, HandlerCall>()
 
 /** The errors with which branches did not begin. The first statement of a handler fails with such an error, but was never sent. */
 export const failedBegins = new WeakSet<HeadraceError>()
 
 /** Whether the server has refused a connection, for its account or its database. A statement can end with the same codes, and then they are its own. */
-export function isShutOut({ code, details }: HeadraceError): boolean {
+export function isConnectionRejected({ code, details }: HeadraceError): boolean {
   return details?.['connecting'] === true && (code === 'engine-refused' || code === 'engine-failed' || code === 'sql-failed')
 }
 
 /** Whether the server has answered that it has no room for one more. */
-export function isCrowded(error: unknown): boolean {
-  return HeadraceError.is(error) && crowded.includes(error.details?.['errno'] ?? error.details?.['sqlState'])
+export function isOutOfConnections(error: unknown): boolean {
+  return HeadraceError.is(error) && outOfConnectionsCodes.includes(error.details?.['errno'] ?? error.details?.['sqlState'])
 }
 
 /** The name of the database, when the error or one of its causes says that its server is read-only; else null. */
@@ -36,12 +36,12 @@ export function readOnlyDatabase(error: unknown): string | null {
 }
 
 /** Whether a write was refused in a read-only transaction. The server may have made it so, or one of its own statements. */
-export function isOfReadOnlyTransaction({ details }: HeadraceError): boolean {
+export function isReadOnlyTransactionError({ details }: HeadraceError): boolean {
   return details?.['readOnly'] === true && details['sqlState'] === '25006'
 }
 
 /** One statement has filled the disk with what it sorts or groups. Servers say so by the name of the file alone, which is the same in every language. */
-export function isOfTemporaryFile({ code, message }: HeadraceError): boolean {
+export function isTemporaryFileError({ code, message }: HeadraceError): boolean {
   return code === 'disk-full' && /pgsql_tmp|#sql|'\(temporary\)'/.test(message)
 }
 
@@ -62,12 +62,12 @@ export function violationOf(error: unknown): Violation | null {
   const { violated: names, sqliteCode } = error.details ?? {}
   if (!Array.isArray(names)) return null
   // Not among the details, which hold no secrets: PostgreSQL has it in its own error, MySQL in its message.
-  const told = /\)=\((.*)\)/.exec(textFieldOf(error.cause, 'detail')) ?? /Duplicate entry '(.*)' for key/.exec(error.message)
-  return { error, names, value: told?.[1] ?? null, mayBeRace: sqliteCode === undefined }
+  const keyMatch = /\)=\((.*)\)/.exec(textFieldOf(error.cause, 'detail')) ?? /Duplicate entry '(.*)' for key/.exec(error.message)
+  return { error, names, value: keyMatch?.[1] ?? null, mayBeRace: sqliteCode === undefined }
 }
 
 /** Whether the server has ended a transaction since another one changed what it had seen, under an isolation above 'read committed'. */
-export function isOfSnapshot({ code, details }: HeadraceError): boolean {
+export function isSnapshotConflict({ code, details }: HeadraceError): boolean {
   // MySQL has this SQLSTATE for a deadlock.
   return code === 'sql-conflict' && (details?.['errno'] === undefined ? details?.['sqlState'] === '40001' : details['errno'] === 1020)
 }
@@ -79,5 +79,5 @@ export function isLockedAtCommit({ code, details }: HeadraceError): boolean {
 }
 
 export function isDeadlock({ code, details }: HeadraceError): boolean {
-  return code === 'sql-conflict' && deadlocked.includes(details?.['errno'] ?? details?.['sqlState'])
+  return code === 'sql-conflict' && deadlockCodes.includes(details?.['errno'] ?? details?.['sqlState'])
 }

@@ -115,7 +115,7 @@ export interface Finding {
 }
 
 /** What a statement has waited for. */
-export interface Held {
+export interface LockedResource {
   /** Null where it is not known. */
   readonly table: string | null
   /** As `lockedRow` among the details of its error. */
@@ -125,7 +125,7 @@ export interface Held {
 }
 
 /** A transaction that has locks. What the engine does not tell, or not to this account, is null. */
-export interface Holder {
+export interface LockHolder {
   /** False: it has locks nearby, and may be the one. */
   readonly isSure: boolean
   /** Null for a prepared transaction. */
@@ -211,7 +211,7 @@ export interface Participant {
   /** Throws 'disk-full' unless the server can write about a megabyte more. Changes no table. */
   checkRoom?(): Promise<void>
   /** Who holds a row or its table now, or may; the oldest transaction first. Takes no lock on a row. */
-  holders?(held: Held): Promise<Holder[]>
+  holders?(resource: LockedResource): Promise<LockHolder[]>
   /** Its server has fallen silent: later calls get new connections. Returns what ends the transactions of now that have heard nothing by then. */
   doubt?(): () => void
   /** Undoes open branches and refuses calls, also those under way. Waits for no server. Prepared branches stay. */

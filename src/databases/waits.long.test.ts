@@ -3,36 +3,36 @@ import type { Socket } from 'node:net'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { codeOf } from '../testing/assertions.ts'
 import { pause } from '../std/async/backoff.ts'
-import { within } from '../std/async/timeout.ts'
+import { withTimeout } from '../std/async/timeout.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
-import { engines, newGid, ownPools, type Place, titleOf } from './test-support/engines.ts'
+import { engines, newGid, managedPoolEngines, type TestDatabase, titleOf } from './test-support/engines.ts'
 import type { Branch, BranchStart, Participant } from './participant-contract.ts'
 
 /** No test waits for it: a call that ends was ended by something else. */
 const limitMs = 600_000
-const soon = (call: Promise<unknown>): Promise<string> => within(codeOf(call), 15_000, () => 'no answer')
-const begin = (participant: Participant, given: Partial<BranchStart> = {}): Promise<Branch> =>
-  participant.begin({ gid: newGid(), statementTimeoutMs: limitMs, ...given })
+const soon = (call: Promise<unknown>): Promise<string> => withTimeout(codeOf(call), 15_000, () => 'no answer')
+const begin = (participant: Participant, overrides: Partial<BranchStart> = {}): Promise<Branch> =>
+  participant.begin({ gid: newGid(), statementTimeoutMs: limitMs, ...overrides })
 
 /** Begins branches until one has to wait; that one is the answer. */
-async function waiter(participant: Participant, given: Partial<BranchStart> = {}): Promise<{ begun: Promise<Branch> }> {
+async function waiter(participant: Participant, overrides: Partial<BranchStart> = {}): Promise<{ begun: Promise<Branch> }> {
   await begin(participant)
   for (;;) {
-    const begun = begin(participant, given)
-    if ((await within(begun, 300, () => null)) === null) return { begun }
+    const begun = begin(participant, overrides)
+    if ((await withTimeout(begun, 300, () => null)) === null) return { begun }
   }
 }
 
-async function proxyTo({ port = 0 }: Place): Promise<TcpProxy> {
+async function proxyTo({ port = 0 }: TestDatabase): Promise<TcpProxy> {
   const proxy = await TcpProxy.to(port)
   onTestFinished(() => proxy.close())
   return proxy
 }
 
 for (const engine of engines)
-  describe.skipIf(engine.missing !== null)(titleOf(engine, 'a branch that waits for its turn'), () => {
+  describe.skipIf(engine.skipReason !== null)(titleOf(engine, 'a branch that waits for its turn'), () => {
     it('is ended by its signal', async () => {
-      const participant = await (await engine.place()).open({ limitMs, branchesMax: 1 })
+      const participant = await (await engine.createDatabase()).open({ limitMs, branchesMax: 1 })
       const caller = new AbortController()
       const { begun } = await waiter(participant, { signal: caller.signal })
       caller.abort()
@@ -40,21 +40,21 @@ for (const engine of engines)
     })
 
     it('is refused when its participant closes, whoever has the turn', async () => {
-      const place = await engine.place()
+      const place = await engine.createDatabase()
       const participant = await place.open({ limitMs, branchesMax: 1 })
       if (!engine.hasServer) await begin(await place.open())
       const { begun } = engine.hasServer ? await waiter(participant) : { begun: begin(participant) }
-      const told = soon(begun)
+      const result = soon(begun)
       await pause(10)
       await participant.close()
-      expect(await told).toBe('engine-unavailable')
+      expect(await result).toBe('engine-unavailable')
     })
   })
 
-for (const engine of ownPools)
-  describe.skipIf(engine.missing !== null)(titleOf(engine, 'a participant'), () => {
+for (const engine of managedPoolEngines)
+  describe.skipIf(engine.skipReason !== null)(titleOf(engine, 'a participant'), () => {
     it('closes beside a silent server, ends its calls, and leaves no socket open', async () => {
-      const place = await engine.place()
+      const place = await engine.createDatabase()
       const proxy = await proxyTo(place)
       const participant = await place.open({ port: proxy.port, limitMs })
       const [idle, busy] = [await begin(participant), await begin(participant)]
@@ -73,31 +73,31 @@ for (const engine of ownPools)
     })
 
     it('lets transactions pass while its migration waits for a long reader, and migrates afterwards', async () => {
-      const place = await engine.place()
+      const place = await engine.createDatabase()
       const participant = await place.open({ limitMs })
       const reader = await begin(participant)
       await reader.database.sql`select id from item`
-      const migrated = codeOf((await place.open({ change: 'alter table item add column note text' })).migrate())
+      const migrated = codeOf((await place.open({ extraSchema: 'alter table item add column note text' })).migrate())
       await pause(300)
       const writer = await begin(participant)
-      expect(await within(codeOf(writer.database.sql`insert into item (id) values ('a')`), 8_000)).toBe('nothing')
+      expect(await withTimeout(codeOf(writer.database.sql`insert into item (id) values ('a')`), 8_000)).toBe('nothing')
       await Promise.all([writer.commit(), reader.abort()])
       expect(await migrated).toBe('nothing')
       expect(await participant.reader.sql`select id, note from item`).toEqual([{ id: 'a', note: null }])
     })
 
     it('ends a migration that waits when it is closed', async () => {
-      const place = await engine.place()
+      const place = await engine.createDatabase()
       await (await begin(await place.open())).database.sql`select id from item`
-      const participant = await place.open({ change: 'alter table item add column note text' })
-      const told = soon(participant.migrate())
+      const participant = await place.open({ extraSchema: 'alter table item add column note text' })
+      const result = soon(participant.migrate())
       await pause(100)
       await participant.close()
-      expect(await told).toBe('engine-unavailable')
+      expect(await result).toBe('engine-unavailable')
     })
 
     it('has the server wait for a branch as long as its caller may leave it alone', async () => {
-      const branch = await begin(await (await engine.place()).open({ idleMsMin: 7_200_000 }))
+      const branch = await begin(await (await engine.createDatabase()).open({ idleMsMin: 7_200_000 }))
       const { sql } = branch.database
       const [row] =
         engine.name === 'PostgreSQL'

@@ -8,14 +8,14 @@ import { mysqld } from './mysql.ts'
 
 export type ServerKind = 'redis' | 'postgres' | 'mariadb' | 'memcached' | 'rabbitmq'
 
-interface Program {
+interface ProgramPackage {
   readonly programs: readonly string[]
   readonly debianPackage: string
 }
 
 type OtherProgram = 'pgbouncer' | 'amqp-publish' | 'haproxy' | 'nginx' | 'openssl' | 'prometheus' | 'etcd' | 'kcat' | 'java' | 'maven'
 
-const table: Readonly<Record<ServerKind | OtherProgram, Program>> = {
+const programPackages: Readonly<Record<ServerKind | OtherProgram, ProgramPackage>> = {
   redis: { programs: ['redis-server'], debianPackage: 'redis-server' },
   postgres: { programs: ['postgres', 'initdb'], debianPackage: 'postgresql' },
   mariadb: { programs: ['mariadbd', 'mariadb-install-db'], debianPackage: 'mariadb-server' },
@@ -37,22 +37,22 @@ const table: Readonly<Record<ServerKind | OtherProgram, Program>> = {
  * Why a test cannot run here, for its name, which the summary of a run repeats.
  * With `CI` set it throws instead, so that a green run means that the test ran.
  */
-export function skipped(why: string): string {
-  if (process.env['CI'] !== undefined && process.env['CI'] !== '') throw new Error(why)
-  return `skipped: ${why}`
+export function skipped(reason: string): string {
+  if (process.env['CI'] !== undefined && process.env['CI'] !== '') throw new Error(reason)
+  return `skipped: ${reason}`
 }
 
 /** Null when the programs of this server are here; else why its tests are skipped. */
-export function serverMissing(kind: keyof typeof table): string | null {
-  const why = programMissing(kind)
-  return why === null ? null : skipped(why)
+export function serverMissing(kind: keyof typeof programPackages): string | null {
+  const reason = programMissing(kind)
+  return reason === null ? null : skipped(reason)
 }
 
 /** Null when the programs of this server are here; else which are not, and the package to install. */
-export function programMissing(kind: keyof typeof table): string | null {
+export function programMissing(kind: keyof typeof programPackages): string | null {
   // Somebody has asked for this program: when it is not there, its tests fail.
   if (kind === 'mariadb' && mysqld() !== null) return null
-  const { programs, debianPackage } = table[kind]
+  const { programs, debianPackage } = programPackages[kind]
   const absent = programs.filter((program) => findProgram(program) === null)
   if (absent.length === 0) return null
   return `${absent[0]} not found; on Debian: apt-get install ${debianPackage}`

@@ -2,4 +2,4 @@
 import { homedir } from 'node:os'
 import { join } from 'node:path'
 
-export const testCache = (): string => join(process.env['XDG_CACHE_HOME'] || join(homedir(), '.cache'), 'headrace-tests')
+export const testCacheFolder = (): string => join(process.env['XDG_CACHE_HOME'] || join(homedir(), '.cache'), 'headrace-tests')

@@ -11,7 +11,7 @@ import { existsSync, mkdirSync, mkdtempSync, realpathSync, renameSync, statSync 
 import { rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { promisify } from 'node:util'
-import type { Identity } from './server-process.ts'
+import type { OsUser } from './server-process.ts'
 
 const run = promisify(execFile)
 
@@ -30,8 +30,8 @@ export interface DataTemplate {
 export const templatesFolder = (): string | undefined => process.env['TEST_SERVER_TEMPLATES'] || undefined
 
 /** Fills the empty folder `data` for a new server, which runs as `owner`. */
-export async function fillDataFolder(data: string, template: DataTemplate, owner: Identity = {}): Promise<void> {
-  const path = pathOf(template)
+export async function fillDataFolder(data: string, template: DataTemplate, owner: OsUser = {}): Promise<void> {
+  const path = templatePath(template)
   if (path !== null && existsSync(path)) {
     await copy(path, data)
     if (owner.uid !== undefined) await run('chown', ['-R', `${owner.uid}:${owner.gid}`, data])
@@ -40,10 +40,10 @@ export async function fillDataFolder(data: string, template: DataTemplate, owner
   // The data is initialised in place, because the server's user may have no access to the templates.
   await template.initialise()
   // A server needs no template. Saving fails if the folder is read-only, or if another process saved the same template first.
-  if (path !== null) await save(data, path).catch(() => {})
+  if (path !== null) await saveTemplate(data, path).catch(() => {})
 }
 
-function pathOf({ folder, program, inputs }: DataTemplate): string | null {
+function templatePath({ folder, program, inputs }: DataTemplate): string | null {
   if (folder === undefined) return null
   const path = realpathSync(program)
   const { size, mtimeMs } = statSync(path)
@@ -51,7 +51,7 @@ function pathOf({ folder, program, inputs }: DataTemplate): string | null {
   return join(folder, `${basename(path)}-${digest.digest('hex').slice(0, 16)}`)
 }
 
-async function save(data: string, path: string): Promise<void> {
+async function saveTemplate(data: string, path: string): Promise<void> {
   mkdirSync(join(path, '..'), { recursive: true })
   const draft = mkdtempSync(`${path}-`)
   try {

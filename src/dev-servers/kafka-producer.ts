@@ -1,16 +1,16 @@
 /** Stands for the other programs that write to Kafka, in the flash sale, in benches and in tests. It may send a message twice. */
 import { Cluster, type Session } from '../connections/kafka/cluster.ts'
 import { kafkaUrl } from '../connections/kafka/url.ts'
-import { describe, leaderOf, type Partition, partitionsIn } from '../command-log/kafka/topics.ts'
+import { describeTopics, leaderOf, type Partition, partitionsIn } from '../command-log/kafka/topics.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { groupBy } from '../std/collections/group-by.ts'
 import { partitionHash } from '../std/hash.ts'
-import { insist } from '../std/async/retry.ts'
+import { retry } from '../std/async/retry.ts'
 
 const timeoutMs = 10_000
 /** How long a broker that is away is waited for, in milliseconds. */
-const patienceMs = 120_000
-const attempt = { what: 'take the messages of a test', rights: 'all' }
+const maxElapsedMs = 120_000
+const errorContext = { description: 'take the messages of a test', privileges: 'all' }
 
 export interface PlainMessage {
   readonly key: string
@@ -39,8 +39,8 @@ export class PlainProducer {
     const { topics } = await this.session.callAny((client, connection) =>
       client.createTopicsV7.api.async(connection, [topic], timeoutMs, false),
     )
-    this.session.check(topics[0]?.errorCode, attempt)
-    await this.#insist(name, async () => {
+    this.session.check(topics[0]?.errorCode, errorContext)
+    await this.#retry(name, async () => {
       for (const _ of this.session.cluster.candidates()) {
         this.#partitions.delete(name)
         for (const partition of await this.#partitionsOf(name)) leaderOf(partition)
@@ -50,7 +50,7 @@ export class PlainProducer {
 
   /** Resolves when all replicas have them. What goes to one partition must fit into one batch. */
   send(topic: string, messages: readonly PlainMessage[]): Promise<void> {
-    return this.#insist(topic, async () => {
+    return this.#retry(topic, async () => {
       const partitions = await this.#partitionsOf(topic)
       const records = messages.map(({ key, body, headers = {}, partition = partitionHash(key) % partitions.length }) => ({
         topic,
@@ -59,12 +59,12 @@ export class PlainProducer {
         value: Buffer.from(body),
         headers: new Map(Object.entries(headers).map(([name, value]) => [Buffer.from(name), Buffer.from(value)])),
       }))
-      for (const [leader, own] of groupBy(records, ({ partition }) => leaderOf(partitions[partition] as Partition))) {
-        const answer = await this.session.call(leader, (client, connection) =>
-          client.produceV9.api.async(connection, -1, timeoutMs / 2, own, { producerEpoch: -1, firstSequence: -1 }),
+      for (const [leader, leaderRecords] of groupBy(records, ({ partition }) => leaderOf(partitions[partition] as Partition))) {
+        const response = await this.session.call(leader, (client, connection) =>
+          client.produceV9.api.async(connection, -1, timeoutMs / 2, leaderRecords, { producerEpoch: -1, firstSequence: -1 }),
         )
-        for (const { partitionResponses } of typeof answer === 'boolean' ? [] : answer.responses)
-          for (const { errorCode } of partitionResponses) this.session.check(errorCode, attempt)
+        for (const { partitionResponses } of typeof response === 'boolean' ? [] : response.responses)
+          for (const { errorCode } of partitionResponses) this.session.check(errorCode, errorContext)
       }
     })
   }
@@ -74,16 +74,16 @@ export class PlainProducer {
   }
 
   #partitionsOf(topic: string): Promise<Partition[]> {
-    const known = this.#partitions.get(topic) ?? describe(this.session, [topic]).then((described) => partitionsIn(described, topic))
-    this.#partitions.set(topic, known)
-    return known
+    const cached = this.#partitions.get(topic) ?? describeTopics(this.session, [topic]).then((described) => partitionsIn(described, topic))
+    this.#partitions.set(topic, cached)
+    return cached
   }
 
-  #insist<T>(topic: string, call: () => Promise<T>): Promise<T> {
-    const passes = (error: unknown): boolean => {
+  #retry<T>(topic: string, call: () => Promise<T>): Promise<T> {
+    const shouldRetry = (error: unknown): boolean => {
       this.#partitions.delete(topic)
-      return !this.session.life.isOver && !(HeadraceError.is(error) && error.code === 'engine-failed')
+      return !this.session.lifetime.isClosed && !(HeadraceError.is(error) && error.code === 'engine-failed')
     }
-    return insist(call, { passes, signal: this.session.life.signal, patienceMs, baseMs: 20, maxMs: 250 })
+    return retry(call, { shouldRetry, signal: this.session.lifetime.signal, maxElapsedMs, baseMs: 20, maxMs: 250 })
   }
 }

@@ -3,9 +3,9 @@ import { execFile } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { nodeUnfit } from '../connections/kafka/client.ts'
+import { unsupportedNodeReason } from '../connections/kafka/client.ts'
 import { programPath } from './binaries.ts'
-import { classPath, javaMissing, quickStart } from './maven.ts'
+import { classPath, javaMissing, quickStartJvmArgs } from './maven.ts'
 import { freePort, type Server, startServer } from './server-process.ts'
 
 /** Not 4.3 or 4.4: a broker that restarts may leave a transaction hanging there (KAFKA-20734). */
@@ -17,7 +17,7 @@ export const kafkaArtifacts: readonly string[] = [
 
 const clusterId = 'aGVhZHJhY2UtdGVzdHMtMQ'
 
-const logging = `appender.out.type=Console
+const log4jConfig = `appender.out.type=Console
 appender.out.name=out
 rootLogger.level=WARN
 rootLogger.appenderRef.out.ref=out
@@ -44,7 +44,7 @@ export interface KafkaServerOptions {
 
 /** Null when Kafka and its client can run here; else what is missing. */
 export function kafkaMissing(): string | null {
-  const missing = [nodeUnfit()?.replace(/\.$/, '') ?? null, javaMissing(kafkaArtifacts)].filter((each) => each !== null)
+  const missing = [unsupportedNodeReason()?.replace(/\.$/, '') ?? null, javaMissing(kafkaArtifacts)].filter((each) => each !== null)
   return missing.length === 0 ? null : missing.join('; ')
 }
 
@@ -68,11 +68,11 @@ async function startBroker(id: number, controllers: readonly number[], options: 
   const jars = ['-cp', await classPath(kafkaArtifacts)]
   const configure = (directory: string, port: number): string => {
     const settings = Object.entries({
-      ...settingsOf(id, port, controllers, options),
+      ...brokerSettings(id, port, controllers, options),
       'log.dirs': join(directory, 'data'),
       ...options.settings,
     })
-    writeFileSync(join(directory, 'log4j2.properties'), logging)
+    writeFileSync(join(directory, 'log4j2.properties'), log4jConfig)
     writeFileSync(join(directory, 'server.properties'), settings.map(([name, value]) => `${name}=${value}\n`).join(''))
     return join(directory, 'server.properties')
   }
@@ -83,12 +83,12 @@ async function startBroker(id: number, controllers: readonly number[], options: 
     startTimeoutMs: 120_000,
     async prepare(directory) {
       const format = ['format', '--cluster-id', clusterId, '--config', configure(directory, 1), ...(options.formatArgs ?? [])]
-      await promisify(execFile)(java, [...quickStart, ...jars, 'kafka.tools.StorageTool', ...format])
+      await promisify(execFile)(java, [...quickStartJvmArgs, ...jars, 'kafka.tools.StorageTool', ...format])
     },
     command: (directory, port) => ({
       program: java,
       args: [
-        ...(options.isFast === true ? [] : quickStart),
+        ...(options.isFast === true ? [] : quickStartJvmArgs),
         ...['-Xmx512m', `-Dlog4j2.configurationFile=${join(directory, 'log4j2.properties')}`],
         ...[...jars, 'kafka.Kafka', configure(directory, port)],
       ],
@@ -97,9 +97,9 @@ async function startBroker(id: number, controllers: readonly number[], options: 
   })
 }
 
-function settingsOf(id: number, port: number, controllers: readonly number[], { listeners = {} }: KafkaServerOptions): object {
-  const ofClients: [string, KafkaListener][] = [['PLAINTEXT', { protocol: 'PLAINTEXT', port }], ...Object.entries(listeners)]
-  const all: typeof ofClients = [...ofClients, ['CONTROLLER', { protocol: 'PLAINTEXT', port: controllers[id - 1] as number }]]
+function brokerSettings(id: number, port: number, controllers: readonly number[], { listeners = {} }: KafkaServerOptions): object {
+  const clientListeners: [string, KafkaListener][] = [['PLAINTEXT', { protocol: 'PLAINTEXT', port }], ...Object.entries(listeners)]
+  const all: typeof clientListeners = [...clientListeners, ['CONTROLLER', { protocol: 'PLAINTEXT', port: controllers[id - 1] as number }]]
   const replicas = controllers.length
   const majority = Math.floor(replicas / 2) + 1
   return {
@@ -109,7 +109,7 @@ function settingsOf(id: number, port: number, controllers: readonly number[], { 
     'controller.listener.names': 'CONTROLLER',
     'inter.broker.listener.name': 'PLAINTEXT',
     'listeners': all.map(([name, each]) => `${name}://127.0.0.1:${each.port}`).join(),
-    'advertised.listeners': ofClients.map(([name, each]) => `${name}://127.0.0.1:${each.advertised ?? each.port}`).join(),
+    'advertised.listeners': clientListeners.map(([name, each]) => `${name}://127.0.0.1:${each.advertised ?? each.port}`).join(),
     'listener.security.protocol.map': all.map(([name, { protocol }]) => `${name}:${protocol}`).join(),
     'auto.create.topics.enable': false,
     'default.replication.factor': replicas,

@@ -5,45 +5,46 @@ import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync }
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { findProgram, programMissing, programPath } from './binaries.ts'
-import { testCache } from './cache-folder.ts'
+import { testCacheFolder } from './cache-folder.ts'
 
-const javaMin = 17
+const javaVersionMin = 17
 const fetchMsMax = 300_000
 
 /** Options of a virtual machine that starts quickly on a small machine, and runs at about half its speed. */
-export const quickStart: readonly string[] = ['-XX:TieredStopAtLevel=1', '-XX:+UseSerialGC', '-Xshare:auto']
+export const quickStartJvmArgs: readonly string[] = ['-XX:TieredStopAtLevel=1', '-XX:+UseSerialGC', '-Xshare:auto']
 
-const folderOf = (artifacts: readonly string[]): string =>
-  join(testCache(), `jars-${createHash('sha256').update(artifacts.join()).digest('hex').slice(0, 16)}`)
+const jarsFolder = (artifacts: readonly string[]): string =>
+  join(testCacheFolder(), `jars-${createHash('sha256').update(artifacts.join()).digest('hex').slice(0, 16)}`)
 
 /** Null when these artifacts can run here, as far as that is known without a registry; else what is missing. */
 export function javaMissing(artifacts: readonly string[]): string | null {
   const java = findProgram('java')
   if (java === null) return programMissing('java')
   const version = /version "(\d+)/.exec(spawnSync(java, ['-version'], { encoding: 'utf8' }).stderr ?? '')?.[1]
-  if (Number(version ?? 0) < javaMin) return `Java ${javaMin} or newer is needed, and ${java} is ${version ?? 'of no known version'}`
-  return existsSync(folderOf(artifacts)) ? null : programMissing('maven')
+  if (Number(version ?? 0) < javaVersionMin)
+    return `Java ${javaVersionMin} or newer is needed, and ${java} is ${version ?? 'of no known version'}`
+  return existsSync(jarsFolder(artifacts)) ? null : programMissing('maven')
 }
 
 /** The class path of these artifacts (`group:name:version`) with all that they need. */
 export async function classPath(artifacts: readonly string[]): Promise<string> {
-  const folder = folderOf(artifacts)
+  const folder = jarsFolder(artifacts)
   if (!existsSync(folder)) await fetchJars(artifacts, folder)
   return join(folder, '*')
 }
 
 async function fetchJars(artifacts: readonly string[], folder: string): Promise<void> {
-  mkdirSync(testCache(), { recursive: true })
+  mkdirSync(testCacheFolder(), { recursive: true })
   const draft = mkdtempSync(`${folder}-`)
-  const named = (artifact: string): string => {
+  const coordinatesXml = (artifact: string): string => {
     const [group, name, version] = artifact.split(':')
     return `<groupId>${group}</groupId><artifactId>${name}</artifactId><version>${version}</version>`
   }
-  const dependencies = artifacts.map((artifact) => `<dependency>${named(artifact)}</dependency>`).join('')
+  const dependencies = artifacts.map((artifact) => `<dependency>${coordinatesXml(artifact)}</dependency>`).join('')
   try {
     writeFileSync(
       join(draft, 'pom.xml'),
-      `<project><modelVersion>4.0.0</modelVersion>${named('headrace:tests:1')}<dependencies>${dependencies}</dependencies></project>`,
+      `<project><modelVersion>4.0.0</modelVersion>${coordinatesXml('headrace:tests:1')}<dependencies>${dependencies}</dependencies></project>`,
     )
     const goal = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies'
     const args = ['--quiet', '--batch-mode', goal, '-DincludeScope=runtime', '-DoutputDirectory=jars']

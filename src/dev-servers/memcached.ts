@@ -17,7 +17,7 @@ export function startMemcached(options: MemcachedServerOptions = {}): Promise<Se
     name: 'memcached',
     stopSignal: 'SIGTERM',
     readyLine: null,
-    answers,
+    probe,
     command: (_directory, port) => ({
       program: programPath('memcached'),
       args: [
@@ -37,7 +37,7 @@ export function startMemcached(options: MemcachedServerOptions = {}): Promise<Se
   })
 }
 
-function answers(port: number): Promise<boolean> {
+function probe(port: number): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = connect(port, '127.0.0.1', () => socket.write('version\r\n'))
     socket.once('data', () => {

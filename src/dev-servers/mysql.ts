@@ -7,7 +7,7 @@ import { execFile } from 'node:child_process'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { testCache } from './cache-folder.ts'
+import { testCacheFolder } from './cache-folder.ts'
 import { fillDataFolder } from './data-template.ts'
 
 /** The program that is started for "mariadb"; null: MariaDB. */
@@ -30,7 +30,7 @@ export const mysqldArgs: readonly string[] = [
 export function copyMysqlData(program: string, data: string, args: readonly string[]): Promise<void> {
   const inputs = [...mysqldArgs, ...args]
   return fillDataFolder(data, {
-    folder: testCache(),
+    folder: testCacheFolder(),
     program,
     inputs,
     async initialise() {

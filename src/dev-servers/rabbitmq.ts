@@ -11,7 +11,7 @@ import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import { programPath } from './binaries.ts'
-import { forgetProcess, watchProcess } from './reaper.ts'
+import { unwatchProcess, watchProcess } from './reaper.ts'
 import { freePort, type Server, type ServerSpec, startServer } from './server-process.ts'
 
 export interface RabbitmqServerOptions {
@@ -44,9 +44,9 @@ export async function startRabbitmq(options: RabbitmqServerOptions = {}): Promis
   await once(epmd, 'spawn')
   const epmdPid = epmd.pid as number
   watchProcess(epmdPid)
-  const endEpmd = (): void => {
+  const stopEpmd = (): void => {
     epmd.kill('SIGKILL')
-    forgetProcess(epmdPid)
+    unwatchProcess(epmdPid)
   }
   const spec: ServerSpec = {
     name: 'rabbitmq',
@@ -58,13 +58,13 @@ export async function startRabbitmq(options: RabbitmqServerOptions = {}): Promis
     command: (directory, port) => ({
       program: '/usr/bin/env',
       args: [
-        ...variables(directory, epmdPort),
+        ...environmentVariables(directory, epmdPort),
         `RABBITMQ_NODE_PORT=${port}`,
         'RABBITMQ_NODE_IP_ADDRESS=127.0.0.1',
         `RABBITMQ_DIST_PORT=${distributionPort}`,
         // Its script then becomes the server, instead of watching over it.
         'detached=true',
-        ownScript('rabbitmq-server'),
+        unwrappedScriptPath('rabbitmq-server'),
       ],
     }),
     url: (port) => `amqp://guest:guest@127.0.0.1:${port}`,
@@ -74,17 +74,21 @@ export async function startRabbitmq(options: RabbitmqServerOptions = {}): Promis
     const stop = server.stop.bind(server)
     return Object.assign(server, {
       async ctl(...args: readonly string[]): Promise<string> {
-        const { stdout } = await run('/usr/bin/env', [...variables(server.directory, epmdPort), ownScript('rabbitmqctl'), '-q', ...args], {
-          timeout: ctlTimeoutMs,
-        })
+        const { stdout } = await run(
+          '/usr/bin/env',
+          [...environmentVariables(server.directory, epmdPort), unwrappedScriptPath('rabbitmqctl'), '-q', ...args],
+          {
+            timeout: ctlTimeoutMs,
+          },
+        )
         return stdout
       },
       async stop(): Promise<void> {
-        await stop().finally(endEpmd)
+        await stop().finally(stopEpmd)
       },
     })
   } catch (error) {
-    endEpmd()
+    stopEpmd()
     throw error
   }
 }
@@ -123,7 +127,7 @@ function configure(directory: string, { settings = {}, virtualHosts = [] }: Rabb
   for (const folder of ['mnesia', 'log', 'schema', 'generated']) mkdirSync(join(directory, folder))
 }
 
-function variables(directory: string, epmdPort: number): string[] {
+function environmentVariables(directory: string, epmdPort: number): string[] {
   return [
     `HOME=${directory}`,
     // A server that is killed while it starts leaves a dump, by default in the folder of the tests.
@@ -150,7 +154,7 @@ function variables(directory: string, epmdPort: number): string[] {
  * RabbitMQ's own script. Debian's on PATH is a wrapper that insists on the user
  * and the folders of the system's service; the real one is beside the library.
  */
-function ownScript(name: 'rabbitmq-server' | 'rabbitmqctl'): string {
+function unwrappedScriptPath(name: 'rabbitmq-server' | 'rabbitmqctl'): string {
   const found = programPath(name)
   const debian = join('/usr/lib/rabbitmq/bin', name)
   return dirname(found) === '/usr/sbin' && existsSync(debian) ? debian : found

@@ -35,12 +35,12 @@ function send(line: string): void {
   shell.stdin?.write(`${line}\n`)
 }
 
-/** The process is killed when this one ends before `forgetProcess`. */
+/** The process is killed when this one ends before `unwatchProcess`. */
 export function watchProcess(pid: number): void {
   send(`pid ${pid}`)
 }
 
-export function forgetProcess(pid: number): void {
+export function unwatchProcess(pid: number): void {
   send(`gone ${pid}`)
 }
 

@@ -13,7 +13,7 @@ import { rm } from 'node:fs/promises'
 import { createServer, type AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { forgetProcess, watchFolder, watchProcess } from './reaper.ts'
+import { unwatchProcess, watchFolder, watchProcess } from './reaper.ts'
 
 const startTimeoutMs = 30_000
 const stopTimeoutMs = 10_000
@@ -50,11 +50,11 @@ export interface ServerSpec {
   /** Where the temporary folder of the server is created. Default: the system's folder for temporary files. */
   readonly parentFolder?: string | undefined
   /** Makes an empty data folder usable. */
-  prepare?(directory: string, identity: Identity): Promise<void> | void
+  prepare?(directory: string, osUser: OsUser): Promise<void> | void
   command(directory: string, port: number): { readonly program: string; readonly args: readonly string[] }
-  /** Seen in its output when it takes connections; null asks `answers` instead. */
+  /** Seen in its output when it takes connections; null asks `probe` instead. */
   readonly readyLine: RegExp | null
-  answers?(port: number): Promise<boolean>
+  probe?(port: number): Promise<boolean>
   readonly stopSignal: 'SIGTERM' | 'SIGINT'
   /** Longest time until it is ready, in milliseconds. Default: 30000. */
   readonly startTimeoutMs?: number
@@ -63,7 +63,7 @@ export interface ServerSpec {
   url(port: number): string
 }
 
-export interface Identity {
+export interface OsUser {
   readonly uid?: number
   readonly gid?: number
 }
@@ -77,8 +77,8 @@ export async function startServer(spec: ServerSpec): Promise<Server> {
     } catch (error) {
       await server.stop()
       // Between finding a free port and listening on it somebody else may have taken it.
-      const taken = /address already in use|bind on unix|could not bind/i.test(server.log())
-      if (!taken || attempt >= startAttemptsMax) throw error
+      const isPortInUse = /address already in use|bind on unix|could not bind/i.test(server.log())
+      if (!isPortInUse || attempt >= startAttemptsMax) throw error
     }
   }
 }
@@ -87,21 +87,21 @@ class ServerProcess implements Server {
   readonly host = '127.0.0.1'
   readonly port: number
   readonly #spec: ServerSpec
-  readonly #identity: Identity
+  readonly #osUser: OsUser
   readonly #root: string
-  #folders = 0
+  #folderCount = 0
   #directory = ''
   #child: ChildProcess | null = null
-  #ended: Promise<unknown> = Promise.resolve()
+  #exited: Promise<unknown> = Promise.resolve()
   #output = ''
 
   constructor(spec: ServerSpec, port: number) {
     this.#spec = spec
     this.port = port
-    this.#identity = identityOf(spec.runAs)
+    this.#osUser = lookupOsUser(spec.runAs)
     this.#root = mkdtempSync(join(realpathSync(spec.parentFolder ?? tmpdir()), `headrace-test-${spec.name}-`))
     watchFolder(this.#root)
-    own(this.#root, this.#identity)
+    changeOwner(this.#root, this.#osUser)
   }
 
   get url(): string {
@@ -128,13 +128,13 @@ class ServerProcess implements Server {
     const { program, args } = this.#spec.command(this.#directory, this.port)
     this.#output = ''
     const child = spawn(program, args, {
-      ...this.#identity,
+      ...this.#osUser,
       cwd: this.#directory,
       stdio: ['ignore', 'pipe', 'pipe'],
       env: { ...process.env, LC_ALL: 'C' },
     })
     this.#child = child
-    this.#ended = once(child, 'close').catch(() => {})
+    this.#exited = once(child, 'close').catch(() => {})
     const failed = new Promise<never>((_, reject) => {
       child.once('error', (error) => reject(error))
       child.once('exit', (code, signal) =>
@@ -150,19 +150,19 @@ class ServerProcess implements Server {
       }
       child.stdout?.on('data', read)
       child.stderr?.on('data', read)
-      if (this.#spec.readyLine === null) void this.#untilItAnswers(child).then(resolve)
+      if (this.#spec.readyLine === null) void this.#pollUntilReady(child).then(resolve)
     })
     const timeoutMs = this.#spec.startTimeoutMs ?? startTimeoutMs
-    await bounded(
+    await withTimeout(
       Promise.race([ready, failed]),
       timeoutMs,
       () => `${this.#spec.name} was not ready after ${timeoutMs} ms:\n${this.#output}`,
     )
   }
 
-  async #untilItAnswers(child: ChildProcess): Promise<void> {
+  async #pollUntilReady(child: ChildProcess): Promise<void> {
     while (child.exitCode === null && child.signalCode === null) {
-      if (await this.#spec.answers?.(this.port)) return
+      if (await this.#spec.probe?.(this.port)) return
       await new Promise((resolve) => setTimeout(resolve, 10))
     }
   }
@@ -170,23 +170,23 @@ class ServerProcess implements Server {
   async kill(signal: 'SIGKILL' | 'SIGTERM' | 'SIGINT' = 'SIGKILL'): Promise<void> {
     const child = this.#child
     if (child?.pid === undefined) return
-    const family = signal === 'SIGKILL' ? [child.pid, ...descendants(child.pid)] : [child.pid]
-    for (const pid of family) send(pid, signal)
+    const pids = signal === 'SIGKILL' ? [child.pid, ...descendants(child.pid)] : [child.pid]
+    for (const pid of pids) sendSignal(pid, signal)
     const timeoutMs = this.#spec.stopTimeoutMs ?? stopTimeoutMs
-    await bounded(this.#ended, timeoutMs, () => `${this.#spec.name} did not end within ${timeoutMs} ms of ${signal}:\n${this.#output}`)
-    forgetProcess(child.pid)
+    await withTimeout(this.#exited, timeoutMs, () => `${this.#spec.name} did not end within ${timeoutMs} ms of ${signal}:\n${this.#output}`)
+    unwatchProcess(child.pid)
     this.#child = null
   }
 
   pause(): void {
     // The parent first, so that no new child is born between.
-    send(this.pid, 'SIGSTOP')
-    for (const pid of descendants(this.pid)) send(pid, 'SIGSTOP')
+    sendSignal(this.pid, 'SIGSTOP')
+    for (const pid of descendants(this.pid)) sendSignal(pid, 'SIGSTOP')
   }
 
   resume(): void {
-    for (const pid of descendants(this.pid)) send(pid, 'SIGCONT')
-    send(this.pid, 'SIGCONT')
+    for (const pid of descendants(this.pid)) sendSignal(pid, 'SIGCONT')
+    sendSignal(this.pid, 'SIGCONT')
   }
 
   async restart(options: { readonly hard?: boolean; readonly empty?: boolean } = {}): Promise<void> {
@@ -208,10 +208,10 @@ class ServerProcess implements Server {
   }
 
   async #newDirectory(): Promise<string> {
-    this.#folders += 1
-    const directory = mkdtempSync(join(this.#root, `${this.#folders}-`))
-    own(directory, this.#identity)
-    await this.#spec.prepare?.(directory, this.#identity)
+    this.#folderCount += 1
+    const directory = mkdtempSync(join(this.#root, `${this.#folderCount}-`))
+    changeOwner(directory, this.#osUser)
+    await this.#spec.prepare?.(directory, this.#osUser)
     return directory
   }
 }
@@ -227,17 +227,17 @@ export async function freePort(): Promise<number> {
   return port
 }
 
-function identityOf(user: string | undefined): Identity {
+function lookupOsUser(user: string | undefined): OsUser {
   if (user === undefined || process.getuid?.() !== 0) return {}
   const id = (flag: string): number => Number(execFileSync('id', [flag, user], { encoding: 'utf8' }).trim())
   return { uid: id('-u'), gid: id('-g') }
 }
 
-function own(path: string, identity: Identity): void {
-  if (identity.uid !== undefined && identity.gid !== undefined) chownSync(path, identity.uid, identity.gid)
+function changeOwner(path: string, osUser: OsUser): void {
+  if (osUser.uid !== undefined && osUser.gid !== undefined) chownSync(path, osUser.uid, osUser.gid)
 }
 
-function send(pid: number, signal: NodeJS.Signals): void {
+function sendSignal(pid: number, signal: NodeJS.Signals): void {
   try {
     process.kill(pid, signal)
   } catch (error) {
@@ -248,22 +248,22 @@ function send(pid: number, signal: NodeJS.Signals): void {
 /** Every process below this one; servers such as PostgreSQL work in children of their own process groups. */
 function descendants(root: number): number[] {
   const children = new Map<number, number[]>()
-  for (const [pid, parent] of processes()) {
+  for (const [pid, parent] of listProcesses()) {
     const siblings = children.get(parent)
     if (siblings === undefined) children.set(parent, [pid])
     else siblings.push(pid)
   }
   const found: number[] = []
-  const open = [root]
-  for (let pid = open.pop(); pid !== undefined; pid = open.pop()) {
-    const below = children.get(pid) ?? []
-    found.push(...below)
-    open.push(...below)
+  const pending = [root]
+  for (let pid = pending.pop(); pid !== undefined; pid = pending.pop()) {
+    const childPids = children.get(pid) ?? []
+    found.push(...childPids)
+    pending.push(...childPids)
   }
   return found
 }
 
-function* processes(): Generator<readonly [pid: number, parent: number]> {
+function* listProcesses(): Generator<readonly [pid: number, parent: number]> {
   if (!existsSync('/proc/self/stat')) {
     for (const line of execFileSync('ps', ['-A', '-o', 'pid=,ppid='], { encoding: 'utf8' }).split('\n')) {
       const [pid, parent] = line.trim().split(/\s+/)
@@ -284,13 +284,13 @@ function* processes(): Generator<readonly [pid: number, parent: number]> {
   }
 }
 
-async function bounded<T>(work: Promise<T>, timeoutMs: number, message: () => string): Promise<T> {
+async function withTimeout<T>(work: Promise<T>, timeoutMs: number, message: () => string): Promise<T> {
   let timer: NodeJS.Timeout | undefined
-  const late = new Promise<never>((_, reject) => {
+  const timeout = new Promise<never>((_, reject) => {
     timer = setTimeout(() => reject(new Error(message())), timeoutMs)
   })
   try {
-    return await Promise.race([work, late])
+    return await Promise.race([work, timeout])
   } finally {
     clearTimeout(timer)
   }

@@ -20,14 +20,14 @@ import {
 } from './test-support/servers.ts'
 
 /** One round trip that proves that the server answers. */
-const ask: Record<ServerKind, (server: Server) => Promise<string>> = {
+const ping: Record<ServerKind, (server: Server) => Promise<string>> = {
   async redis(server) {
     const client = new Redis(server.url, { lazyConnect: true, retryStrategy: () => null })
     client.on('error', () => {})
     await client.connect()
-    const answer = await client.ping()
+    const response = await client.ping()
     client.disconnect()
-    return answer
+    return response
   },
   async postgres(server) {
     const client = new pg.Client({ connectionString: server.url })
@@ -52,9 +52,9 @@ const ask: Record<ServerKind, (server: Server) => Promise<string>> = {
   async memcached(server) {
     const socket = connect(server.port, server.host)
     socket.write('version\r\n')
-    const [answer] = await once(socket, 'data')
+    const [response] = await once(socket, 'data')
     socket.destroy()
-    return String(answer)
+    return String(response)
   },
 }
 
@@ -71,21 +71,21 @@ for (const kind of sampled(['redis', 'postgres', 'mariadb', 'memcached', 'rabbit
   describe.skipIf(missing !== null)(`the test server ${kind}${missing === null ? '' : ` (${missing})`}`, () => {
     it('answers, survives a pause, a kill and a restart, and leaves nothing behind', { timeout: 600_000 }, async () => {
       const server = await start[kind]()
-      expect(await ask[kind](server)).not.toBe('')
+      expect(await ping[kind](server)).not.toBe('')
       server.pause()
-      const waiting = ask[kind](server)
+      const waiting = ping[kind](server)
       expect(await Promise.race([waiting, new Promise((resolve) => setTimeout(resolve, 150, 'silent'))])).toBe('silent')
       server.resume()
       await waiting
       const { pid, port, directory } = server
       await server.kill('SIGKILL')
-      await expect(ask[kind](server)).rejects.toThrow()
+      await expect(ping[kind](server)).rejects.toThrow()
       await server.restart()
       expect(server.port).toBe(port)
       expect(server.pid).not.toBe(pid)
-      await ask[kind](server)
+      await ping[kind](server)
       await server.stop()
-      await expect(ask[kind](server)).rejects.toThrow()
+      await expect(ping[kind](server)).rejects.toThrow()
       expect(existsSync(directory)).toBe(false)
     })
   })
@@ -101,8 +101,8 @@ describe.skipIf(withoutRedis !== null)(`a test process that dies${withoutRedis =
       process.stdout.write(JSON.stringify({ pid: server.pid, directory: server.directory }))
       setInterval(() => {}, 1000)`
     const child = spawn(process.execPath, ['--input-type=module', '-e', program], { stdio: ['ignore', 'pipe', 'inherit'] })
-    const [said] = (await once(child.stdout, 'data')) as [Buffer]
-    const { pid, directory } = JSON.parse(said.toString()) as { pid: number; directory: string }
+    const [output] = (await once(child.stdout, 'data')) as [Buffer]
+    const { pid, directory } = JSON.parse(output.toString()) as { pid: number; directory: string }
     const alive = (): boolean => {
       try {
         return !/^State:\s+Z/m.test(execFileSync('cat', [`/proc/${pid}/status`], { encoding: 'utf8', stdio: ['ignore', 'pipe', 'ignore'] }))

@@ -3,7 +3,7 @@ import type { Limits } from '../app/options.ts'
 import type { Link, NodeAddress } from '../link/contract.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 
-export interface Served {
+export interface ServedApp {
   readonly link: Link
   /** Whether the owner has a process of its own. */
   readonly apart: boolean
@@ -23,5 +23,5 @@ export interface Served {
   /** The last sign that an owner in a process of its own gave of its batches; null when there is none. */
   ownerSign?(): { readonly ageMs: number; readonly waitsForDisk: boolean } | null
   /** Takes what this process counts of itself, for the metrics of the node. */
-  counts(figures: () => Promise<string>): void
+  counts(collectMetrics: () => Promise<string>): void
 }

@@ -7,18 +7,18 @@ import { afterTest, temporaryFolder } from '../../test/support/apps.ts'
 import { sampled } from '../../test/support/sample.ts'
 import type { App } from '../app/contract.ts'
 import { pause } from '../std/async/backoff.ts'
-import { atEveryStep, type Scene } from '../../test/support/every-step.ts'
+import { injectAtEveryStep, type Scenario } from '../../test/support/every-step.ts'
 import { headrace } from './plugin.ts'
-import { serve, serveShort } from './server/serve.ts'
+import { serve, serveWithFastPath } from './server/serve.ts'
 
-interface Door {
+interface TestServer {
   readonly url: string
   close(): Promise<unknown>
 }
 
-const doors: Record<string, (app: App) => Promise<Door>> = {
+const servers: Record<string, (app: App) => Promise<TestServer>> = {
   'serve': (app) => serve(app, { port: 0, logLevel: 'silent' }),
-  'the short way': (app) => serveShort(app, { port: 0, logLevel: 'silent' }),
+  'the short way': (app) => serveWithFastPath(app, { port: 0, logLevel: 'silent' }),
   'the plugin': async (app) => {
     await app.start()
     const server = createFastify()
@@ -27,18 +27,18 @@ const doors: Record<string, (app: App) => Promise<Door>> = {
   },
 }
 
-class Unanswered extends Error {}
+class NoResponseError extends Error {}
 
 /** The text of an answer below 400, over a connection of its own. */
-function ask(url: string, headers: Record<string, string> = {}, body?: string): Promise<string> {
+function send(url: string, headers: Record<string, string> = {}, body?: string): Promise<string> {
   return new Promise((resolve, reject) => {
-    const fail = (cause: unknown): void => reject(new Unanswered('no answer', { cause }))
-    request(url, { agent: false, method: body === undefined ? 'GET' : 'POST', headers }, (answer) => {
+    const fail = (cause: unknown): void => reject(new NoResponseError('no answer', { cause }))
+    request(url, { agent: false, method: body === undefined ? 'GET' : 'POST', headers }, (response) => {
       let text = ''
-      answer.on('data', (piece) => (text += piece)).on('error', reject)
-      answer.on('end', () => {
-        if (Number(answer.statusCode) < 400) resolve(text)
-        else reject(answer.statusCode === 503 ? new Unanswered(text) : new Error(text))
+      response.on('data', (piece) => (text += piece)).on('error', reject)
+      response.on('end', () => {
+        if (Number(response.statusCode) < 400) resolve(text)
+        else reject(response.statusCode === 503 ? new NoResponseError(text) : new Error(text))
       })
     })
       .on('error', fail)
@@ -48,18 +48,18 @@ function ask(url: string, headers: Record<string, string> = {}, body?: string): 
 
 const json = { 'content-type': 'application/json', 'idempotency-key': 'a' }
 const calls: Record<string, (url: string) => Promise<string>> = {
-  'a command': (url) => ask(`${url}/commands/echo.any`, json, '1'),
-  'a query': (url) => ask(`${url}/queries/stock.left?sku=a`),
-  'a bulk request': (url) => ask(`${url}/commands/echo.any`, { 'content-type': 'application/x-ndjson' }, '{"id":"a","input":1}\n'),
+  'a command': (url) => send(`${url}/commands/echo.any`, json, '1'),
+  'a query': (url) => send(`${url}/queries/stock.left?sku=a`),
+  'a bulk request': (url) => send(`${url}/commands/echo.any`, { 'content-type': 'application/x-ndjson' }, '{"id":"a","input":1}\n'),
   'an event stream': async (url) => {
-    await ask(`${url}/commands/echo.any`, { ...json, prefer: 'respond-async' }, '1')
-    return ask(`${url}/outcomes/echo.any/a`, { accept: 'text/event-stream' })
+    await send(`${url}/commands/echo.any`, { ...json, prefer: 'respond-async' }, '1')
+    return send(`${url}/outcomes/echo.any/a`, { accept: 'text/event-stream' })
   },
 }
 
-function sceneOf(open: (app: App) => Promise<Door>, call: (url: string) => Promise<string>): Scene {
+function sceneOf(open: (app: App) => Promise<TestServer>, call: (url: string) => Promise<string>): Scenario {
   return {
-    mayThrow: (error) => error instanceof Unanswered,
+    mayThrow: (error) => error instanceof NoResponseError,
     async open() {
       const dataDir = temporaryFolder()
       // A close that waits for its time limit does not end in time.
@@ -82,10 +82,12 @@ function sceneOf(open: (app: App) => Promise<Door>, call: (url: string) => Promi
   }
 }
 
-const cases = Object.entries(doors).flatMap(([door, open]) => Object.entries(calls).map(([name, call]) => ({ door, name, open, call })))
+const cases = Object.entries(servers).flatMap(([serverName, open]) =>
+  Object.entries(calls).map(([name, call]) => ({ serverName, name, open, call })),
+)
 
-test.for(sampled(cases, 2))('$door is closed at every step of $name', { timeout: 600_000 }, async ({ open, call }) => {
-  expect(await atEveryStep('close', sceneOf(open, call))).toBeGreaterThan(0)
+test.for(sampled(cases, 2))('$serverName is closed at every step of $name', { timeout: 600_000 }, async ({ open, call }) => {
+  expect(await injectAtEveryStep('close', sceneOf(open, call))).toBeGreaterThan(0)
 })
 
 test('close() ends beside a hook that never does', async () => {
@@ -100,5 +102,5 @@ test('close() ends beside a hook that never does', async () => {
   })
   await close()
   expect((await app.status()).state).toBe('stopped')
-  await expect(ask(`${url}/livez`)).rejects.toBeInstanceOf(Unanswered)
+  await expect(send(`${url}/livez`)).rejects.toBeInstanceOf(NoResponseError)
 })

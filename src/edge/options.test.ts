@@ -45,8 +45,8 @@ describe('the options of the server', () => {
     [{ headersTimeoutMs: 40_000 }],
     [{ lineBytesMax: 8 * 1024 ** 2 }],
     [{ heartbeatMs: 130_000 }],
-  ])('%o is refused', (given) => {
-    expect(refusal(() => resolveServerOptions(given as never, {})).code).toBe('option-invalid')
+  ])('%o is refused', (options) => {
+    expect(refusal(() => resolveServerOptions(options as never, {})).code).toBe('option-invalid')
   })
 
   test('from the environment are refused with the name of the variable', () => {

@@ -9,7 +9,7 @@ import { checkNames, checkOrder, numberOption as number } from '../std/options/b
 import { HeadraceError } from '../std/errors/errors.ts'
 import { type Environment, resolveNumbers } from '../app/options.ts'
 import { type OldEdgeOptions, oldEdgeOptions } from '../deprecated/edge/options.ts'
-import { renamedWithWarning } from '../std/options/deprecation.ts'
+import { renameOldOptionsWithWarning } from '../std/options/deprecation.ts'
 import type { Optional } from '../std/options/optional.ts'
 
 const KiB = 1024
@@ -125,33 +125,33 @@ export interface ResolvedServerOptions extends ServerLimits {
 }
 
 /** The limits of the routes: what the code gives, then the environment, then the default. Throws 'option-unknown' and 'option-invalid'. */
-export function resolveEdgeOptions(given: EdgeOptions, environment: Environment): EdgeLimits {
-  checkNames('The plugin', renamedWithWarning('of the plugin', given, oldEdgeOptions), Object.keys(edgeTable))
-  const limits = resolveNumbers(edgeTable, given, environment)
-  checkEdge(limits)
+export function resolveEdgeOptions(options: EdgeOptions, environment: Environment): EdgeLimits {
+  checkNames('The plugin', renameOldOptionsWithWarning('of the plugin', options, oldEdgeOptions), Object.keys(edgeTable))
+  const limits = resolveNumbers(edgeTable, options, environment)
+  checkEdgeLimits(limits)
   return Object.freeze(limits)
 }
 
-function checkEdge(limits: EdgeLimits): void {
+function checkEdgeLimits(limits: EdgeLimits): void {
   checkOrder(limits, 'waitMsDefault', 'waitMsMax')
   checkOrder(limits, 'lineBytesMax', 'bulkBytesMax')
   checkOrder(limits, 'lineBytesMax', 'bulkInFlightBytesMax')
 }
 
 /** The options of a server of our own, in the same order of weight. Throws 'option-unknown' and 'option-invalid'. */
-export function resolveServerOptions(given: ServerOptions, environment: Environment): ResolvedServerOptions {
+export function resolveServerOptions(options: ServerOptions, environment: Environment): ResolvedServerOptions {
   const known = [...Object.keys(edgeTable), ...Object.keys(serverTable), 'host', 'logLevel']
-  checkNames('The server', renamedWithWarning('of the server', given, oldEdgeOptions), known)
-  const limits = { ...resolveNumbers(edgeTable, given, environment), ...resolveNumbers(serverTable, given, environment) }
-  checkEdge(limits)
+  checkNames('The server', renameOldOptionsWithWarning('of the server', options, oldEdgeOptions), known)
+  const limits = { ...resolveNumbers(edgeTable, options, environment), ...resolveNumbers(serverTable, options, environment) }
+  checkEdgeLimits(limits)
   checkOrder(limits, 'headersTimeoutMs', 'requestTimeoutMs')
   // A connection that waits for an outcome, or between two heartbeats, is silent: it must not be taken for a dead one.
   checkOrder(limits, 'waitMsMax', 'socketTimeoutMs')
   checkOrder(limits, 'heartbeatMs', 'socketTimeoutMs')
-  const host = given.host ?? (environment['HEADRACE_HOST'] || '127.0.0.1')
+  const host = options.host ?? (environment['HEADRACE_HOST'] || '127.0.0.1')
   if (typeof host !== 'string' || host === '')
     throw new HeadraceError('option-invalid', 'host must be an address or a name.', { details: { option: 'host' } })
-  const logLevel = given.logLevel ?? (environment['HEADRACE_LOG_LEVEL'] || 'info')
+  const logLevel = options.logLevel ?? (environment['HEADRACE_LOG_LEVEL'] || 'info')
   if (!(logLevels as readonly string[]).includes(logLevel)) {
     throw new HeadraceError('option-invalid', `logLevel must be one of ${logLevels.join(', ')}, not ${JSON.stringify(logLevel)}.`, {
       details: { option: 'logLevel' },

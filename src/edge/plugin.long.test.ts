@@ -5,7 +5,7 @@ import { fastify as createFastify } from 'fastify'
 import { beforeEach, expect, test, vi } from 'vitest'
 import { partsOf } from '../../test/process/processes.ts'
 import { afterTest, temporaryFolder } from '../../test/support/apps.ts'
-import { Node } from '../process/node-processes.ts'
+import { NodeProcesses } from '../process/node-processes.ts'
 import { deferred } from '../std/async/deferred.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { headrace } from './plugin.ts'
@@ -35,7 +35,7 @@ test.for(['at its start', 'later'])('a plugin whose app fails %s warns, and is n
   afterTest(() => warned.mockRestore())
   const server = createFastify({ pluginTimeout: 0 })
   afterTest(() => server.close())
-  const node = new Node({ file, log: server.log })
+  const node = new NodeProcesses({ file, log: server.log })
   const failure = deferred<HeadraceError>()
   if (when === 'later') Object.assign(node, { failure: failure.promise })
   await server.register(headrace, { app: node as never })
@@ -61,7 +61,7 @@ test('serve ends them when `register` throws', async () => {
 test('a node whose reader has failed keeps no owner, which would keep home', async () => {
   const file = `${temporaryFolder()}/app.mjs`
   writeFileSync(file, `export { default } from '${app}'\nif (process.argv[1].includes('reader-main')) process.exit(7)`)
-  const node = new Node({ file, log: createFastify().log })
+  const node = new NodeProcesses({ file, log: createFastify().log })
   afterTest(() => node.stop())
   await node.failure
   await expect.poll(() => partsOf(process.pid, 'owner')).toEqual([])

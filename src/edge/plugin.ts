@@ -27,16 +27,16 @@ import { detach } from '../std/async/detach.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { logThrown } from '../std/errors/thrown.ts'
-import { late, within } from '../std/async/timeout.ts'
-import { shown } from '../std/text/escape.ts'
+import { timedOut, withTimeout } from '../std/async/timeout.ts'
+import { escapeForDisplay } from '../std/text/escape.ts'
 import { onListening } from './server/address.ts'
-import { sweeperOf } from './server/connections.ts'
-import type { Served } from './contract.ts'
+import { createIdleSweeper } from './server/connections.ts'
+import type { ServedApp } from './contract.ts'
 import type { Edge } from './edge.ts'
-import { checkOperations, openOperations, type OperationsOptions } from './server/operator-port.ts'
+import { checkOperationsOptions, openOperatorPort, type OperationsOptions } from './server/operator-port.ts'
 import { type EdgeLimits, type EdgeOptions, resolveEdgeOptions } from './options.ts'
 import { registerRoutes } from './routes/routes.ts'
-import { servedBy } from './server/served-app.ts'
+import { toServedApp } from './server/served-app.ts'
 
 export interface HeadraceOptions extends EdgeOptions {
   /** The app, or the path of the file that exports it. */
@@ -47,15 +47,15 @@ export interface HeadraceOptions extends EdgeOptions {
   readonly operations?: OperationsOptions | undefined
 }
 
-const register: FastifyPluginAsync<HeadraceOptions> = async (fastify, { app, prefix, operations, ...given }) => {
-  const limits = resolveEdgeOptions(given, process.env)
-  if (operations !== undefined) checkOperations(operations)
-  const served = servedBy(app, fastify.log)
-  const life = new Lifetime()
-  const release = (): Promise<void> => life.close(() => served.release())
+const register: FastifyPluginAsync<HeadraceOptions> = async (fastify, { app, prefix, operations, ...edgeOptions }) => {
+  const limits = resolveEdgeOptions(edgeOptions, process.env)
+  if (operations !== undefined) checkOperationsOptions(operations)
+  const served = toServedApp(app, fastify.log)
+  const lifetime = new Lifetime()
+  const release = (): Promise<void> => lifetime.close(() => served.release())
   fastify.addHook('onClose', release)
   try {
-    await mount(fastify, { served, life, limits, prefix, operations })
+    await mount(fastify, { served, lifetime, limits, prefix, operations })
   } catch (error) {
     // Nobody closes a server that did not start, and the processes of the app would keep this one alive.
     await release()
@@ -63,31 +63,38 @@ const register: FastifyPluginAsync<HeadraceOptions> = async (fastify, { app, pre
   }
 }
 
-interface Mounted {
-  readonly served: Served
-  readonly life: Lifetime
+interface MountDependencies {
+  readonly served: ServedApp
+  readonly lifetime: Lifetime
   readonly limits: EdgeLimits
   readonly prefix: string | undefined
   readonly operations: OperationsOptions | undefined
 }
 
-async function mount(fastify: FastifyInstance, { served, life, limits, prefix, operations }: Mounted): Promise<void> {
+async function mount(fastify: FastifyInstance, { served, lifetime, limits, prefix, operations }: MountDependencies): Promise<void> {
   const callersOnly = operations?.exclusive === true
-  const ours = prefix !== undefined && prefix !== '' && prefix !== '/'
-  if (served.apart) await loadedInTime(served, fastify, life)
-  const edge = registerRoutes(fastify, { served, limits, bulkSockets: new WeakSet(), index: ours, callersOnly, notFound: ours })
+  const hasOwnPrefix = prefix !== undefined && prefix !== '' && prefix !== '/'
+  if (served.apart) await awaitLoad(served, fastify, lifetime)
+  const edge = registerRoutes(fastify, {
+    served,
+    limits,
+    bulkSockets: new WeakSet(),
+    index: hasOwnPrefix,
+    callersOnly,
+    notFound: hasOwnPrefix,
+  })
   // Recovery may take longer than Fastify gives a plugin: until then the routes answer 503, and /readyz says why.
-  if (served.apart) detach(follow(served, edge, life))
-  const sweep = sweeperOf(fastify.server, life)
+  if (served.apart) detach(startAndMonitor(served, edge, lifetime))
+  const sweep = createIdleSweeper(fastify.server, lifetime)
   fastify.addHook('preClose', async () => sweep())
-  const port =
-    operations === undefined ? null : await openOperations(edge, operations, { pluginPrefix: edge.prefix, callers: fastify.server })
-  if (port !== null) fastify.addHook('onClose', () => port.close())
-  onListening(fastify.server, (url) => served.listens(url + edge.prefix, port?.url ?? null))
+  const operatorPort =
+    operations === undefined ? null : await openOperatorPort(edge, operations, { pluginPrefix: edge.prefix, callers: fastify.server })
+  if (operatorPort !== null) fastify.addHook('onClose', () => operatorPort.close())
+  onListening(fastify.server, (url) => served.listens(url + edge.prefix, operatorPort?.url ?? null))
 }
 
 /** Tells the edge of the start of the app, and of its failure. The server has routes of its own, so it goes on. */
-async function follow(served: Served, edge: Edge, life: Lifetime): Promise<void> {
+async function startAndMonitor(served: ServedApp, edge: Edge, lifetime: Lifetime): Promise<void> {
   let isLoaded = false
   let failure: unknown
   try {
@@ -99,16 +106,16 @@ async function follow(served: Served, edge: Edge, life: Lifetime): Promise<void>
     failure = await served.failure
   } catch (error) {
     failure = error
-    if (!life.isOver) logThrown(error, (err) => edge.log.error({ err }, 'the app cannot start'))
+    if (!lifetime.isClosed) logThrown(error, (err) => edge.log.error({ err }, 'the app cannot start'))
   }
-  if (life.isOver) return
+  if (lifetime.isClosed) return
   edge.hasFailed = true
   if (isLoaded) warn('The app has failed, and the server must be restarted', failure)
 }
 
 /** The server may have no logger. */
 function warn(what: string, error: unknown): void {
-  if (HeadraceError.is(error)) process.emitWarning(`${what}: ${shown(error.message)}`, { code: error.code })
+  if (HeadraceError.is(error)) process.emitWarning(`${what}: ${escapeForDisplay(error.message)}`, { code: error.code })
 }
 
 /**
@@ -117,17 +124,17 @@ function warn(what: string, error: unknown): void {
  * When such a file cannot be loaded in the end, the server closes, so that whoever runs
  * it can start it anew.
  */
-async function loadedInTime(served: Served, fastify: FastifyInstance, life: Lifetime): Promise<void> {
+async function awaitLoad(served: ServedApp, fastify: FastifyInstance, lifetime: Lifetime): Promise<void> {
   const { pluginTimeout = 0 } = fastify.initialConfig
   const loaded = served.load()
   if (pluginTimeout === 0) return loaded
-  if ((await within(loaded, pluginTimeout / 3)) !== late) return
+  if ((await withTimeout(loaded, pluginTimeout / 3)) !== timedOut) return
   // Other plugins may take their time, too: the start is still refused when the file has failed by then.
   fastify.addHook('onReady', async () => {
-    await within(loaded, 0)
+    await withTimeout(loaded, 0)
   })
   const close = async (error: unknown): Promise<void> => {
-    if (life.isOver) return
+    if (lifetime.isClosed) return
     warn('The server closes', error)
     await fastify.close()
   }

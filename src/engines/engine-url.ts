@@ -36,19 +36,19 @@ export class EngineUrlError extends Error {
   }
 }
 
-export type PlaceEngine = keyof typeof examples
+export type EngineName = keyof typeof examples
 
-/** The engine of a url, and the path of the file where it is SQLite. `what` is kept there, by those `engines`. Throws `EngineUrlError`, never with a password. */
-export function placeOf<Engine extends PlaceEngine>(
+/** The engine of a url, and the path of the file where it is SQLite. `subject` is kept there, by those `engines`. Throws `EngineUrlError`, never with a password. */
+export function parseEngineUrl<Engine extends EngineName>(
   url: string | undefined,
-  what: string,
+  subject: string,
   engines: readonly Engine[],
 ): { readonly engine: Engine; readonly url: string; readonly file: string } {
   const hint = `Pass --url with ${engines.map((engine) => examples[engine]).join(', ')}.`
-  if (url === undefined) throw new EngineUrlError(`The location of the ${what} was not specified.`, hint)
+  if (url === undefined) throw new EngineUrlError(`The location of the ${subject} was not specified.`, hint)
   const scheme = /^([a-z][a-z0-9+.-]+):/i.exec(url)?.[1]?.toLowerCase() ?? 'sqlite'
   const engine = engines.find((each) => each === schemes[scheme as keyof typeof schemes])
-  if (engine === undefined) throw new EngineUrlError(`The URL scheme '${scheme}:' is not supported for ${what}.`, hint)
+  if (engine === undefined) throw new EngineUrlError(`The URL scheme '${scheme}:' is not supported for ${subject}.`, hint)
   return { engine, url, file: engine === 'sqlite' ? fileOf(url) : '' }
 }
 

@@ -2,7 +2,7 @@
 import { HeadraceError } from '../std/errors/errors.ts'
 
 /** A driver, whose client library is the user's to install. */
-export async function loaded<Driver>(library: string, load: () => Promise<Driver>): Promise<Driver> {
+export async function loadDriver<Driver>(library: string, load: () => Promise<Driver>): Promise<Driver> {
   try {
     return await load()
   } catch (error) {

@@ -1,8 +1,8 @@
 /** Opens the queue engine or the command log that a URL names. */
 import type { LogEngine } from '../command-log/contract.ts'
 import type { QueueEngine } from '../queue/contract.ts'
-import { placeOf } from './engine-url.ts'
-import { loaded } from './load-driver.ts'
+import { parseEngineUrl } from './engine-url.ts'
+import { loadDriver } from './load-driver.ts'
 
 export const queueEngines = ['postgres', 'rabbitmq', 'sqlite'] as const
 
@@ -23,16 +23,16 @@ export interface QueueUrlOptions {
  * client is missing, and 'option-invalid' for a url that is none; never with a
  * password.
  */
-export async function queueEngineFromUrl(given: string | undefined, options: QueueUrlOptions = {}): Promise<QueueEngine> {
+export async function queueEngineFromUrl(rawUrl: string | undefined, options: QueueUrlOptions = {}): Promise<QueueEngine> {
   const { schema, make = true, timeoutMs, prefetch } = options
-  const { engine, url, file } = placeOf(given, 'queues', queueEngines)
+  const { engine, url, file } = parseEngineUrl(rawUrl, 'queues', queueEngines)
   const bounds = timeoutMs === undefined ? {} : { timeoutMs }
   if (engine === 'postgres') {
-    const { postgresQueue } = await loaded('pg', () => import('../queue/postgres/engine.ts'))
+    const { postgresQueue } = await loadDriver('pg', () => import('../queue/postgres/engine.ts'))
     return postgresQueue({ url, setUp: make, ...bounds, ...(schema === undefined ? {} : { schema }) })
   }
   if (engine === 'rabbitmq') {
-    const { rabbitmqQueue } = await loaded('amqplib', () => import('../queue/rabbitmq/engine.ts'))
+    const { rabbitmqQueue } = await loadDriver('amqplib', () => import('../queue/rabbitmq/engine.ts'))
     return rabbitmqQueue({ url, ...(prefetch === undefined ? {} : { prefetch }), ...bounds })
   }
   const { sqliteQueue } = await import('../queue/sqlite/engine.ts')
@@ -43,6 +43,6 @@ export async function queueEngineFromUrl(given: string | undefined, options: Que
 export async function logFromUrl(url: string): Promise<LogEngine | null> {
   if (/^\s*kafka:/i.test(url)) return (await import('../command-log/kafka/engine.ts')).kafkaLog({ url })
   if (/^\s*rocketmq:/i.test(url))
-    return (await loaded('rocketmq-client-nodejs', () => import('../command-log/rocketmq/engine.ts'))).rocketmqLog({ url })
+    return (await loadDriver('rocketmq-client-nodejs', () => import('../command-log/rocketmq/engine.ts'))).rocketmqLog({ url })
   return null
 }

@@ -4,103 +4,103 @@
  * out of time is the command's own only when it was sent, and the database answers others.
  */
 import type { CompiledQuery, Database } from '../databases/contract.ts'
-import { failedBegins, failedCalls, isCrowded, isLockedAtCommit } from '../databases/failure-contract.ts'
+import { failedBegins, failedCalls, isOutOfConnections, isLockedAtCommit } from '../databases/failure-contract.ts'
 import type { Participant } from '../databases/participant-contract.ts'
-import { partsOf } from '../databases/sql/compiled-queries.ts'
+import { templateOf } from '../databases/sql/compiled-queries.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { insist, isPassing } from '../std/async/retry.ts'
-import { within } from '../std/async/timeout.ts'
-import { readPatience } from './contract.ts'
+import { retry, isRetryable } from '../std/async/retry.ts'
+import { withTimeout } from '../std/async/timeout.ts'
+import { readRetryOptions } from './contract.ts'
 
 /** What a caller is asked to wait before the next try, while a database is away, in milliseconds. */
-export const awayRetryMs = 1_000
+export const unavailableRetryMs = 1_000
 /** How long a batch waits for a row that another program holds, in milliseconds; then it goes on without the key that needs the row. */
 export const rowWaitMs = 50
 
-export class Failures {
+export class BatchFailures {
   /** Of the first call that failed; null when none did. */
   first: unknown = null
   /** Calls share a round trip until one of them is answered, except on MySQL, which takes one statement at a time. */
   roundTrips = 0
-  #answeredTrips = 0
+  #completedTrips = 0
   readonly #running = new Set<Promise<unknown>>()
   readonly #servers = new Set<Pick<Participant, 'reader'>>()
 
   /** A database as handlers get it: whatever fails is noted, also when nobody looks. */
   watch(database: Database, server: Pick<Participant, 'reader' | 'engine'>): Database {
     this.#servers.add(server)
-    const noted = <T>(method: keyof Database, given: readonly unknown[], statement: Promise<T>): Promise<T> =>
-      this.note(
+    const tracked = <T>(method: keyof Database, args: readonly unknown[], statement: Promise<T>): Promise<T> =>
+      this.track(
         statement.catch((error: unknown) => {
-          const known = orLocked(error)
-          noteCall(known, method, given)
-          return blameFairly(server, known)
+          const translated = lockWaitAsRowLocked(error)
+          recordFailedCall(translated, method, args)
+          return attributeTimeout(server, translated)
         }),
         server.engine !== 'mysql',
       )
     return {
-      sql: (...given) => noted('sql', given, database.sql(...given)) as Promise<never>,
-      run: (...given) => noted('run', given, database.run(...given)) as Promise<never>,
-      selectIn: (...given) => noted('selectIn', given, database.selectIn(...given)) as Promise<never>,
-      insertMany: (...given) => noted('insertMany', given, database.insertMany(...given)),
-      updateMany: (...given) => noted('updateMany', given, database.updateMany(...given)),
-      addMany: (...given) => noted('addMany', given, database.addMany(...given)),
-      upsertMany: (...given) => noted('upsertMany', given, database.upsertMany(...given)),
-      deleteIn: (...given) => noted('deleteIn', given, database.deleteIn(...given)),
+      sql: (...args) => tracked('sql', args, database.sql(...args)) as Promise<never>,
+      run: (...args) => tracked('run', args, database.run(...args)) as Promise<never>,
+      selectIn: (...args) => tracked('selectIn', args, database.selectIn(...args)) as Promise<never>,
+      insertMany: (...args) => tracked('insertMany', args, database.insertMany(...args)),
+      updateMany: (...args) => tracked('updateMany', args, database.updateMany(...args)),
+      addMany: (...args) => tracked('addMany', args, database.addMany(...args)),
+      upsertMany: (...args) => tracked('upsertMany', args, database.upsertMany(...args)),
+      deleteIn: (...args) => tracked('deleteIn', args, database.deleteIn(...args)),
     }
   }
 
   /** Notes the failure of a statement that is no command's own: running out of time is nobody's fault. */
-  own(statement: Promise<void>): Promise<void> {
-    return this.note(
+  trackInternal(statement: Promise<void>): Promise<void> {
+    return this.track(
       statement.catch((error: unknown) => {
-        throw orAway(error)
+        throw timeoutAsUnavailable(error)
       }),
     )
   }
 
   /** Going back to a savepoint undoes what failed. When the database is lost meanwhile, that counts, and not what the command did. */
-  async undone(rollback: Promise<void>): Promise<void> {
+  async trackRollback(rollback: Promise<void>): Promise<void> {
     try {
-      await this.note(
+      await this.track(
         rollback.catch((error: unknown) => {
-          throw this.orAway(error)
+          throw this.translateTimeout(error)
         }),
       )
       this.first = null
     } catch (error) {
-      if (isPassing(error)) this.first = error
+      if (isRetryable(error)) this.first = error
       throw error
     }
   }
 
   /** For the end of a branch or savepoint. It may tell of the first failure again, and that is judged already. */
-  orAway(error: unknown): unknown {
-    return error === this.first ? error : orAway(error)
+  translateTimeout(error: unknown): unknown {
+    return error === this.first ? error : timeoutAsUnavailable(error)
   }
 
-  note<T>(call: Promise<T>, mayOverlap = true): Promise<T> {
-    if (!mayOverlap || this.#answeredTrips === this.roundTrips) this.roundTrips += 1
+  track<T>(call: Promise<T>, mayOverlap = true): Promise<T> {
+    if (!mayOverlap || this.#completedTrips === this.roundTrips) this.roundTrips += 1
     const trip = this.roundTrips
-    const noted = call.catch((error: unknown) => {
+    const tracked = call.catch((error: unknown) => {
       this.first ??= error
       throw error
     })
-    this.#running.add(noted)
+    this.#running.add(tracked)
     const ended = (): void => {
-      this.#running.delete(noted)
-      this.#answeredTrips = Math.max(this.#answeredTrips, trip)
+      this.#running.delete(tracked)
+      this.#completedTrips = Math.max(this.#completedTrips, trip)
     }
     // A handler may leave a call unawaited: its failure must not end the process.
-    noted.then(ended, ended)
-    return noted
+    tracked.then(ended, ended)
+    return tracked
   }
 
   /** Whether a call is under way while a server does not answer others within `ms`, either: it stands still. */
   async stalled(ms: number): Promise<boolean> {
     if (this.#running.size === 0) return false
-    const answered = await Promise.all([...this.#servers].map((server) => within(answers(server), ms, () => false)))
-    return answered.includes(false)
+    const responsive = await Promise.all([...this.#servers].map((server) => withTimeout(isResponsive(server), ms, () => false)))
+    return responsive.includes(false)
   }
 
   /** Throws what failed first, once every call has ended. */
@@ -111,48 +111,52 @@ export class Failures {
 }
 
 /** The error; as 'engine-unavailable' when it is that of a database that took too long. */
-export function orAway(error: unknown): unknown {
-  return isTimeout(error) ? away(error) : error
+export function timeoutAsUnavailable(error: unknown): unknown {
+  return isTimeout(error) ? unavailableError(error) : error
 }
 
 /** As `orAway`, for what home asks before a batch: a lock on a table of its own is in the way of all keys alike. */
-export function orBusy(error: unknown): unknown {
-  if (!HeadraceError.is(error) || error.code !== 'row-locked') return orAway(error)
-  return new HeadraceError('sql-busy', error.message, { retryAfterMs: awayRetryMs, cause: error })
+export function lockAsBusy(error: unknown): unknown {
+  if (!HeadraceError.is(error) || error.code !== 'row-locked') return timeoutAsUnavailable(error)
+  return new HeadraceError('sql-busy', error.message, { retryAfterMs: unavailableRetryMs, cause: error })
 }
 
-const waitedFor: ReadonlySet<string> = new Set(['engine-unavailable', 'sql-busy'])
+const retryableCodes: ReadonlySet<string> = new Set(['engine-unavailable', 'sql-busy'])
 
 /** What `read` gives, tried again while a server is away or a table is locked. */
-export async function readPatiently<T>(read: () => Promise<T>): Promise<T> {
-  const passes = (error: unknown): boolean => HeadraceError.is(error) && waitedFor.has(error.code)
+export async function readWithRetry<T>(read: () => Promise<T>): Promise<T> {
+  const shouldRetry = (error: unknown): boolean => HeadraceError.is(error) && retryableCodes.has(error.code)
   try {
-    return await insist(read, { passes, signal: undefined, ...readPatience })
+    return await retry(read, { shouldRetry, signal: undefined, ...readRetryOptions })
   } catch (error) {
-    throw orAway(error)
+    throw timeoutAsUnavailable(error)
   }
 }
 
 /** The error, with the name as `away` among its details: then commands of other databases pass (owner/failures/outage.ts). */
-export function markedAway(database: string, error: HeadraceError): HeadraceError {
-  return new HeadraceError(error.code, error.message, { retryAfterMs: awayRetryMs, details: { database, away: database }, cause: error })
+export function tagUnavailable(database: string, error: HeadraceError): HeadraceError {
+  return new HeadraceError(error.code, error.message, {
+    retryAfterMs: unavailableRetryMs,
+    details: { database, away: database },
+    cause: error,
+  })
 }
 
 /** Whether a server answers beside what is under way. That it has no connection to spare is an answer. */
-export async function answers({ reader }: Pick<Participant, 'reader'>): Promise<boolean> {
+export async function isResponsive({ reader }: Pick<Participant, 'reader'>): Promise<boolean> {
   try {
     await reader.sql`select 1`
     return true
   } catch (error) {
-    return isCrowded(error)
+    return isOutOfConnections(error)
   }
 }
 
 /** What calls are refused with that come after `close()`. */
-export const homeClosed = (): HeadraceError => new HeadraceError('stopping', 'Home is closed.')
+export const homeClosedError = (): HeadraceError => new HeadraceError('stopping', 'Home is closed.')
 
 /** What a clean-up has dropped. When home is closed in the midst of it, that is no failure: 0. */
-export async function unlessClosed(dropped: Promise<number>): Promise<number> {
+export async function zeroIfClosed(dropped: Promise<number>): Promise<number> {
   try {
     return await dropped
   } catch (error) {
@@ -165,31 +169,31 @@ export async function unlessClosed(dropped: Promise<number>): Promise<number> {
 export const isConflict = (error: unknown): boolean =>
   HeadraceError.is(error) && (error.code === 'row-locked' || error.code === 'sql-conflict' || isLockedAtCommit(error))
 
-function noteCall(error: unknown, method: keyof Database, given: readonly unknown[]): void {
+function recordFailedCall(error: unknown, method: keyof Database, args: readonly unknown[]): void {
   // Calls behind a failed one may be refused with the same error.
   if (!HeadraceError.is(error) || !isConflict(error) || failedCalls.has(error)) return
-  if (method !== 'run') failedCalls.set(error, { method, given })
+  if (method !== 'run') failedCalls.set(error, { method, args })
   else {
-    const { parts, values } = partsOf(given[0] as CompiledQuery)
-    failedCalls.set(error, { method: 'sql', given: [parts, ...values] })
+    const { parts, values } = templateOf(args[0] as CompiledQuery)
+    failedCalls.set(error, { method: 'sql', args: [parts, ...values] })
   }
 }
 
 /** A statement that was ended while it waited for a row: each wait may be short, where many take the row in turn. */
-function orLocked(error: unknown): unknown {
+function lockWaitAsRowLocked(error: unknown): unknown {
   if (!HeadraceError.is(error) || error.details?.['lockedTable'] === undefined) return error
   if (isConflict(error)) return error
   return new HeadraceError('row-locked', error.message, { details: error.details, cause: error })
 }
 
-async function blameFairly(server: Pick<Participant, 'reader'>, error: unknown): Promise<never> {
-  throw isTimeout(error) && (failedBegins.has(error) || !(await answers(server))) ? away(error) : error
+async function attributeTimeout(server: Pick<Participant, 'reader'>, error: unknown): Promise<never> {
+  throw isTimeout(error) && (failedBegins.has(error) || !(await isResponsive(server))) ? unavailableError(error) : error
 }
 
 function isTimeout(error: unknown): error is HeadraceError {
   return HeadraceError.is(error) && error.code === 'engine-timeout'
 }
 
-function away(error: HeadraceError): HeadraceError {
-  return new HeadraceError('engine-unavailable', error.message, { retryAfterMs: awayRetryMs, cause: error })
+function unavailableError(error: HeadraceError): HeadraceError {
+  return new HeadraceError('engine-unavailable', error.message, { retryAfterMs: unavailableRetryMs, cause: error })
 }

@@ -10,24 +10,24 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { serversBelongTo } from './servers/claims.ts'
 import type { HomeOptions } from './contract.ts'
 import { filesOf, homeFileOf, homeServerOf } from './file-locations.ts'
-import { examine } from './sqlite/integrity-check.ts'
-import { type Glance, glanceAt } from './sqlite/inspect.ts'
+import { checkIntegrity } from './sqlite/integrity-check.ts'
+import { type HomeSummary, readHomeSummary } from './sqlite/inspect.ts'
 import { isBeingReplaced } from './sqlite/backup/atomic-replace.ts'
-import { claimOf } from '../databases/sql/database-claim.ts'
+import { claimGidOf } from '../databases/sql/database-claim.ts'
 
 /** Answers as `HomeOptions.home`. Changes nothing. Throws 'data-diverged', and 'engine-unavailable' after `databaseWaitMs`. */
-export async function homeOfData(options: HomeOptions): Promise<string | null> {
-  const files = filesOf(options).map((file) => ({ ...file, seen: glanceAt(file.path) }))
-  const kept = files.find(({ path, seen }) => seen?.isHome === true || isBeingReplaced(path))
-  if (kept !== undefined) return kept.name
+export async function chooseHome(options: HomeOptions): Promise<string | null> {
+  const files = filesOf(options).map((file) => ({ ...file, summary: readHomeSummary(file.path) }))
+  const existingHome = files.find(({ path, summary }) => summary?.isHome === true || isBeingReplaced(path))
+  if (existingHome !== undefined) return existingHome.name
   const file = homeFileOf({ ...options, home: null })
   const { path } = file
-  const inItsPlace = files.find((each) => each.path === path)
-  if (inItsPlace !== undefined) return inItsPlace.name
-  if (files.some(({ seen }) => seen !== null) || isBeingReplaced(path)) return null
-  const own = glanceAt(path)
+  const atDefaultPath = files.find((each) => each.path === path)
+  if (atDefaultPath !== undefined) return atDefaultPath.name
+  if (files.some(({ summary }) => summary !== null) || isBeingReplaced(path)) return null
+  const own = readHomeSummary(path)
   // One that cannot be read may be ours: the start says what is wrong with it.
-  if (own === null && existsSync(path)) examine(file, true).reader?.close()
+  if (own === null && existsSync(path)) checkIntegrity(file, true).reader?.close()
   if (own?.isHome !== true) return options.home
   if (await isOurs(own, options)) return null
   // An app that was renamed, or whose servers are new, and that has no other default, is known by the names of its databases.
@@ -39,11 +39,11 @@ export async function homeOfData(options: HomeOptions): Promise<string | null> {
   )
 }
 
-async function isOurs({ identity, isUsed, databases, claims }: Glance, options: HomeOptions): Promise<boolean> {
+async function isOurs({ identity, isUsed, databases, claims }: HomeSummary, options: HomeOptions): Promise<boolean> {
   // Without databases nothing but a claim tells whose it is, and a home of the second release has none.
   const isClaimed =
-    claims.includes(claimOf(options.app)) || (databases.length === 0 && (claims.length === 0 || options.databases.length === 0))
+    claims.includes(claimGidOf(options.app)) || (databases.length === 0 && (claims.length === 0 || options.databases.length === 0))
   if (isClaimed && homeServerOf(options) === undefined) return true
   // A database that could be home itself says which one the app has, unless it is new or was released.
-  return (await serversBelongTo(identity, options)) ?? (claims.includes(claimOf(options.app)) && isUsed)
+  return (await serversBelongTo(identity, options)) ?? (claims.includes(claimGidOf(options.app)) && isUsed)
 }

@@ -10,7 +10,7 @@ import type { HeadraceError } from '../std/errors/errors.ts'
 import type { Home, HomeOptions } from './contract.ts'
 
 /** What tells a node from the others. */
-export interface Life {
+export interface NodeIdentity {
   readonly name: string
   /** Stays the same when a process of the node is started anew. */
   readonly life: string
@@ -19,7 +19,7 @@ export interface Life {
 }
 
 /** What a node says of itself. */
-export interface NodeAbout {
+export interface NodeInfo {
   /** Where other nodes reach it. */
   readonly host: string
   readonly port: number
@@ -56,7 +56,7 @@ export interface NodeRow {
   readonly beat: number
   /** It wants no new requests, and does not want to own home. */
   readonly draining: boolean
-  readonly about: NodeAbout
+  readonly about: NodeInfo
 }
 
 /** Who owns home. */
@@ -66,7 +66,7 @@ export interface Ownership {
   readonly owner: string
   readonly epoch: number
   /** The name of this reign among all that this home has ever had, also among those that a failover has undone. */
-  readonly reign: string
+  readonly term: string
   /** It has left home in order. */
   readonly closed: boolean
   /** The node that is to be the next owner. */
@@ -77,7 +77,7 @@ export interface Ownership {
   readonly silentMs: number
 }
 
-export interface Census {
+export interface ClusterState {
   /** Null while nobody has ever owned home. */
   readonly ownership: Ownership | null
   /** The last batch. */
@@ -100,14 +100,14 @@ export interface Census {
  * numbers. And what was read after the question may be of later batches, which
  * that standby did not get.
  */
-export interface SeenBatch {
-  readonly server: Census['server']
-  readonly reign: string
+export interface ObservedBatch {
+  readonly server: ClusterState['server']
+  readonly term: string
   readonly batch: number
 }
 
 /** The last batch of home, and the server that had it. */
-export type ServerBatch = Pick<SeenBatch, 'server' | 'batch'>
+export type ServerBatch = Pick<ObservedBatch, 'server' | 'batch'>
 
 /** The last batch that a node knows of. */
 export interface KnownBatch extends ServerBatch {
@@ -118,15 +118,15 @@ export interface KnownBatch extends ServerBatch {
 }
 
 /** Keeps the last batch that a node knows of for its next process. Each call has left the process when it returns, and none throws. */
-export interface BatchMemory {
+export interface LastBatchStore {
   read(): KnownBatch | null
   write(known: KnownBatch): void
 }
 
 /** What is older in a cache than home. */
-export interface Stale {
+export interface Invalidations {
   /** The batch up to which this is known. */
-  readonly seen: SeenBatch
+  readonly seen: ObservedBatch
   /** Keys of cached answers; null when too much has happened, and everything may be old. */
   readonly keys: readonly string[] | null
 }
@@ -135,29 +135,29 @@ export interface SharedHome {
   /** The address of this machine on its way to home: others that reach home likely reach it there. */
   readonly host: string
   /** How often home has fallen silent. Connections of an earlier time may lead nowhere. */
-  readonly silences: number
+  readonly timeoutCount: number
   /** Enters this node. Throws 'node-name-taken' when another one of its name lives. */
-  join(about: NodeAbout): Promise<void>
+  join(info: NodeInfo): Promise<void>
   /** Tells that this node lives, and hears who else does. It joins again when others took it for gone. */
-  beat(about: NodeAbout): Promise<Census>
+  heartbeat(info: NodeInfo): Promise<ClusterState>
   /**
    * Makes this node the owner, if home is still as it was seen: nobody else has
    * become the owner, and the owner seen gave no other sign, if it could serve home. Throws 'home-taken'
    * otherwise, and all that opening a home throws.
    */
-  open(options: HomeOptions, seen: Census): Promise<Home>
+  open(options: HomeOptions, observed: ClusterState): Promise<Home>
   /** Looks whether this node could open home, and changes nothing. Throws why it could not. */
   probe(): Promise<void>
   /** Connections that the server would still give to the app. It needs none more itself. */
   connectionsLeft(): Promise<number>
   /** Names the next owner; the one that is there hands home over to it. */
-  propose(successor: string): Promise<void>
+  proposeSuccessor(successor: string): Promise<void>
   /** Lets a node drain, or take requests again. False when there is no such node. */
   drain(name: string, draining: boolean): Promise<boolean>
   /** Forgets a node that gives no sign any more, if it has not given another one since it was seen. */
-  forget(node: NodeRow): Promise<void>
+  removeNode(node: NodeRow): Promise<void>
   /** What a cache that knows everything up to batch `since` must drop; null for one that knows nothing. */
-  stale(since: SeenBatch | null): Promise<Stale>
+  invalidatedSince(since: ObservedBatch | null): Promise<Invalidations>
   /** Takes this node out, and closes the connections. */
   close(): Promise<void>
 }

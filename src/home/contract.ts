@@ -14,7 +14,7 @@
 import type { Database, DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
 import type { Decision, DecisionLog } from '../databases/participant-contract.ts'
 import type { DeadItem, Refusal } from '../queue/outbox/feed-contract.ts'
-import type { Checkup } from '../std/async/health-probe.ts'
+import type { HealthProbe } from '../std/async/health-probe.ts'
 
 /** A command that was accepted and has no outcome yet. */
 export interface Entry {
@@ -40,7 +40,7 @@ export interface Entry {
   readonly kills: number
   /** A suspect: it was in a batch whose owner died or hung. It runs alone, and its try is on record before it runs. */
   readonly suspect: boolean
-  /** The trace that it belongs to, if any (`traceparentIn`). */
+  /** The trace that it belongs to, if any (`parseTraceparent`). */
   readonly traceparent?: string | undefined
 }
 
@@ -75,7 +75,7 @@ export interface DeadLetter extends Omit<Entry, 'suspect'> {
 }
 
 /** Dead letters past a position, oldest first. */
-export interface LetterPage {
+export interface DeadLetterPage {
   readonly after: number
   readonly limit: number
   /** The page ends with the letter that brings it to so many stored bytes. An owner of an earlier release does not heed it. */
@@ -83,7 +83,7 @@ export interface LetterPage {
 }
 
 /** What became of a dead letter that was to be tried again. */
-export interface Redriven {
+export interface RedriveResult {
   readonly position: number
   readonly key: string
   /**
@@ -175,7 +175,7 @@ export interface Committed {
    * do: outcomes wait for it, since a query must not show what is older than an
    * outcome. Never rejects, and never resolves when home fails or closes before.
    */
-  readonly shown: Promise<void> | null
+  readonly visible: Promise<void> | null
 }
 
 /** The databases of one batch, changed together. Its handles refuse calls after the end. */
@@ -239,7 +239,7 @@ export interface HomeCounts {
 }
 
 /** How long a read waits for a home that is away, and the pause between two tries, as `insist` takes them. */
-export const readPatience = Object.freeze({ patienceMs: 10_000, baseMs: 50, maxMs: 50 })
+export const readRetryOptions = Object.freeze({ maxElapsedMs: 10_000, baseMs: 50, maxMs: 50 })
 
 /** Of a home that is not open. */
 export const noCounts: HomeCounts = Object.freeze({
@@ -266,7 +266,7 @@ export interface HomeSpace {
 }
 
 /** A table of expired outcomes that cannot be emptied since so many milliseconds: somebody reads it. */
-export interface HeldCleanUp {
+export interface BlockedCleanup {
   readonly database: string
   /** With its schema. */
   readonly table: string
@@ -276,13 +276,13 @@ export interface HeldCleanUp {
 /** The health of one database server beside home (`servers/server-monitor.ts`). */
 export interface ServerHealth {
   readonly name: string
-  readonly checkup: Pick<Checkup, 'reason' | 'error'>
+  readonly healthProbe: Pick<HealthProbe, 'reason' | 'error'>
   /** Set after a failed write, because a read-only server passes a probe that only reads. The next successful write probe clears it. */
   mustWrite: boolean
   /** Tells whether a batch has just been written. The periodic probes begin when the owner sets this, and end when home closes. */
   hasRecentWrite: (() => boolean) | null
   /** Throws the reason why no batch could begin on the server now. Without `mayWrite`, it leaves no trace there. */
-  reach(mayWrite: boolean): Promise<void>
+  probeOnce(mayWrite: boolean): Promise<void>
 }
 
 export interface Home {
@@ -295,7 +295,7 @@ export interface Home {
   /** True when the last owner did not close home: what waits first in home may be what ended it. */
   readonly interrupted: boolean
   /** The command that was being tried alone when the last owner ended; null when none was. */
-  readonly tried: Entry | null
+  readonly lastAttempted: Entry | null
 
   /** Keeps commands on disk in the order given, but for those whose id is known. Suspects are parked at once, and their keys blocked (retryAt 0). */
   append(entries: readonly Entry[]): Promise<KnownId[]>
@@ -306,9 +306,9 @@ export interface Home {
   /** Makes suspects of commands that home keeps: parks them, and blocks their keys (retryAt 0). */
   suspect(positions: readonly number[]): Promise<void>
   /** Puts on record that a parked command is tried alone now: one attempt more. Resolves when that is on disk. */
-  trying(position: number): Promise<void>
+  recordAttempt(position: number): Promise<void>
   /** Takes the last attempt back, and counts a kill instead: the process was killed from outside. */
-  excuse(position: number): Promise<void>
+  recordKill(position: number): Promise<void>
 
   /**
    * Begins a batch over these databases, and looks the ids up. An empty list of databases is a batch of outcomes alone.
@@ -327,9 +327,9 @@ export interface Home {
   /** Reads every parked command: for the start. */
   blockedKeys(): Promise<BlockedKey[]>
 
-  deadLetters(page: LetterPage): Promise<DeadLetter[]>
+  deadLetters(page: DeadLetterPage): Promise<DeadLetter[]>
   /** The stored size of each of these dead letters that is there, by position. It reads no input. */
-  letterBytes(positions: readonly number[]): Promise<Map<number, number>>
+  deadLetterBytes(positions: readonly number[]): Promise<Map<number, number>>
   deadLetter(position: number): Promise<DeadLetter | null>
   /**
    * Parks dead letters under their own positions with no attempts, and forgets their outcomes, in one commit. Their keys
@@ -337,7 +337,7 @@ export interface Home {
    * `wanted` is asked about each letter that is there, in order of position, while nothing else writes to home.
    * The answer has the letters that it has chosen, in that order.
    */
-  redrive(positions: readonly number[], wanted?: (letter: DeadLetter) => boolean): Promise<Redriven[]>
+  redrive(positions: readonly number[], wanted?: (deadLetter: DeadLetter) => boolean): Promise<RedriveResult[]>
   /** Gives a dead letter up: its outcome stays 'failed', and its key goes on (retryAt 0) if it was blocked by it. Null when there is none. */
   drop(position: number): Promise<{ readonly key: string; readonly blocked: boolean } | null>
 
@@ -347,9 +347,9 @@ export interface Home {
    * A number up to which all events past `after` wait for one of these topics, and which no later event has:
    * `after + spanMax` at most. It costs far less than to read them.
    */
-  passEvents(topics: readonly string[], after: number, spanMax: number): Promise<number>
+  skipEvents(topics: readonly string[], after: number, spanMax: number): Promise<number>
   /** Drops the waiting events with these numbers: their queue has them. */
-  forgetEvents(numbers: readonly number[]): Promise<void>
+  deleteEvents(numbers: readonly number[]): Promise<void>
   /**
    * Sets those of the events aside that are given with a refusal, and lets the others wait again, each under its number.
    * Leaves out those that are so already, or gone, and returns how many it has changed.
@@ -369,15 +369,15 @@ export interface Home {
   /** Commits a small write of its own, to see whether home takes writes again after a failure that passes. */
   probe(): Promise<void>
   /** Whether the server of a home that is on one answers now. Asks once, holds up no batch, and never rejects. */
-  answers?(): Promise<boolean>
-  /** As `answers`, and false too when the server has no session for this owner, takes no writes, or names another one. */
+  isResponsive?(): Promise<boolean>
+  /** As `isResponsive`, and false too when the server has no session for this owner, takes no writes, or names another one. */
   isOwned?(): Promise<boolean>
   /** Of a home that has `isOwned`: grows with each commit of this owner. */
   readonly batch?: number
   /** The databases on servers beside home. */
   readonly servers?: readonly ServerHealth[]
-  /** As `checkRoom` of a participant, for each database on a server that can tell, home included. */
-  checkRoom?(): Promise<void>
+  /** As `checkCapacity` of a participant, for each database on a server that can tell, home included. */
+  checkCapacity?(): Promise<void>
   /**
    * Drops some of the outcomes past their retention, the oldest first, and
    * returns how many. Called now and then, and again until it returns 0. The
@@ -387,7 +387,7 @@ export interface Home {
    */
   prune(): Promise<number>
   /** What keeps `prune` from giving disk space back. From memory. */
-  heldCleanUp?(): HeldCleanUp | null
+  blockedCleanup?(): BlockedCleanup | null
   /**
    * Brings everything to the files, so that the next start has nothing to redo. A batch
    * that is open, or begins, is given up; other writes that were asked for come first.
@@ -446,11 +446,11 @@ export interface Readers {
   /** By the name of the handle. */
   database(name: string): ReadDatabase
   /** Home has fallen silent so often. When that is news, later reads get new connections. */
-  hear(silences: number): void
+  observeTimeouts(timeoutCount: number): void
   close(): Promise<void>
 }
 
 export type OpenReaders = (options: Pick<HomeOptions, 'dataDir' | 'databases' | 'statementTimeoutMs'>) => Promise<Readers>
 
 /** What home is called beside these databases: 'home', unless one of them has that name. No database has a dot in its name. */
-export const freeName = (databases: readonly string[]): string => (databases.includes('home') ? 'home.file' : 'home')
+export const defaultHomeName = (databases: readonly string[]): string => (databases.includes('home') ? 'home.file' : 'home')

@@ -5,16 +5,16 @@
 import type { DeadItem, Refusal } from '../queue/outbox/feed-contract.ts'
 import type { QueuedEvent, StoredEvent } from './contract.ts'
 
-const mark = '{"refusal":'
+const deadPrefix = '{"refusal":'
 
 /** SQL for whether the text in a column is that of an event that is set aside. */
-export const isDeadIn = (column: string): string => `substr(${column}, 1, ${mark.length}) = '${mark}'`
+export const isDeadEventSql = (column: string): string => `substr(${column}, 1, ${deadPrefix.length}) = '${deadPrefix}'`
 
 /** The text before the first comma of an event that waits for this topic. */
-export const headOf = (topic: string): string => `{"topic":${JSON.stringify(topic)}`
+export const topicPrefixOf = (topic: string): string => `{"topic":${JSON.stringify(topic)}`
 
 /** What an event is kept as. The fields before `headers` are those that operators see. */
-export const keptEvent = ({ refusal, topic, key, id, headers, body, at }: Omit<QueuedEvent, 'n'>): Omit<QueuedEvent, 'n'> => ({
+export const toStoredEvent = ({ refusal, topic, key, id, headers, body, at }: Omit<QueuedEvent, 'n'>): Omit<QueuedEvent, 'n'> => ({
   refusal,
   topic,
   key,

@@ -1,6 +1,6 @@
 /** Homes of every engine, struck at every step: while they open, commit a batch, keep commands and forget outcomes. */
 import { describe, expect, test } from 'vitest'
-import { because } from '../../test/crash/disk.ts'
+import { skipSuffix } from '../../test/crash/disk.ts'
 import { sampled } from '../../test/support/sample.ts'
 import type { DatabaseHandle } from '../databases/contract.ts'
 import { postgres } from '../databases/postgres/database.ts'
@@ -8,12 +8,12 @@ import { sqlite } from '../databases/sqlite/database.ts'
 import { pause } from '../std/async/backoff.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
-import { atEveryStep, impatient, type Scene, type Strike, type Subject } from '../../test/support/every-step.ts'
+import { injectAtEveryStep, withCallTimeout, type Scenario, type Fault, type Subject } from '../../test/support/every-step.ts'
 import { serverMissing } from '../dev-servers/test-support/servers.ts'
 import type { Home, HomeOptions } from './contract.ts'
-import { homeClosed } from './batch-failures.ts'
+import { homeClosedError } from './batch-failures.ts'
 import { commitOf, entryOf, outcomeOf, recordOf } from './test-support/harness.ts'
-import type { NodeAbout, SharedHome } from './cluster-contract.ts'
+import type { NodeInfo, SharedHome } from './cluster-contract.ts'
 import { openHome, shareHome } from './open.ts'
 import { openReaders } from './readers.ts'
 import { store } from './postgres/test-support/homes.ts'
@@ -27,13 +27,13 @@ interface Place {
   options(port?: number): HomeOptions
 }
 
-const optionsOf = (dataDir: string, databases: DatabaseHandle[], isStruck: boolean): HomeOptions => ({
+const optionsOf = (dataDir: string, databases: DatabaseHandle[], hasFaults: boolean): HomeOptions => ({
   app: 'unit',
   dataDir,
   databases,
   home: 'left',
-  databaseWaitMs: isStruck ? 1_000 : 30_000,
-  statementTimeoutMs: isStruck ? 1_000 : 30_000,
+  databaseWaitMs: hasFaults ? 1_000 : 30_000,
+  statementTimeoutMs: hasFaults ? 1_000 : 30_000,
   outcomeRetentionMs: 86_400_000,
   queue: null,
 })
@@ -63,17 +63,17 @@ async function inPostgres(): Promise<Place> {
 }
 
 /** Reads home as its next owner does. */
-async function afterwards(place: Place, look: (home: Home) => Promise<void>): Promise<void> {
+async function withNextOwner(place: Place, inspect: (home: Home) => Promise<void>): Promise<void> {
   const home = await openHome(place.options())
   try {
-    await look(home)
+    await inspect(home)
   } finally {
     await home.close()
   }
 }
 
 /** Whether a write is true, as its caller was told; null when only the next start knows. */
-const told = (writing: Promise<unknown>): Promise<boolean | null> =>
+const reportedResult = (writing: Promise<unknown>): Promise<boolean | null> =>
   writing.then(
     () => true,
     (error: unknown) => (HeadraceError.is(error) && error.code === 'storage-failed' ? null : false),
@@ -92,12 +92,12 @@ function writing(
     return {
       call() {
         const written = write(home, ++positions)
-        writes.set(positions, told(written))
+        writes.set(positions, reportedResult(written))
         return written
       },
       close: () => home.close(),
       check: () =>
-        afterwards(place, async (next) => {
+        withNextOwner(place, async (next) => {
           for (const [position, isTrue] of writes) {
             const traces = await has(next, entryOf(position).id, place)
             expect(new Set(traces)).toEqual(new Set([(await isTrue) ?? traces[0]]))
@@ -111,9 +111,9 @@ const namesIn = (place: Place): string[] => place.options().databases.map(({ nam
 
 const scenes: Record<string, (place: Place, port: number) => Promise<Subject>> = {
   async 'a start'(place, port) {
-    const life = new Lifetime(homeClosed)
-    const start = async (): Promise<void> => (await openHome({ ...place.options(port), stopping: life.signal })).close()
-    return { call: () => life.call(start), close: () => life.close(), check: () => afterwards(place, (home) => home.probe()) }
+    const lifetime = new Lifetime(homeClosedError)
+    const start = async (): Promise<void> => (await openHome({ ...place.options(port), stopping: lifetime.signal })).close()
+    return { call: () => lifetime.call(start), close: () => lifetime.close(), check: () => withNextOwner(place, (home) => home.probe()) }
   },
 
   'a batch': (place, port) =>
@@ -163,7 +163,7 @@ const scenes: Record<string, (place: Place, port: number) => Promise<Subject>> =
       call: () => home.prune().then(() => home.probe()),
       close: () => home.close(),
       check: () =>
-        afterwards(place, async (next) => {
+        withNextOwner(place, async (next) => {
           const ids = Array.from({ length: positions }, (_, n) => entryOf(n + 1).id)
           expect((await next.counts()).outcomes).toBe((await next.outcomes(ids)).size)
         }),
@@ -171,60 +171,59 @@ const scenes: Record<string, (place: Place, port: number) => Promise<Subject>> =
   },
 }
 
-const about: NodeAbout = { host: '127.0.0.1', port: 1, url: null, version: '0', commands: [], seen: 0, fit: true }
+const nodeInfo: NodeInfo = { host: '127.0.0.1', port: 1, url: null, version: '0', commands: [], seen: 0, fit: true }
 
 /** Others have taken the node for gone, so its sign of life enters it again. */
-async function signOfLife(place: Place, port: number, strike: Strike): Promise<Subject> {
+async function heartbeatSubject(place: Place, port: number, fault: Fault): Promise<Subject> {
   const shared = async (name: string, port?: number) => (await shareHome(place.options(port), { name, life: name })) as SharedHome
   const name = `node-${++positions}`
   const node = await shared(name, port)
-  await node.join(about)
-  for (const row of (await node.beat(about)).nodes) await node.forget(row)
+  await node.join(nodeInfo)
+  for (const row of (await node.heartbeat(nodeInfo)).nodes) await node.removeNode(row)
   return {
-    call: () => node.beat(about),
+    call: () => node.heartbeat(nodeInfo),
     close: () => node.close(),
     async check() {
       const other = await shared('other')
-      const { nodes } = await other.beat(about)
+      const { nodes } = await other.heartbeat(nodeInfo)
       await other.close()
-      if (strike !== 'silence-and-close') expect(nodes.map((row) => row.name)).not.toContain(name)
+      if (fault !== 'silence-and-close') expect(nodes.map((row) => row.name)).not.toContain(name)
     },
   }
 }
 
 const long = { timeout: 1_800_000 }
 
-function sceneOf({ port }: Place, strike: Strike, open: (port: number) => Promise<Subject>): Scene {
-  return { ...(port === undefined ? {} : { port }), open: strike === 'silence' ? (port) => open(port).then(impatient) : open }
+function sceneOf({ port }: Place, fault: Fault, open: (port: number) => Promise<Subject>): Scenario {
+  return { ...(port === undefined ? {} : { port }), open: fault === 'silence' ? (port) => open(port).then(withCallTimeout) : open }
 }
 
-const casesOf = (names: readonly string[], ...strikes: Strike[]) =>
-  names.flatMap((name) => strikes.map((strike) => [name, strike] as const))
+const casesOf = (names: readonly string[], ...faults: Fault[]) => names.flatMap((name) => faults.map((fault) => [name, fault] as const))
 
 describe.each([
   ['one SQLite file', () => inFiles('left')],
   ['two SQLite files', () => inFiles('left', 'right')],
 ])('home in %s', (_engine, create) => {
-  test.each(sampled(casesOf(Object.keys(scenes), 'close'), 2))('%s bears %s at every step', long, async (name, strike) => {
+  test.each(sampled(casesOf(Object.keys(scenes), 'close'), 2))('%s bears %s at every step', long, async (name, fault) => {
     const place = await create()
-    await atEveryStep(
-      strike,
-      sceneOf(place, strike, (port) => (scenes[name] as (typeof scenes)[string])(place, port)),
+    await injectAtEveryStep(
+      fault,
+      sceneOf(place, fault, (port) => (scenes[name] as (typeof scenes)[string])(place, port)),
     )
   })
 })
 
 const missing = serverMissing('postgres')
 
-describe.skipIf(missing !== null)(`home in PostgreSQL${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`home in PostgreSQL${skipSuffix(missing)}`, () => {
   const names = [...Object.keys(scenes), 'a sign of life']
   // Silence takes seconds at each step.
   const cases = [...sampled(casesOf(names, 'close', 'cut'), 2), ...sampled(casesOf(names, 'silence', 'silence-and-close'), 0)]
-  test.each(cases)('%s bears %s at every step', long, async (name, strike) => {
+  test.each(cases)('%s bears %s at every step', long, async (name, fault) => {
     const place = await inPostgres()
-    await atEveryStep(
-      strike,
-      sceneOf(place, strike, (port) => scenes[name]?.(place, port) ?? signOfLife(place, port, strike)),
+    await injectAtEveryStep(
+      fault,
+      sceneOf(place, fault, (port) => scenes[name]?.(place, port) ?? heartbeatSubject(place, port, fault)),
     )
   })
 })

@@ -4,24 +4,24 @@ import type { DatabaseHandle } from '../databases/contract.ts'
 import type { ParticipantHandle } from '../databases/participant-contract.ts'
 import type { SqliteOptions } from '../databases/sqlite/database.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { freeName, type HomeOptions } from './contract.ts'
+import { defaultHomeName, type HomeOptions } from './contract.ts'
 import type { FileOptions } from './sqlite/integrity-check.ts'
 
-type Where = Pick<HomeOptions, 'home' | 'databases' | 'dataDir'>
+type DataLocation = Pick<HomeOptions, 'home' | 'databases' | 'dataDir'>
 
 /** Home of an app when none of its databases is. */
-export const ownFile = 'home.sqlite'
+export const defaultHomeFile = 'home.sqlite'
 
 export function isOnServer(handle: DatabaseHandle): handle is ParticipantHandle {
   return 'connect' in handle && (handle as ParticipantHandle).embedded !== true
 }
 
-export function serverNamesOf({ databases }: Pick<Where, 'databases'>): string[] {
+export function serverNamesOf({ databases }: Pick<DataLocation, 'databases'>): string[] {
   return databases.filter(isOnServer).map(({ name }) => name)
 }
 
 /** The database on a server that is home; undefined for a home in a file. */
-export function homeServerOf({ home, databases }: Omit<Where, 'dataDir'>): ParticipantHandle | undefined {
+export function homeServerOf({ home, databases }: Omit<DataLocation, 'dataDir'>): ParticipantHandle | undefined {
   return databases.filter(isOnServer).find(({ name }) => name === home)
 }
 
@@ -34,23 +34,24 @@ export function fileOf(handle: DatabaseHandle, dataDir: string): FileOptions {
   }
 }
 
-export function filesOf({ databases, dataDir }: Omit<Where, 'home'>): FileOptions[] {
+export function filesOf({ databases, dataDir }: Omit<DataLocation, 'home'>): FileOptions[] {
   return databases.filter((handle) => !isOnServer(handle)).map((handle) => fileOf(handle, dataDir))
 }
 
 /** The file that is home of an app. */
-export function homeFileOf(where: Where): FileOptions {
-  const { home, databases, dataDir } = where
-  if (home === null) return { name: freeName(databases.map(({ name }) => name)), path: resolve(dataDir, ownFile), schema: null }
-  const file = filesOf(where).find(({ name }) => name === home)
+export function homeFileOf(location: DataLocation): FileOptions {
+  const { home, databases, dataDir } = location
+  if (home === null)
+    return { name: defaultHomeName(databases.map(({ name }) => name)), path: resolve(dataDir, defaultHomeFile), schema: null }
+  const file = filesOf(location).find(({ name }) => name === home)
   if (file !== undefined) return file
   throw new HeadraceError('app-invalid', `The home of the app must be one of its SQLite databases, and '${home}' is not one of them.`)
 }
 
 /** Home, and the files beside it. Throws 'app-invalid' when two of them are one. */
-export function appFilesOf(where: Where): { readonly home: FileOptions; readonly others: FileOptions[] } {
-  const home = homeFileOf(where)
-  const others = filesOf(where).filter(({ name }) => name !== where.home)
+export function appFilesOf(location: DataLocation): { readonly home: FileOptions; readonly others: FileOptions[] } {
+  const home = homeFileOf(location)
+  const others = filesOf(location).filter(({ name }) => name !== location.home)
   const names = new Map<string, string>()
   for (const { name, path } of [home, ...others]) {
     const other = names.get(path)

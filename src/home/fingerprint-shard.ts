@@ -10,32 +10,32 @@
  *
  *   where each bucket begins, and the last one ends | entries | slots: rest + 1, place
  */
-export const restBits = 30
-const restEnd = 2 ** restBits
-const spareBits = 32 - restBits
+export const remainderBits = 30
+const remainderEnd = 2 ** remainderBits
+const spareBits = 32 - remainderBits
 const bucketEntriesMax = 16
 /** New entries that always fit, and their share of a large part at most. */
-const freshMin = 48
-const freshShareMax = 1 / 12
+const pendingMin = 48
+const pendingShareMax = 1 / 12
 const slotsLoadMax = 3 / 4
 /** From this size on an array grows and shrinks in place, by whole pages: new ones would leave a hundred megabytes of holes in the heap. */
 const inPlaceBytesMin = 2 * 1024
 /** The addresses that such an array reserves, as a multiple of its first size. */
 const inPlaceGrowthMax = 16
 
-const nowhere: readonly number[] = []
+const noPlaces: readonly number[] = []
 const bitsFor = (count: number): number => (count <= 1 ? 0 : 32 - Math.clz32(Math.ceil(count) - 1))
 
-let plain = new Uint32Array(0)
+let scratch = new Uint32Array(0)
 
 /** For a loop over a whole part: in an array that can grow in place, each access takes several times as long. Valid until the next call. */
-function plainWords(length: number): Uint32Array {
-  if (plain.length < length) plain = new Uint32Array(Math.ceil(length * 1.25))
-  return plain.subarray(0, length)
+function scratchWords(length: number): Uint32Array {
+  if (scratch.length < length) scratch = new Uint32Array(Math.ceil(length * 1.25))
+  return scratch.subarray(0, length)
 }
 
-export class Part {
-  readonly #haste: number
+export class FingerprintShard {
+  readonly #rebuildFactor: number
   #words = new Uint32Array(0)
   #bucketBits = 0
   #count = 0
@@ -44,15 +44,15 @@ export class Part {
   #highest = 0
   #slotsAt = 0
   #slots = 0
-  #fresh = 0
+  #pending = 0
 
-  /** `haste`, from 1 on: it is full so many times sooner. It takes entries after its first `fill`. */
-  constructor(haste: number) {
-    this.#haste = haste
+  /** `rebuildFactor`, from 1 on: it is full so many times sooner. It takes entries after its first `fill`. */
+  constructor(rebuildFactor: number) {
+    this.#rebuildFactor = rebuildFactor
   }
 
   get size(): number {
-    return this.#count + this.#fresh
+    return this.#count + this.#pending
   }
 
   get bytes(): number {
@@ -60,40 +60,40 @@ export class Part {
   }
 
   get isFull(): boolean {
-    return this.#fresh >= this.#slots * slotsLoadMax
+    return this.#pending >= this.#slots * slotsLoadMax
   }
 
   /** Whether so many of its places are forgotten that a rebuild pays. */
   isStale(floor: number): boolean {
-    return this.#count > freshMin && floor - this.#lowest > (this.#highest + 1 - this.#lowest) * freshShareMax
+    return this.#count > pendingMin && floor - this.#lowest > (this.#highest + 1 - this.#lowest) * pendingShareMax
   }
 
-  add(rest: number, place: number): void {
-    let at = this.#firstSlot(rest)
+  add(remainder: number, place: number): void {
+    let at = this.#firstSlot(remainder)
     while (this.#words[at] !== 0) at = this.#nextSlot(at)
-    this.#words[at] = rest + 1
+    this.#words[at] = remainder + 1
     this.#words[at + 1] = place
-    this.#fresh += 1
+    this.#pending += 1
   }
 
-  find(rest: number, floor: number): readonly number[] {
-    let found = nowhere
+  find(remainder: number, floor: number): readonly number[] {
+    let found = noPlaces
     const words = this.#words
     const placeBits = this.#bucketBits + spareBits
-    const bucket = rest >>> (restBits - this.#bucketBits)
-    const wanted = (rest << placeBits) >>> placeBits
+    const bucket = remainder >>> (remainderBits - this.#bucketBits)
+    const wanted = (remainder << placeBits) >>> placeBits
     for (let at = words[bucket] as number, end = words[bucket + 1] as number; at < end; at++) {
       const entry = words[at] as number
       if (entry >>> placeBits === wanted) found = withPlace(found, this.#lowest + (entry & ((1 << placeBits) - 1)), floor)
     }
-    for (let at = this.#firstSlot(rest); words[at] !== 0; at = this.#nextSlot(at))
-      if (words[at] === rest + 1) found = withPlace(found, words[at + 1] as number, floor)
+    for (let at = this.#firstSlot(remainder); words[at] !== 0; at = this.#nextSlot(at))
+      if (words[at] === remainder + 1) found = withPlace(found, words[at + 1] as number, floor)
     return found
   }
 
   /** Writes rest and place of each entry that is not forgotten, and returns how many words these are. */
   copyTo(pairs: Uint32Array, floor: number): number {
-    const [words, lowest, slotsAt] = [plainWords(this.#words.length), this.#lowest, this.#slotsAt]
+    const [words, lowest, slotsAt] = [scratchWords(this.#words.length), this.#lowest, this.#slotsAt]
     words.set(this.#words)
     const placeBits = this.#bucketBits + spareBits
     const placeMask = (1 << placeBits) - 1
@@ -128,9 +128,9 @@ export class Part {
     const count = length >>> 1
     const bucketBits = Math.max(bitsFor(count / bucketEntriesMax), bitsFor(highest + 1 - lowest) - spareBits)
     const entriesAt = (1 << bucketBits) + 1
-    const slots = Math.ceil(Math.max(freshMin, (count * freshShareMax) / this.#haste) / slotsLoadMax)
-    const words = plainWords(entriesAt + count).fill(0, 0, entriesAt)
-    const shift = restBits - bucketBits
+    const slots = Math.ceil(Math.max(pendingMin, (count * pendingShareMax) / this.#rebuildFactor) / slotsLoadMax)
+    const words = scratchWords(entriesAt + count).fill(0, 0, entriesAt)
+    const shift = remainderBits - bucketBits
     for (let at = 0; at < length; at += 2) (words[(pairs[at] as number) >>> shift] as number) += 1
     // Each is the end of its bucket first, and goes back to the beginning as that is filled.
     for (let bucket = 0, end = entriesAt; bucket < entriesAt; bucket++) {
@@ -138,20 +138,20 @@ export class Part {
       words[bucket] = end
     }
     for (let at = 0; at < length; at += 2) {
-      const rest = pairs[at] as number
-      words[--(words[rest >>> shift] as number)] = (rest << (32 - shift)) | ((pairs[at + 1] as number) - lowest)
+      const remainder = pairs[at] as number
+      words[--(words[remainder >>> shift] as number)] = (remainder << (32 - shift)) | ((pairs[at + 1] as number) - lowest)
     }
-    this.#emptied(entriesAt + count + slots * 2).set(words)
+    this.#resetWords(entriesAt + count + slots * 2).set(words)
     this.#bucketBits = bucketBits
     this.#count = count
     this.#lowest = lowest
     this.#highest = highest
     this.#slotsAt = entriesAt + count
     this.#slots = slots
-    this.#fresh = 0
+    this.#pending = 0
   }
 
-  #emptied(length: number): Uint32Array {
+  #resetWords(length: number): Uint32Array {
     const bytes = length * 4
     const before = this.#words.buffer
     const fits = before.resizable && bytes <= before.maxByteLength
@@ -163,8 +163,8 @@ export class Part {
     return this.#words
   }
 
-  #firstSlot(rest: number): number {
-    return this.#slotsAt + Math.floor((rest / restEnd) * this.#slots) * 2
+  #firstSlot(remainder: number): number {
+    return this.#slotsAt + Math.floor((remainder / remainderEnd) * this.#slots) * 2
   }
 
   #nextSlot(at: number): number {

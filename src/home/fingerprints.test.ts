@@ -1,14 +1,14 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { rounds } from '../../test/support/sample.ts'
-import { fingerprintEnd, fingerprinter, Fingerprints, partCount } from './fingerprints.ts'
+import { repeatCount } from '../../test/support/sample.ts'
+import { fingerprintEnd, createFingerprinter, FingerprintIndex, shardCount } from './fingerprints.ts'
 
-const of = fingerprinter('a home')
+const of = createFingerprinter('a home')
 const wordsOf = (fingerprint: number): [number, number] => [Math.floor(fingerprint / 2 ** 32), fingerprint | 0]
 const sorted = (places: Iterable<number>): number[] => [...places].sort((a, b) => a - b)
 
 test('a fingerprint never changes, since homes have stored it', () => {
-  expect([of(''), of('order.buy/default/1'), fingerprinter('another')('order.buy/default/1')]).toMatchInlineSnapshot(`
+  expect([of(''), of('order.buy/default/1'), createFingerprinter('another')('order.buy/default/1')]).toMatchInlineSnapshot(`
     [
       386765147688,
       465331224767,
@@ -25,7 +25,7 @@ test('finds exactly the places that a fingerprint was added with and that are no
   const added = fc.record({ add: fc.array(fingerprint, { maxLength: 80, size: 'max' }), ahead: fc.nat(3_000), isLoad: fc.boolean() })
   const step = fc.oneof({ weight: 8, arbitrary: added }, fc.record({ forget: fc.nat(1_000) }), fc.constant({ tidy: true }))
   const property = fc.property(fc.constantFrom(0, 2 ** 31 - 100_000), fc.array(step, { maxLength: 50, size: 'max' }), (first, steps) => {
-    const index = new Fingerprints()
+    const index = new FingerprintIndex()
     // Too small for what comes.
     const load = index.load(10, 1)
     const model = new Map<number, number[]>()
@@ -41,53 +41,53 @@ test('finds exactly the places that a fingerprint was added with and that are no
         }
       else if ('forget' in next) {
         floor += next.forget
-        index.forgetBelow(floor)
-      } else while (index.tidy());
+        index.dropBelow(floor)
+      } else while (index.compact());
     }
     while (load.finish());
-    const asked = [...model.keys()].flatMap((each) => [each, (each + 1_024) % fingerprintEnd, (each + 2 ** 32) % fingerprintEnd])
+    const queried = [...model.keys()].flatMap((each) => [each, (each + 1_024) % fingerprintEnd, (each + 2 ** 32) % fingerprintEnd])
     const known = (each: number): number[] => sorted(new Set(model.get(each))).filter((place) => place >= floor)
-    return asked.every((each) => sorted(index.find(each)).join() === known(each).join())
+    return queried.every((each) => sorted(index.find(each)).join() === known(each).join())
   })
-  fc.assert(property, { seed: 32, numRuns: rounds({ some: 20, all: 60 }) })
+  fc.assert(property, { seed: 32, numRuns: repeatCount({ some: 20, all: 60 }) })
 })
 
 test('lists every fingerprint of a place in short steps, those that were added last too', () => {
-  const index = new Fingerprints()
+  const index = new FingerprintIndex()
   const all = [0, fingerprintEnd - 1, ...Array.from({ length: 200_000 }, (_, n) => of(String(n)))]
   for (const [n, fingerprint] of all.entries()) index.add(fingerprint, n < 2 ? 8 : 7 + (n % 3))
   const listed: number[] = []
   let steps = 0
-  for (let part = 0; part < partCount; steps++) part = index.list(8, part, listed)
+  for (let part = 0; part < shardCount; steps++) part = index.list(8, part, listed)
   expect(sorted(listed).join()).toBe(sorted(all.filter((_, n) => n < 2 || n % 3 === 1)).join())
   expect(steps).toBeGreaterThan(3)
 })
 
 test('takes at most 6 bytes an id while ids come and go, and gives the memory back when they have gone', () => {
-  const [kept, perPlace] = [1_000_000, 4_096]
-  const index = new Fingerprints()
+  const [retained, perPlace] = [1_000_000, 4_096]
+  const index = new FingerprintIndex()
   let [most, mistakes] = [0, 0]
-  for (let n = 0; n < kept * 1.6; n++) {
+  for (let n = 0; n < retained * 1.6; n++) {
     const fingerprint = of(String(n))
     mistakes += index.find(fingerprint).length
     index.add(fingerprint, Math.floor(n / perPlace))
-    if (n < kept || n % perPlace !== 0) continue
-    index.forgetBelow(Math.floor((n - kept) / perPlace))
+    if (n < retained || n % perPlace !== 0) continue
+    index.dropBelow(Math.floor((n - retained) / perPlace))
     most = Math.max(most, index.bytes)
   }
-  expect(most / kept).toBeLessThan(6)
+  expect(most / retained).toBeLessThan(6)
   // One is to be expected with 40 bits, and 250 with 32.
   expect(mistakes).toBeLessThan(10)
-  index.forgetBelow(kept)
+  index.dropBelow(retained)
   let calls = 0
-  while (index.tidy()) calls += 1
+  while (index.compact()) calls += 1
   expect(calls).toBeGreaterThan(10)
   expect(index.bytes).toBeLessThan(1_000_000)
 })
 
 test('takes as little after a load', () => {
   const count = 1_000_000
-  const index = new Fingerprints()
+  const index = new FingerprintIndex()
   const load = index.load(count, count / 4_096)
   for (let n = 0; n < count; n++) load.add(...wordsOf(of(String(n))), n >> 12)
   while (load.finish());

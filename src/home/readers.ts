@@ -6,8 +6,8 @@ import { fileOf, isOnServer } from './file-locations.ts'
 import { openFileReader } from './sqlite/reader.ts'
 
 export const openReaders: OpenReaders = async ({ dataDir, databases }) => {
-  const readers = new Map<string, { readonly database: ReadDatabase; doubt?(): unknown; close(): void | Promise<void> }>()
-  let known = 0
+  const readers = new Map<string, { readonly database: ReadDatabase; markConnectionsSuspect?(): unknown; close(): void | Promise<void> }>()
+  let knownTimeoutCount = 0
   const closeAll = async (): Promise<void> => {
     await Promise.all([...readers.values()].map(async (reader) => reader.close()))
   }
@@ -17,7 +17,11 @@ export const openReaders: OpenReaders = async ({ dataDir, databases }) => {
       else {
         // It connects with the first query: a database that is away keeps nobody from reading the others.
         const participant = await handle.connect()
-        readers.set(handle.name, { database: participant.reader, doubt: () => participant.doubt?.(), close: () => participant.close() })
+        readers.set(handle.name, {
+          database: participant.reader,
+          markConnectionsSuspect: () => participant.doubt?.(),
+          close: () => participant.close(),
+        })
       }
     }
   } catch (error) {
@@ -30,9 +34,9 @@ export const openReaders: OpenReaders = async ({ dataDir, databases }) => {
       if (reader === undefined) throw new HeadraceError('internal', `There is no database '${name}' in this app.`)
       return reader.database
     },
-    hear(silences) {
-      if (silences !== known) for (const reader of readers.values()) reader.doubt?.()
-      known = silences
+    observeTimeouts(timeoutCount) {
+      if (timeoutCount !== knownTimeoutCount) for (const reader of readers.values()) reader.markConnectionsSuspect?.()
+      knownTimeoutCount = timeoutCount
     },
     close: closeAll,
   }

@@ -2,142 +2,143 @@
 import type { Socket } from 'node:net'
 import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { Numbered } from '../std/collections/sequence-map.ts'
-import { within } from '../std/async/timeout.ts'
-import { type CheckWatch, checking, type PastMessages } from './validation-tracker.ts'
-import { carriageOf, isOperation, isRequest, type Link, type Settled } from './contract.ts'
-import { broken, type Frame, FrameReader, FrameWriter } from './frames.ts'
-import { type Heard, RemoteCaller, RemoteRequest, type WayBack } from './inbound-calls.ts'
-import { Outlet } from './reply-writer.ts'
-import { operate, request } from './forward.ts'
-import { linkVersion, nobody, signOfLife, statuses, toEdge, toOwner } from './protocol.ts'
+import { SequenceMap } from '../std/collections/sequence-map.ts'
+import { withTimeout } from '../std/async/timeout.ts'
+import { type ValidationTracker, trackValidation, type PreviousOwnerMessages } from './validation-tracker.ts'
+import { routingRules, isOperation, isRequest, type Link, type Settled } from './contract.ts'
+import { protocolError, type Frame, FrameReader, FrameWriter } from './frames.ts'
+import { type InboundCall, RemoteCaller, RemoteRequest, type ReplyChannel } from './inbound-calls.ts'
+import { ReplyWriter } from './reply-writer.ts'
+import { callOperation, callRequest } from './forward.ts'
+import { linkVersion, noCallNumber, pingMethod, statuses, toEdge, toOwner } from './protocol.ts'
 
 /** Longest wait for the newest figures of another edge, in milliseconds. */
-const figuresMsMax = 500
+const metricsWaitMsMax = 500
 /** An edge that sends hears something in return after so long, in milliseconds. */
-const muteMsMax = 400
+const replyGapMsMax = 400
 
-export interface ConnectionParts {
+export interface ConnectionDependencies {
   readonly link: Link
   /** What the app is, as JSON. */
   readonly description: string
-  readonly watch?: CheckWatch
-  readonly past?: PastMessages
+  readonly watch?: ValidationTracker
+  readonly past?: PreviousOwnerMessages
   /** The other ends are nodes, not edges of this one. */
   readonly toNodes?: boolean
 }
 
-export class Connection implements WayBack {
+export class Connection implements ReplyChannel {
   readonly #socket: Socket
-  readonly #outlet: Outlet
-  readonly #parts: ConnectionParts
+  readonly #writer: ReplyWriter
+  readonly #dependencies: ConnectionDependencies
   readonly #reader = new FrameReader()
   readonly #frames = new FrameWriter()
   /** What the owner has and has not answered, for those that may still say something about it. */
-  readonly #open = new Numbered<RemoteCaller | AbortController>()
-  readonly #allFigures: () => Promise<string>
-  readonly #greeted: () => void
+  readonly #openCalls = new SequenceMap<RemoteCaller | AbortController>()
+  readonly #nodeMetrics: () => Promise<string>
+  readonly #onHandshake: () => void
   #client: number | null = null
   #flushing = false
-  #toldAt = performance.now()
+  #lastWriteAt = performance.now()
   /** What this edge told last of what it counts, and what it is asked for. */
-  #figures = '[]'
-  #newFigures: Deferred<string> | null = null
+  #lastMetrics = '[]'
+  #pendingMetrics: Deferred<string> | null = null
   #paused = false
 
-  constructor(socket: Socket, parts: ConnectionParts, allFigures: () => Promise<string>, greeted: () => void) {
+  constructor(socket: Socket, dependencies: ConnectionDependencies, nodeMetrics: () => Promise<string>, onHandshake: () => void) {
     this.#socket = socket
-    this.#outlet = new Outlet(socket)
-    this.#parts = parts
-    this.#allFigures = allFigures
-    this.#greeted = greeted
+    this.#writer = new ReplyWriter(socket)
+    this.#dependencies = dependencies
+    this.#nodeMetrics = nodeMetrics
+    this.#onHandshake = onHandshake
     socket.on('error', () => {})
     socket.on('data', (chunk: Buffer) => {
       try {
-        for (const frame of this.#reader.read(chunk)) this.#hear(frame)
+        for (const frame of this.#reader.read(chunk)) this.#onFrame(frame)
       } catch {
         socket.destroy()
       }
       // Over a slow way, one input may take longer than an edge waits for a sign of life.
-      if (this.#frames.empty && performance.now() - this.#toldAt >= muteMsMax) this.answered(nobody, toEdge.answered, '')
+      if (this.#frames.empty && performance.now() - this.#lastWriteAt >= replyGapMsMax) this.sendReply(noCallNumber, toEdge.result, '')
     })
     socket.on('close', () => {
-      const open = [...this.#open]
-      this.#open.clear()
+      const open = [...this.#openCalls]
+      this.#openCalls.clear()
       for (const each of open) {
         if (each instanceof AbortController) each.abort()
         // Else it counts as a caller for as long as its command waits.
-        else each.taken?.keep()
+        else each.handle?.keep()
       }
     })
   }
 
-  #hear(frame: Frame): void {
-    const heard: Heard[] = []
+  #onFrame(frame: Frame): void {
+    const calls: InboundCall[] = []
     while (!frame.ended) {
       const kind = frame.number()
-      if (this.#client === null) this.#welcome(kind, frame)
-      else if (kind === toOwner.command) heard.push(new RemoteCaller(this, this.#parts.link, frame))
+      if (this.#client === null) this.#handleHello(kind, frame)
+      else if (kind === toOwner.command) calls.push(new RemoteCaller(this, this.#dependencies.link, frame))
       else if (kind === toOwner.request) {
-        const asked = new RemoteRequest(this, frame)
-        if (asked.method === signOfLife) this.answered(asked.number, toEdge.answered, '')
-        else heard.push(asked)
+        const remoteRequest = new RemoteRequest(this, frame)
+        if (remoteRequest.method === pingMethod) this.sendReply(remoteRequest.number, toEdge.result, '')
+        else calls.push(remoteRequest)
       } else {
         // What follows may speak of what came before it.
-        this.#start(heard.splice(0))
-        this.#hearOther(kind, frame)
+        this.#start(calls.splice(0))
+        this.#onControlMessage(kind, frame)
       }
     }
-    this.#start(heard)
+    this.#start(calls)
   }
 
-  #welcome(kind: number, frame: Frame): void {
-    if (kind !== toOwner.hello || frame.number() !== linkVersion) throw broken('a greeting that is missing or from a different version')
+  #handleHello(kind: number, frame: Frame): void {
+    if (kind !== toOwner.hello || frame.number() !== linkVersion)
+      throw protocolError('a greeting that is missing or from a different version')
     this.#client = frame.number()
-    this.#greeted()
+    this.#onHandshake()
     this.#frames.begin(toEdge.welcome)
-    this.#frames.text(this.#parts.description)
-    this.#schedule()
+    this.#frames.text(this.#dependencies.description)
+    this.#scheduleFlush()
   }
 
-  #hearOther(kind: number, frame: Frame): void {
-    if (kind === toOwner.figures) {
-      this.#figures = frame.text()
-      this.#newFigures?.resolve(this.#figures)
-      this.#newFigures = null
+  #onControlMessage(kind: number, frame: Frame): void {
+    if (kind === toOwner.metrics) {
+      this.#lastMetrics = frame.text()
+      this.#pendingMetrics?.resolve(this.#lastMetrics)
+      this.#pendingMetrics = null
       return
     }
-    if (kind !== toOwner.keep && kind !== toOwner.cancel) throw broken(`a message of kind ${kind}`)
-    const open = this.#open.get(frame.number())
+    if (kind !== toOwner.persist && kind !== toOwner.cancel) throw protocolError(`a message of kind ${kind}`)
+    const open = this.#openCalls.get(frame.number())
     if (open instanceof AbortController) open.abort()
-    else open?.taken?.keep()
+    else open?.handle?.keep()
   }
 
-  #start(heard: readonly Heard[]): void {
-    if (heard.length === 0 || this.#paused) return
-    const { watch, past } = this.#parts
+  #start(calls: readonly InboundCall[]): void {
+    if (calls.length === 0 || this.#paused) return
+    const { watch, past } = this.#dependencies
     const client = this.#client as number
-    const together: Heard[] = []
-    for (const each of heard) {
-      const verdict = past?.verdict(client, each.number) ?? (watch?.follows === true && each.mayBeOld ? 'doubted' : null)
-      if (verdict === null && each.isOfCaller) together.push(each)
+    const together: InboundCall[] = []
+    for (const each of calls) {
+      const verdict = past?.verdict(client, each.number) ?? (watch?.tracksAsync === true && each.mayBeResent ? 'doubted' : null)
+      if (verdict === null && each.isFromCaller) together.push(each)
       else if (verdict === 'guilty')
         each.refused(new HeadraceError('handler-failed', "The app's process died while it validated this input."))
       else {
         // Alone, so that it is known by its name if it ends this process, too; and after those before it.
         this.#startAll(together.splice(0), watch, false)
-        this.#startAll([each], each.isOfCaller ? watch : undefined, verdict === 'suspect')
+        this.#startAll([each], each.isFromCaller ? watch : undefined, verdict === 'suspect')
       }
     }
     this.#startAll(together, watch, false)
   }
 
-  #startAll(heard: readonly Heard[], watch: CheckWatch | undefined, suspect: boolean): void {
-    if (heard.length === 0) return
-    const numbers = heard.map(({ number }) => number)
-    checking(watch, this.#client as number, numbers, () => {
-      for (const each of heard) {
-        watch?.next?.(each.command)
+  #startAll(calls: readonly InboundCall[], watch: ValidationTracker | undefined, suspect: boolean): void {
+    if (calls.length === 0) return
+    const numbers = calls.map(({ number }) => number)
+    trackValidation(watch, this.#client as number, numbers, () => {
+      for (const each of calls) {
+        watch?.nextInput?.(each.command)
         each.start(suspect)
       }
     })
@@ -148,56 +149,56 @@ export class Connection implements WayBack {
   }
 
   get isToNode(): boolean {
-    return this.#parts.toNodes === true
+    return this.#dependencies.toNodes === true
   }
 
-  opened(number: number, open: RemoteCaller | AbortController): void {
-    this.#open.add(number, open)
+  trackCall(number: number, open: RemoteCaller | AbortController): void {
+    this.#openCalls.set(number, open)
   }
 
-  settled(number: number, { status, body }: Settled): void {
-    this.#open.take(number)
+  sendOutcome(number: number, { status, body }: Settled): void {
+    this.#openCalls.remove(number)
     this.#frames.begin(toEdge.settled)
     this.#frames.number(number)
     this.#frames.number(statuses.indexOf(status))
     this.#frames.text(body)
-    this.#schedule()
+    this.#scheduleFlush()
   }
 
-  kept(number: number): void {
-    this.#open.take(number)
-    this.#frames.begin(toEdge.kept)
+  sendPersisted(number: number): void {
+    this.#openCalls.remove(number)
+    this.#frames.begin(toEdge.persisted)
     this.#frames.number(number)
-    this.#schedule()
+    this.#scheduleFlush()
   }
 
-  answered(number: number, kind: typeof toEdge.answered | typeof toEdge.refused, text: string): void {
-    this.#open.take(number)
+  sendReply(number: number, kind: typeof toEdge.result | typeof toEdge.refused, text: string): void {
+    this.#openCalls.remove(number)
     if (this.#paused && kind === toEdge.refused) return
     this.#frames.begin(kind)
     this.#frames.number(number)
     this.#frames.text(text)
-    this.#schedule()
+    this.#scheduleFlush()
   }
 
-  async call(method: string, given: readonly unknown[], signal: AbortSignal): Promise<unknown> {
-    const { link } = this.#parts
-    if (isRequest(method)) return request(link, method, given[0], carriageOf[method].abortable ? signal : undefined)
-    if (!isOperation(method)) throw broken(`a request for ${JSON.stringify(method.slice(0, 64))}`)
-    return method === 'metrics' ? this.#allFigures() : operate(link, method, given)
+  async call(method: string, args: readonly unknown[], signal: AbortSignal): Promise<unknown> {
+    const { link } = this.#dependencies
+    if (isRequest(method)) return callRequest(link, method, args[0], routingRules[method].abortable ? signal : undefined)
+    if (!isOperation(method)) throw protocolError(`a request for ${JSON.stringify(method.slice(0, 64))}`)
+    return method === 'metrics' ? this.#nodeMetrics() : callOperation(link, method, args)
   }
 
   /** What this edge counts, as a JSON list: as it told last when it is busy, since counters that go back look like a new start. */
-  figures(): Promise<string> {
-    if (this.#newFigures === null) {
-      this.#newFigures = deferred()
-      this.#frames.begin(toEdge.tellFigures)
-      this.#schedule()
+  requestMetrics(): Promise<string> {
+    if (this.#pendingMetrics === null) {
+      this.#pendingMetrics = deferred()
+      this.#frames.begin(toEdge.requestMetrics)
+      this.#scheduleFlush()
     }
-    return within(this.#newFigures.promise, figuresMsMax, () => this.#figures)
+    return withTimeout(this.#pendingMetrics.promise, metricsWaitMsMax, () => this.#lastMetrics)
   }
 
-  #schedule(): void {
+  #scheduleFlush(): void {
     if (this.#flushing) return
     this.#flushing = true
     setImmediate(() => this.flush())
@@ -206,8 +207,8 @@ export class Connection implements WayBack {
   flush(): void {
     this.#flushing = false
     if (this.#frames.empty) return
-    this.#toldAt = performance.now()
-    this.#outlet.write(this.#frames.take())
+    this.#lastWriteAt = performance.now()
+    this.#writer.write(this.#frames.take())
   }
 
   /** Takes nothing more, and refuses nothing: what has no answer is left to the next owner. */
@@ -217,7 +218,7 @@ export class Connection implements WayBack {
 
   end(): void {
     this.flush()
-    this.#outlet.end()
+    this.#writer.end()
   }
 
   /** Tells nothing more: the next owner is asked again. */

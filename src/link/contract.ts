@@ -15,13 +15,13 @@
  */
 import type { Limits } from '../app/options.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
-import type { BlockedKey, DeadLetter, HomeCounts, KnownId, LetterPage, OutcomeStatus } from '../home/contract.ts'
+import type { BlockedKey, DeadLetter, HomeCounts, KnownId, DeadLetterPage, OutcomeStatus } from '../home/contract.ts'
 import type { DeadItem } from '../queue/outbox/feed-contract.ts'
 import type { Finding } from './finding-contract.ts'
-import type { Vitals } from './health-contract.ts'
+import type { HealthMetrics } from './health-contract.ts'
 
 /** Longest time without an owner for which edges and nodes keep what they sent to the last one, in milliseconds. */
-export const awayMsMax = 30_000
+export const unavailableMsMax = 30_000
 
 /** Who sends a command or asks a query, as `identify` of the app told. No client can set it. */
 export interface Sender {
@@ -46,7 +46,7 @@ export interface CommandMessage extends Sender {
   readonly id: string
   /** The input as JSON text, as `jsonText` writes it. Form, depth and forbidden keys are checked; the schema is not. */
   readonly input: string
-  /** The trace that it belongs to, if any (`traceparentIn`). */
+  /** The trace that it belongs to, if any (`parseTraceparent`). */
   readonly traceparent?: string | undefined
   /** Waits for room instead of being refused while the node is full: a line of a bulk request. */
   readonly patient: boolean
@@ -160,12 +160,12 @@ export interface NodeStatus {
 }
 
 /** A dead letter as it was listed. One that is redriven and fails again keeps its position, and has another `diedAt`. */
-export type ListedLetter = Pick<DeadLetter, 'position' | 'diedAt'> & {
+export type ListedDeadLetter = Pick<DeadLetter, 'position' | 'diedAt'> & {
   /** The letter that blocks its key will be redriven too: this one is taken whatever the limits say. */
   readonly frees?: boolean
 }
 
-export interface RedriveStep {
+export interface RedrivePage {
   /**
    * What became of the first letters; the rest did not fit into this step. 'dropped': its id was used again since.
    * 'gone': it was redriven or dropped before. 'later': it has no room now, and no later letter of its key may pass it.
@@ -186,10 +186,10 @@ export interface Operations {
   readiness?(): Promise<Readiness>
   /** What the other processes of the node count: a JSON list of metrics, as `registry.getMetricsAsJSON()` of prom-client gives them. */
   metrics(): Promise<string>
-  vitals?(): Promise<Vitals>
+  vitals?(): Promise<HealthMetrics>
   /** The OpenAPI document of the app for routes under this prefix, as JSON text. */
   openapi(prefix: string): Promise<string>
-  deadLetters(page: LetterPage): Promise<DeadLetter[]>
+  deadLetters(page: DeadLetterPage): Promise<DeadLetter[]>
   /** Throws 'dead-letter-unknown'. */
   deadLetter(position: number): Promise<DeadLetter>
   /**
@@ -198,7 +198,7 @@ export interface Operations {
    */
   redrive(position: number): Promise<KnownId['known'] | undefined>
   /** Redrives as many of these as there is room for, in one commit. They are given in order of position. To ask again redrives none twice. */
-  redriveMany?(letters: readonly ListedLetter[]): Promise<RedriveStep>
+  redriveMany?(deadLetters: readonly ListedDeadLetter[]): Promise<RedrivePage>
   /** Gives a dead letter up and lets its key go on. Throws 'dead-letter-unknown'. */
   drop(position: number): Promise<void>
   blockedKeys(): Promise<BlockedKey[]>
@@ -243,7 +243,7 @@ export interface Link {
 }
 
 /** How an operation or a request is carried. Its name goes over the wire, also to nodes of other versions. */
-interface Carriage {
+interface RoutingRule {
   /** Who answers an operation: the node that is asked, or the owner of home, which may be another node. */
   readonly by?: 'node' | 'owner'
   /** The answer is a text, and is sent as it is instead of as JSON. */
@@ -276,7 +276,7 @@ const operationTable = {
   nodes: { by: 'node' },
   drain: { by: 'node' },
   reached: { by: 'node' },
-} as const satisfies Record<OperationName, Pick<Carriage, 'text' | 'once'> & Required<Pick<Carriage, 'by'>>>
+} as const satisfies Record<OperationName, Pick<RoutingRule, 'text' | 'once'> & Required<Pick<RoutingRule, 'by'>>>
 
 export type OwnerOperationName = {
   [Name in OperationName]: (typeof operationTable)[Name]['by'] extends 'owner' ? Name : never
@@ -285,7 +285,7 @@ export type OwnerOperationName = {
 /** What callers ask between their commands, each with one argument that is plain data. */
 export type RequestName = Exclude<keyof Link, 'describe' | 'identity' | 'take' | 'operations'>
 
-const requestTable: Record<RequestName, Carriage> = {
+const requestTable: Record<RequestName, RoutingRule> = {
   identify: {},
   outcome: {},
   awaitOutcome: { abortable: true },
@@ -295,7 +295,7 @@ const requestTable: Record<RequestName, Carriage> = {
 export const operationNames = Object.keys(operationTable) as readonly OperationName[]
 export const ownerOperationNames = operationNames.filter((name): name is OwnerOperationName => operationTable[name].by === 'owner')
 export const requestNames = Object.keys(requestTable) as readonly RequestName[]
-export const carriageOf: Readonly<Record<OperationName | RequestName, Carriage>> = { ...operationTable, ...requestTable }
+export const routingRules: Readonly<Record<OperationName | RequestName, RoutingRule>> = { ...operationTable, ...requestTable }
 
 export const isOperation = (name: string): name is OperationName => Object.hasOwn(operationTable, name)
 export const isRequest = (name: string): name is RequestName => Object.hasOwn(requestTable, name)
@@ -307,7 +307,7 @@ export interface QueryLoader {
 }
 
 /** How the last owner of this node ended, for the next one. */
-export interface PastOwner {
+export interface PreviousOwner {
   /** Positions in home of the commands that were in its batch and had no caller; null when nobody knows, since the whole node had died. */
   readonly suspects: readonly number[] | null
   /** Whether its process was killed from outside, or ended in the check of an input. Else its batch may be the cause: it exited, aborted, hung, or ran out of memory. */
@@ -320,15 +320,15 @@ export interface PastOwner {
  * call must have left the process when it returns: the next thing may be a
  * handler that never gives the thread back.
  */
-export interface BatchWatch {
+export interface BatchObserver {
   /** A batch is applied now. Its commands are those of `callers`, and those at `positions` in home that no caller waits for. The next sign is due within `ms`. */
-  begins(callers: readonly Caller[], positions: readonly number[], ms: number): void
+  batchStarted(callers: readonly Caller[], positions: readonly number[], ms: number): void
   /** A long batch is alive; the next sign is due within `ms`. */
-  alive(ms: number): void
+  heartbeat(ms: number): void
   /** The commit is under way, or the begin on files: that takes as long as the disk needs. */
-  commits(): void
-  /** Between batches, commands are put into a home in files, until `ended`. */
-  keeps?(): void
+  commitStarted(): void
+  /** Between batches, commands are put into a home in files, until `batchEnded`. */
+  persistStarted?(): void
   /** The batch has ended, well or not. */
-  ended(): void
+  batchEnded(): void
 }

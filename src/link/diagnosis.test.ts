@@ -2,27 +2,28 @@ import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { expect, test } from 'vitest'
 import { z } from 'zod'
-import { afterTest, notes, started, take, temporaryFolder } from '../../test/support/apps.ts'
-import { Remote } from '../../test/support/server-homes.ts'
+import { afterTest, createNotesApp, startForTest, sendCommand, temporaryFolder } from '../../test/support/apps.ts'
+import { RemoteDatabase } from '../../test/support/server-homes.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { type App, accept, command, defineApp } from '../index.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { NodeStatus } from './contract.ts'
-import { diagnose, type Examined } from './diagnosis.ts'
+import { diagnose, type DiagnosedNode } from './diagnosis.ts'
 import type { Finding } from './finding-contract.ts'
 import { nodeFindings } from './node-findings.ts'
-import { passOn } from './forward.ts'
+import { forward } from './forward.ts'
 
-const examined = (app: App): Examined => passOn(() => app.link).operations
-const troubles = async (node: Examined): Promise<Finding[]> => (await diagnose(node)).findings.filter(({ remedy }) => remedy !== undefined)
+const examined = (app: App): DiagnosedNode => forward(() => app.link).operations
+const problems = async (node: DiagnosedNode): Promise<Finding[]> =>
+  (await diagnose(node)).findings.filter(({ remedy }) => remedy !== undefined)
 const poisoned = { does: ({ value }: { value: number }) => (value === 13 ? 'throw' : 'accept'), onDeadLetter: 'block' } as const
 const patiently = { timeout: 20_000 }
 
-async function blockedByLetter(dataDir = temporaryFolder()): Promise<App> {
-  const { app } = notes({ ...poisoned, retries: 0, dataDir })
-  await started(app)
-  await take(app, 'note.run', { key: 'a', value: 13 }).outcome
-  await take(app, 'note.run', { key: 'a', value: 1 }).kept()
+async function blockedByDeadLetter(dataDir = temporaryFolder()): Promise<App> {
+  const { app } = createNotesApp({ ...poisoned, retries: 0, dataDir })
+  await startForTest(app)
+  await sendCommand(app, 'note.run', { key: 'a', value: 13 }).outcome
+  await sendCommand(app, 'note.run', { key: 'a', value: 1 }).persisted()
   await expect.poll(() => app.deadLetters.blockedKeys(), patiently).toMatchObject([{ parked: 1 }])
   return app
 }
@@ -38,30 +39,32 @@ test('names the dead letter that blocks a key with its error, also after a resta
     },
     { check: 'dead-letters', level: 'error', found: expect.stringMatching(/^1 dead letter\..*note 13 is poisoned/) },
   ]
-  const first = await blockedByLetter(dataDir)
-  expect(await troubles(examined(first))).toMatchObject(expected)
+  const first = await blockedByDeadLetter(dataDir)
+  expect(await problems(examined(first))).toMatchObject(expected)
   await first.stop()
-  const app = await started(notes({ ...poisoned, dataDir }).app)
-  expect(await troubles(examined(app))).toMatchObject(expected)
+  const app = await startForTest(createNotesApp({ ...poisoned, dataDir }).app)
+  expect(await problems(examined(app))).toMatchObject(expected)
   await app.deadLetters.drop(1)
   await expect.poll(() => diagnose(examined(app)), patiently).toMatchObject({ ok: true, errors: 0, warnings: 0, unknown: 0 })
 })
 
 test('names the error of a command that is tried again, once for all keys that have it', async () => {
-  const app = await started(notes({ ...poisoned, retries: 1_000, retryBaseMs: 5_000 }).app)
-  for (const key of ['a', 'b', 'c', 'd']) take(app, 'note.run', { key, value: 13 })
+  const app = await startForTest(createNotesApp({ ...poisoned, retries: 1_000, retryBaseMs: 5_000 }).app)
+  for (const key of ['a', 'b', 'c', 'd']) sendCommand(app, 'note.run', { key, value: 13 })
   await expect
-    .poll(() => troubles(examined(app)), patiently)
+    .poll(() => problems(examined(app)), patiently)
     .toMatchObject([
       { check: 'blocked-keys', found: expect.stringMatching(/"a", "b", "c" and 1 more.*being retried.*note 13 is poisoned/) },
     ])
 })
 
 test('counts errors that differ only in their ids as one, and offers to redrive no others', async () => {
-  const app = await started(notes({ does: ({ value }) => (value % 1 === 0 ? 'throw' : 'accept'), onDeadLetter: 'block', retries: 0 }).app)
-  for (const key of ['x', 'y']) await take(app, 'note.batch', { key, value: 0.5 }).outcome
-  for (const value of [1, 2, 3]) await take(app, 'note.run', { key: `k${value}`, value }).outcome
-  expect(await troubles(examined(app))).toMatchObject([
+  const app = await startForTest(
+    createNotesApp({ does: ({ value }) => (value % 1 === 0 ? 'throw' : 'accept'), onDeadLetter: 'block', retries: 0 }).app,
+  )
+  for (const key of ['x', 'y']) await sendCommand(app, 'note.batch', { key, value: 0.5 }).outcome
+  for (const value of [1, 2, 3]) await sendCommand(app, 'note.run', { key: `k${value}`, value }).outcome
+  expect(await problems(examined(app))).toMatchObject([
     { details: { count: 3 }, remedy: expect.stringMatching(/redrive --all --command note\.run --error 'note # is poisoned'$/) },
     { details: { count: 2 } },
     { found: '5 dead letters. 3 with handler-failed: note # is poisoned.' },
@@ -69,9 +72,9 @@ test('counts errors that differ only in their ids as one, and offers to redrive 
 })
 
 test('says that events wait for a queue that is away, until it is back', async () => {
-  let isAway = true
+  let isUnavailable = true
   const append = async (messages: readonly unknown[]) => {
-    if (isAway) throw new HeadraceError('engine-unavailable', 'The broker is away.')
+    if (isUnavailable) throw new HeadraceError('engine-unavailable', 'The broker is away.')
     return messages.map(() => 'kept')
   }
   const queue = { engine: 'memory', declare: async () => ({ partitions: 1, append }), close: async () => {} } as never
@@ -81,35 +84,35 @@ test('says that events wait for a queue that is away, until it is back', async (
     databases: { shop: sqlite('shop', { schema: 'create table if not exists t (v integer)' }) },
     run: async () => accept({}, { emit: [{ topic: 'placed', message: 1 }] }),
   })
-  const app = await started(
+  const app = await startForTest(
     defineApp({ name: 'shop', commands: [place], dataDir: temporaryFolder(), events: { topics: { placed: {} }, queue } }),
   )
   await app.submit(place, 1)
   await expect
-    .poll(() => troubles(examined(app)), patiently)
+    .poll(() => problems(examined(app)), patiently)
     .toMatchObject([{ check: 'events', level: 'error', found: expect.stringMatching(/'placed'.*The broker is away.*1 event/) }])
-  isAway = false
-  await expect.poll(() => troubles(examined(app)), patiently).toEqual([])
+  isUnavailable = false
+  await expect.poll(() => problems(examined(app)), patiently).toEqual([])
 })
 
 test('names the tenant that sends most when commands are refused', async () => {
-  const app = await started(notes({ rates: { tenant: { commands: 2, seconds: 3_600 } } }).app)
-  const send = (tenant: string) => take(app, 'note.run', { key: 'a', value: 1 }, { tenant }).outcome
+  const app = await startForTest(createNotesApp({ rates: { tenant: { commands: 2, seconds: 3_600 } } }).app)
+  const send = (tenant: string) => sendCommand(app, 'note.run', { key: 'a', value: 1 }, { tenant }).outcome
   await Promise.allSettled([send('modest'), ...Array.from({ length: 30 }, () => send('greedy'))])
-  expect(await troubles(examined(app))).toContainEqual(
+  expect(await problems(examined(app))).toContainEqual(
     expect.objectContaining({ check: 'tenants', level: 'error', found: expect.stringContaining('"greedy" 30 (28 refused), "modest" 1') }),
   )
 })
 
 test('says that another process holds a file, and which transaction a database has not confirmed', async () => {
   const dataDir = temporaryFolder()
-  const held = await started(notes({ dataDir }).app)
+  const held = await startForTest(createNotesApp({ dataDir }).app)
   const other = new DatabaseSync(join(dataDir, 'book.sqlite'))
   afterTest(() => other.close())
   other.exec('pragma busy_timeout = 10000; begin immediate')
-  const { outcome } = take(held, 'note.run', { key: 'a', value: 1 })
+  const { outcome } = sendCommand(held, 'note.run', { key: 'a', value: 1 })
 
-  const remote = new Remote('wallet')
+  const remote = new RemoteDatabase('wallet')
   const file = sqlite('file', { schema: 'create table if not exists item (id text primary key not null)' })
   const put = command('item.put', {
     input: z.object({}),
@@ -120,11 +123,11 @@ test('says that another process holds a file, and which transaction a database h
       return accept()
     },
   })
-  const doubting = await started(defineApp({ name: 'doubting', commands: [put], dataDir: temporaryFolder() }))
+  const doubting = await startForTest(defineApp({ name: 'doubting', commands: [put], dataDir: temporaryFolder() }))
   remote.fault = (call) => (call === 'commitPrepared' ? 'lost-before' : null)
-  const confirmed = take(doubting, 'item.put', {}).outcome
+  const confirmed = sendCommand(doubting, 'item.put', {}).outcome
 
-  const first = async (app: App): Promise<string> => (await troubles(examined(app))).map(({ check, found }) => `${check} ${found}`)[0] ?? ''
+  const first = async (app: App): Promise<string> => (await problems(examined(app))).map(({ check, found }) => `${check} ${found}`)[0] ?? ''
   await expect.poll(() => first(held), patiently).toMatch(/^home Another process has locked one of the app's SQLite files/)
   await expect.poll(() => first(doubting), patiently).toMatch(/^in-doubt 1 transaction .*'wallet'/)
   other.exec('rollback')
@@ -134,9 +137,9 @@ test('says that another process holds a file, and which transaction a database h
 })
 
 test('does not call an owner of an earlier release well, and tells what that one can', async () => {
-  const app = await blockedByLetter()
+  const app = await blockedByDeadLetter()
   const older = { ...examined(app), troubles: () => Promise.reject(new HeadraceError('link-broken')) }
-  expect(await troubles(older)).toMatchObject([
+  expect(await problems(older)).toMatchObject([
     { check: 'blocked-keys', found: expect.stringContaining('note 13 is poisoned') },
     { check: 'dead-letters' },
     { check: 'troubles', level: 'unknown' },
@@ -146,7 +149,7 @@ test('does not call an owner of an earlier release well, and tells what that one
 })
 
 test('says why an app does not run', async () => {
-  expect(await diagnose(examined(notes().app))).toMatchObject({
+  expect(await diagnose(examined(createNotesApp().app))).toMatchObject({
     ok: false,
     findings: [{ check: 'process', level: 'error', found: expect.stringContaining('start') }, { level: 'unknown' }],
   })
@@ -156,8 +159,8 @@ test('tells a home without an owner, a node that is gone, and one that drains', 
   const node = (name: string, state: NodeStatus['state'], owner = false): NodeStatus => {
     return { name, state, owner, url: null, epoch: null, lag: 0, version: '1', silentMs: 7_000 }
   }
-  const told = (...nodes: NodeStatus[]): string[] => nodeFindings(nodes).map(({ check, level }) => `${check} ${level}`)
-  expect(told(node('a', 'ready', true), node('b', 'ready'))).toEqual(['owner ok', 'nodes ok'])
-  expect(told(node('a', 'gone', true), node('b', 'ready'))).toEqual(['owner error', 'nodes error'])
-  expect(told(node('a', 'draining'))).toEqual(['owner error', 'draining warn', 'nodes ok'])
+  const findingsOf = (...nodes: NodeStatus[]): string[] => nodeFindings(nodes).map(({ check, level }) => `${check} ${level}`)
+  expect(findingsOf(node('a', 'ready', true), node('b', 'ready'))).toEqual(['owner ok', 'nodes ok'])
+  expect(findingsOf(node('a', 'gone', true), node('b', 'ready'))).toEqual(['owner error', 'nodes error'])
+  expect(findingsOf(node('a', 'draining'))).toEqual(['owner error', 'draining warn', 'nodes ok'])
 })

@@ -8,64 +8,77 @@
 import type { DeadLetter } from '../home/contract.ts'
 import { pluralize } from '../std/text/format.ts'
 import { fieldOf } from '../std/errors/thrown.ts'
-import { late } from '../std/async/timeout.ts'
+import { timedOut } from '../std/async/timeout.ts'
 import type { NodeStatus, Operations, OwnerStatus } from './contract.ts'
-import { type Asked, asked, type Finding, finding, type Level, quotedMax, type Report, reportOf, sentence } from './finding-contract.ts'
+import {
+  type ProbeResult,
+  runProbe,
+  type Finding,
+  finding,
+  type Level,
+  quotedCharactersMax,
+  type Report,
+  reportOf,
+  asSentence,
+} from './finding-contract.ts'
 import { nodeFindings } from './node-findings.ts'
 
 /** Longest wait for the answers, in milliseconds. The owner and the looks at databases give up earlier, and say why. */
-const answerMsMax = 4_000
+const responseMsMax = 4_000
 /** Dead letters that are read from an owner of an earlier release. */
-const olderLettersMax = 100
+const legacyDeadLettersMax = 100
 
-export type Examined = Pick<Required<Operations>, 'status' | 'nodes' | 'databases' | 'troubles' | 'blockedKeys' | 'deadLetters'>
+export type DiagnosedNode = Pick<Required<Operations>, 'status' | 'nodes' | 'databases' | 'troubles' | 'blockedKeys' | 'deadLetters'>
 
 /** A check that stands earlier may be the cause of those behind it. */
-const causes = [
+const checkOrder = [
   ...['process', 'database', 'owner', 'disk', 'held-row', 'home', 'in-doubt', 'nodes', 'events', 'blocked-keys', 'dead-letters'],
   ...['dead-events', 'commands', 'slow-command', 'tenants', 'draining', 'troubles', 'ready'],
 ]
 const urgency: Readonly<Record<Level, number>> = { error: 0, warn: 1, unknown: 2, info: 3, ok: 3 }
 
-export async function diagnose(node: Examined): Promise<Report> {
-  const ask = <T>(question: () => Promise<T>): Promise<Asked<T>> => asked(question, answerMsMax)
-  const [status, nodes, databases, troubles] = await Promise.all([
-    ask(() => node.status()),
-    ask(() => node.nodes()),
-    ask(() => node.databases()),
-    ask(() => node.troubles().catch((error: unknown) => (isUnknownCall(error) ? ofOlderOwner(node) : Promise.reject(error)))),
+export async function diagnose(node: DiagnosedNode): Promise<Report> {
+  const probe = <T>(request: () => Promise<T>): Promise<ProbeResult<T>> => runProbe(request, responseMsMax)
+  const [status, nodes, databases, problems] = await Promise.all([
+    probe(() => node.status()),
+    probe(() => node.nodes()),
+    probe(() => node.databases()),
+    probe(() => node.troubles().catch((error: unknown) => (isUnknownCall(error) ? legacyOwnerFindings(node) : Promise.reject(error)))),
   ])
   // A process that runs tells the list of nodes from its memory.
-  if (!('answer' in status || 'answer' in nodes || 'answer' in troubles)) return reportOf(withoutProcess(nodes))
-  const reached = 'answer' in databases ? databases.answer : isUnknownCall(databases.error) ? [] : [unknownDatabases(databases.why)]
+  if (!('answer' in status || 'answer' in nodes || 'answer' in problems)) return reportOf(noProcessFindings(nodes))
+  const databaseFindings =
+    'answer' in databases ? databases.answer : isUnknownCall(databases.error) ? [] : [databasesUnknownFinding(databases.reason)]
   // A look of now says more of a database than what the owner remembers.
-  const isNew = ({ check }: Finding): boolean => check !== 'database' || reached.every(({ level }) => level !== 'error')
+  const isNew = ({ check }: Finding): boolean => check !== 'database' || databaseFindings.every(({ level }) => level !== 'error')
   const findings = [
-    ...reached,
-    ...ofNodes(nodes, reached),
-    ...('answer' in troubles ? troubles.answer.filter(isNew) : [unknownTroubles(troubles.why)]),
-    readiness(status, nodes),
+    ...databaseFindings,
+    ...nodeListFindings(nodes, databaseFindings),
+    ...('answer' in problems ? problems.answer.filter(isNew) : [problemsUnknownFinding(problems.reason)]),
+    readinessFinding(status, nodes),
   ]
-  const place = ({ check }: Finding): number => (causes.includes(check) ? causes.indexOf(check) : causes.indexOf('troubles'))
-  return reportOf(findings.sort((a, b) => urgency[a.level] - urgency[b.level] || place(a) - place(b)))
+  const rank = ({ check }: Finding): number => (checkOrder.includes(check) ? checkOrder.indexOf(check) : checkOrder.indexOf('troubles'))
+  return reportOf(findings.sort((a, b) => urgency[a.level] - urgency[b.level] || rank(a) - rank(b)))
 }
 
 /** How a link, and a server, of an earlier release refuse what they do not have. */
 const isUnknownCall = (error: unknown): boolean => ['link-broken', 'route-unknown'].includes(fieldOf(error, 'code') as string)
 
-async function ofOlderOwner(node: Examined): Promise<Finding[]> {
-  const [keys, letters] = await Promise.all([node.blockedKeys(), node.deadLetters({ after: 0, limit: olderLettersMax })])
+async function legacyOwnerFindings(node: DiagnosedNode): Promise<Finding[]> {
+  const [keys, deadLetters] = await Promise.all([node.blockedKeys(), node.deadLetters({ after: 0, limit: legacyDeadLettersMax })])
   const blocked = keys.filter(({ retryAt }) => retryAt === null)
-  const error = ({ code, message }: DeadLetter): string => `${code}: ${sentence(message.slice(0, quotedMax))}`
-  const blocking = letters.find(({ blocks }) => blocks)
+  const error = ({ code, message }: DeadLetter): string => `${code}: ${asSentence(message.slice(0, quotedCharactersMax))}`
+  const blocking = deadLetters.find(({ blocks }) => blocks)
   const example = blocking === undefined ? '' : ` ${JSON.stringify(blocking.key)} is blocked by ${error(blocking)}`
-  const dead = `${letters.length === olderLettersMax ? 'At least ' : ''}${pluralize(letters.length, 'dead letter')}.`
+  const dead = `${deadLetters.length === legacyDeadLettersMax ? 'At least ' : ''}${pluralize(deadLetters.length, 'dead letter')}.`
   const remedy = 'List the dead letters: headrace dlq ls. Remove the cause, then redrive or drop them.'
   return [
     ...(blocked.length === 0
       ? []
       : [finding('blocked-keys', 'error', `Dead letters block ${pluralize(blocked.length, 'key')}.${example}`, remedy)]),
-    ...(letters[0] === undefined ? [] : [finding('dead-letters', 'error', `${dead} The oldest failed with ${error(letters[0])}`, remedy)]),
+    ...(deadLetters[0] === undefined
+      ? []
+      : [finding('dead-letters', 'error', `${dead} The oldest failed with ${error(deadLetters[0])}`, remedy)]),
     finding(
       'troubles',
       'unknown',
@@ -75,16 +88,16 @@ async function ofOlderOwner(node: Examined): Promise<Finding[]> {
   ]
 }
 
-function withoutProcess({ why, error }: { readonly why: string; readonly error: unknown }): Finding[] {
+function noProcessFindings({ reason, error }: { readonly reason: string; readonly error: unknown }): Finding[] {
   return [
-    error === late
+    error === timedOut
       ? finding(
           'process',
           'error',
-          `The app's process does not respond. Either a handler is blocking its thread, the disk under a SQLite file hangs, the process is suspended, or it is restarting and waiting for a database. ${why}`,
+          `The app's process does not respond. Either a handler is blocking its thread, the disk under a SQLite file hangs, the process is suspended, or it is restarting and waiting for a database. ${reason}`,
           "Read this node's log. A process that hangs in a handler is killed and restarted. If the log shows nothing, check the disk and the machine.",
         )
-      : finding('process', 'error', `The app is not running. ${why}`, "Read this node's log for the reason."),
+      : finding('process', 'error', `The app is not running. ${reason}`, "Read this node's log for the reason."),
     finding(
       'troubles',
       'unknown',
@@ -94,10 +107,10 @@ function withoutProcess({ why, error }: { readonly why: string; readonly error: 
   ]
 }
 
-const unknownDatabases = (why: string): Finding =>
+const databasesUnknownFinding = (why: string): Finding =>
   finding('database', 'unknown', `The databases were not checked. ${why}`, 'Run the check again.')
 
-const unknownTroubles = (why: string): Finding =>
+const problemsUnknownFinding = (why: string): Finding =>
   finding(
     'troubles',
     'unknown',
@@ -105,9 +118,9 @@ const unknownTroubles = (why: string): Finding =>
     'Run the check against the node that owns home, or read its log. To find that node: headrace nodes',
   )
 
-function ofNodes(nodes: Asked<readonly NodeStatus[]>, databases: readonly Finding[]): Finding[] {
+function nodeListFindings(nodes: ProbeResult<readonly NodeStatus[]>, databases: readonly Finding[]): Finding[] {
   if (!('answer' in nodes))
-    return [finding('nodes', 'unknown', `The list of nodes is not available. ${nodes.why}`, 'Run the check against another node.')]
+    return [finding('nodes', 'unknown', `The list of nodes is not available. ${nodes.reason}`, 'Run the check against another node.')]
   const isShared = nodes.answer.length > 1
   if (isShared && databases.some(({ level }) => level === 'error'))
     return [
@@ -121,12 +134,14 @@ function ofNodes(nodes: Asked<readonly NodeStatus[]>, databases: readonly Findin
   return nodeFindings(nodes.answer)
 }
 
-function readiness(status: Asked<OwnerStatus>, nodes: Asked<readonly NodeStatus[]>): Finding {
+function readinessFinding(status: ProbeResult<OwnerStatus>, nodes: ProbeResult<readonly NodeStatus[]>): Finding {
   const remedy = 'Fix the cause. Until then, balancers that check /readyz send no requests to this node.'
-  if (!('answer' in status)) return finding('ready', 'error', `This node is not ready: it does not report its state. ${status.why}`, remedy)
+  if (!('answer' in status))
+    return finding('ready', 'error', `This node is not ready: it does not report its state. ${status.reason}`, remedy)
   const { state, reason } = status.answer
   if (state === 'ready' && reason === null) return finding('ready', 'ok', 'This node accepts commands.')
-  const drains = 'answer' in nodes && nodes.answer.some((node) => node.state === 'draining' && reason?.includes(`'${node.name}' drains`))
+  const isDraining =
+    'answer' in nodes && nodes.answer.some((node) => node.state === 'draining' && reason?.includes(`'${node.name}' drains`))
   const found = `This node is not ready. ${reason ?? `The app is ${state}.`}`
-  return drains ? finding('ready', 'info', found) : finding('ready', 'error', found, remedy)
+  return isDraining ? finding('ready', 'info', found) : finding('ready', 'error', found, remedy)
 }

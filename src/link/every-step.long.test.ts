@@ -2,7 +2,7 @@
 import { connect } from 'node:net'
 import { expect, onTestFinished, test } from 'vitest'
 import { sampled } from '../../test/support/sample.ts'
-import { atEveryStep, type Scene, type Strike } from '../../test/support/every-step.ts'
+import { injectAtEveryStep, type Scenario, type Fault } from '../../test/support/every-step.ts'
 import { LinkClient } from './client.ts'
 import type { CommandMessage, Link, Settled } from './contract.ts'
 import { LinkServer } from './server.ts'
@@ -11,7 +11,7 @@ const sender = { tenant: 't', caller: '' }
 const flags = { patient: false, prompt: false, again: false, suspect: false }
 
 /** `isFirst`: the call is the one that waits for the connection. */
-async function sceneOf(isFirst: boolean): Promise<Scene> {
+async function sceneOf(isFirst: boolean): Promise<Scenario> {
   const taken: CommandMessage[] = []
   const owner: Pick<Link, 'take' | 'ask'> & { describe(): Promise<unknown> } = {
     describe: async () => ({ name: 'test' }),
@@ -28,14 +28,14 @@ async function sceneOf(isFirst: boolean): Promise<Scene> {
   return {
     port: server.port,
     async open(port) {
-      const bounds = { awayMsMax: 2_000, waitingMax: 10, waitingUnitsMax: 1_000 }
-      const edge = new LinkClient({ ...bounds, connect: () => connect(port, '127.0.0.1'), expected: true })
+      const bounds = { unavailableMsMax: 2_000, waitingMax: 10, waitingUnitsMax: 1_000 }
+      const edge = new LinkClient({ ...bounds, connect: () => connect(port, '127.0.0.1'), expectsOwner: true })
       if (!isFirst) await edge.describe()
-      const heard = new Map<string, string[]>()
+      const received = new Map<string, string[]>()
       const send = (id: string): Promise<Settled> =>
         new Promise((resolve, reject) => {
           const words: string[] = []
-          heard.set(id, words)
+          received.set(id, words)
           edge.take(
             { ...sender, ...flags, command: 'c', id, input: '{}' },
             {
@@ -52,7 +52,7 @@ async function sceneOf(isFirst: boolean): Promise<Scene> {
         },
         close: async () => edge.close(),
         async check() {
-          for (const [id, words] of heard) {
+          for (const [id, words] of received) {
             const copies = taken.filter((message) => message.id === id)
             // Each caller hears once: its own outcome, or that nobody knows. Other refusals are of what no owner had.
             expect(words).toHaveLength(1)
@@ -66,14 +66,14 @@ async function sceneOf(isFirst: boolean): Promise<Scene> {
 }
 
 const calls = ['the first call', 'a later call'] as const
-const cases = (...strikes: Strike[]) => strikes.flatMap((strike) => calls.map((call) => [call, strike] as const))
+const cases = (...faults: Fault[]) => faults.flatMap((fault) => calls.map((call) => [call, fault] as const))
 // An edge bears silence for five seconds at each step.
 const slow = sampled(cases('silence'), 0)
 
 test.each([...cases('close', 'abort', 'cut', 'silence-and-close'), ...slow])(
   '%s of an edge bears %s at every step',
   { timeout: 300_000 },
-  async (call, strike) => {
-    await atEveryStep(strike, await sceneOf(call === 'the first call'))
+  async (call, fault) => {
+    await injectAtEveryStep(fault, await sceneOf(call === 'the first call'))
   },
 )

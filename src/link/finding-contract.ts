@@ -1,7 +1,7 @@
 /** What a check of `headrace doctor` says, of a machine or of a running node. */
 import { formatElapsed } from '../std/text/format.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
-import { late, within } from '../std/async/timeout.ts'
+import { timedOut, withTimeout } from '../std/async/timeout.ts'
 
 /** 'unknown': the check could not find out. That never counts as well. */
 export type Level = 'ok' | 'info' | 'warn' | 'error' | 'unknown'
@@ -38,19 +38,19 @@ export function reportOf(findings: readonly Finding[]): Report {
 }
 
 /** An answer, or why there is none. */
-export type Asked<T> = { readonly answer: T } | { readonly why: string; readonly error: unknown }
+export type ProbeResult<T> = { readonly answer: T } | { readonly reason: string; readonly error: unknown }
 
 /** Characters of an error that a finding quotes. */
-export const quotedMax = 300
+export const quotedCharactersMax = 300
 
-/** Never rejects. `error` is `late` when the time was up. */
-export async function asked<T>(ask: () => Promise<T>, ms: number): Promise<Asked<T>> {
+/** Never rejects. `error` is `timedOut` when the time was up. */
+export async function runProbe<T>(request: () => Promise<T>, ms: number): Promise<ProbeResult<T>> {
   try {
-    const answer = await within(ask(), ms)
-    return answer === late ? { why: `No response within ${formatElapsed(ms)}.`, error: late } : { answer }
+    const result = await withTimeout(request(), ms)
+    return result === timedOut ? { reason: `No response within ${formatElapsed(ms)}.`, error: timedOut } : { answer: result }
   } catch (error) {
-    return { why: sentence(errorMessage(error, quotedMax)), error }
+    return { reason: asSentence(errorMessage(error, quotedCharactersMax)), error }
   }
 }
 
-export const sentence = (text: string): string => (/[.!?…]$/.test(text) ? text : `${text}.`)
+export const asSentence = (text: string): string => (/[.!?…]$/.test(text) ? text : `${text}.`)

@@ -28,7 +28,7 @@ export const fitsFrame = (text: string): boolean => text.length * 3 <= textBytes
 export class FrameWriter {
   #numbers: number[] = []
   #text = ''
-  #full: Buffer[] = []
+  #completeFrames: Buffer[] = []
 
   /** Begins a message. */
   begin(kind: number): void {
@@ -47,14 +47,14 @@ export class FrameWriter {
   }
 
   get empty(): boolean {
-    return this.#numbers.length === 0 && this.#full.length === 0
+    return this.#numbers.length === 0 && this.#completeFrames.length === 0
   }
 
   /** Everything since the last call, as bytes. */
   take(): Buffer {
     this.#close()
-    const frames = this.#full
-    this.#full = []
+    const frames = this.#completeFrames
+    this.#completeFrames = []
     return frames.length === 1 ? (frames[0] as Buffer) : Buffer.concat(frames)
   }
 
@@ -69,7 +69,7 @@ export class FrameWriter {
     view.setUint32(4, numbers.length, true)
     for (let index = 0; index < numbers.length; index++) view.setUint32(headBytes + index * 4, numbers[index] as number, true)
     frame.write(text, textAt, 'utf8')
-    this.#full.push(frame)
+    this.#completeFrames.push(frame)
     this.#numbers = []
     this.#text = ''
   }
@@ -85,7 +85,7 @@ export class Frame {
   constructor(bytes: Buffer) {
     const numbers = bytes.readUInt32LE(4)
     const textAt = headBytes + numbers * 4
-    if (textAt > bytes.length) throw broken('a frame that is shorter than its declared length')
+    if (textAt > bytes.length) throw protocolError('a frame that is shorter than its declared length')
     this.#numbers = new DataView(bytes.buffer, bytes.byteOffset + headBytes, numbers * 4)
     this.#text = bytes.toString('utf8', textAt)
   }
@@ -95,7 +95,7 @@ export class Frame {
   }
 
   number(): number {
-    if (this.ended) throw broken('a truncated message')
+    if (this.ended) throw protocolError('a truncated message')
     const value = this.#numbers.getUint32(this.#at, true)
     this.#at += 4
     return value
@@ -104,7 +104,7 @@ export class Frame {
   text(): string {
     const from = this.#textAt
     this.#textAt += this.number()
-    if (this.#textAt > this.#text.length) throw broken('a truncated string')
+    if (this.#textAt > this.#text.length) throw protocolError('a truncated string')
     return this.#text.slice(from, this.#textAt)
   }
 }
@@ -134,7 +134,7 @@ export class FrameReader {
     this.#needed = headBytes
     while (bytes.length - at >= headBytes) {
       const size = bytes.readUInt32LE(at)
-      if (size < headBytes || size > this.#bytesMax) throw broken(`a frame of ${size} bytes`)
+      if (size < headBytes || size > this.#bytesMax) throw protocolError(`a frame of ${size} bytes`)
       if (bytes.length - at < size) {
         this.#needed = size
         break
@@ -147,6 +147,6 @@ export class FrameReader {
   }
 }
 
-export function broken(what: string): HeadraceError {
+export function protocolError(what: string): HeadraceError {
   return new HeadraceError('link-broken', `The other side of a link sent invalid data: ${what}.`)
 }

@@ -1,11 +1,11 @@
 /** What a node knows of its own health and of the other nodes, as figures for alerts. It is told in time, whatever a database does. */
 
 /** Why writes fail: a disk is full, a server has no connection left or is away, or another program has a file locked. */
-export const storageTroubles = ['full', 'crowded', 'away', 'locked'] as const
-export type StorageTrouble = (typeof storageTroubles)[number]
+export const storageFaults = ['full', 'crowded', 'away', 'locked'] as const
+export type StorageFault = (typeof storageFaults)[number]
 
 /** How near the owner is to a limit of the app, or to the end of its disk or memory. */
-export interface LimitVitals {
+export interface LimitMetrics {
   /** The option, 'disk' or 'memory'. */
   readonly limit: string
   /** Of the limit that is used, from 0 to about 1. */
@@ -17,14 +17,14 @@ export interface LimitVitals {
 }
 
 /** Of the log that commands come from. */
-export interface LogVitals {
+export interface LogHealthMetrics {
   /** Messages that wait there; null while that is not known, and where the log does not tell. */
   readonly behind: number | null
   /** For how long they cannot be read, in milliseconds; 0 while they can. */
   readonly troubleMs: number
 }
 
-export interface OwnerVitals {
+export interface OwnerHealthMetrics {
   /** For how long the work in hand has not come to a commit, all tries counted, in milliseconds; 0 while there is none. */
   readonly batchMs: number
   /** For how long the commit under way has run, in milliseconds; 0 while there is none. */
@@ -40,13 +40,13 @@ export interface OwnerVitals {
   /** The tenants that have lately sent most. */
   readonly greediest: readonly { readonly tenant: string; readonly takenPerSecond: number; readonly refusedPerSecond: number }[]
   /** An owner of an earlier release does not tell them. */
-  readonly limits?: readonly LimitVitals[]
+  readonly limits?: readonly LimitMetrics[]
   /** Only with a log beside the path. */
-  readonly log?: LogVitals
+  readonly log?: LogHealthMetrics
 }
 
 /** Of a node among those that share a home. */
-export interface SharedVitals {
+export interface ClusterHealthMetrics {
   readonly name: string
   /** Since home last answered this node, in milliseconds. */
   readonly homeSilentMs: number
@@ -56,12 +56,12 @@ export interface SharedVitals {
   readonly nodes: readonly { readonly name: string; readonly isUp: boolean }[]
 }
 
-export interface Vitals {
+export interface HealthMetrics {
   /** This node applies the commands, or is connected to the node that does. */
   readonly hasOwner: boolean
-  readonly troubles: readonly StorageTrouble[]
+  readonly troubles: readonly StorageFault[]
   /** Null while this node stands by. */
-  readonly owner: OwnerVitals | null
+  readonly owner: OwnerHealthMetrics | null
   /** Null with a home in files. */
-  readonly shared: SharedVitals | null
+  readonly shared: ClusterHealthMetrics | null
 }

@@ -1,45 +1,45 @@
 /** What the owner has heard from an edge and has not answered: the other end of `outbound-calls.ts`. */
 import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage, isInstance } from '../std/errors/thrown.ts'
-import { type Caller, type CommandMessage, carriageOf, isRequest, type Link, type Settled, type Taken } from './contract.ts'
-import { broken, fitsFrame, type Frame, textBytesMax } from './frames.ts'
-import { commandFlags, errorText, toEdge } from './protocol.ts'
+import { type Caller, type CommandMessage, routingRules, isRequest, type Link, type Settled, type Taken } from './contract.ts'
+import { protocolError, fitsFrame, type Frame, textBytesMax } from './frames.ts'
+import { commandFlags, serializeError, toEdge } from './protocol.ts'
 
 /** Something that an edge sent, and waits for. */
-export interface Heard {
+export interface InboundCall {
   readonly number: number
   /** Its name, if it is one. */
   readonly command: string | null
   /** Whether it may have been checked by the last owner. */
-  readonly mayBeOld: boolean
+  readonly mayBeResent: boolean
   /** Else an operator asks, which may take longer than a schema. */
-  readonly isOfCaller: boolean
+  readonly isFromCaller: boolean
   start(suspect: boolean): void
   refused(error: HeadraceError): void
 }
 
 /** The connection that it came by. */
-export interface WayBack {
+export interface ReplyChannel {
   readonly client: number
   readonly isToNode: boolean
   /** Remembers what the edge may still speak of. */
-  opened(number: number, open: RemoteCaller | AbortController): void
+  trackCall(number: number, open: RemoteCaller | AbortController): void
   /** Finds the answer to a request. Throws 'link-broken' for a method that this version does not know. */
-  call(method: string, given: readonly unknown[], signal: AbortSignal): Promise<unknown>
-  settled(number: number, outcome: Settled): void
-  kept(number: number): void
-  answered(number: number, kind: typeof toEdge.answered | typeof toEdge.refused, text: string): void
+  call(method: string, args: readonly unknown[], signal: AbortSignal): Promise<unknown>
+  sendOutcome(number: number, outcome: Settled): void
+  sendPersisted(number: number): void
+  sendReply(number: number, kind: typeof toEdge.result | typeof toEdge.refused, text: string): void
 }
 
 /** A caller of an edge, as the owner sees it. */
-export class RemoteCaller implements Caller, Heard {
+export class RemoteCaller implements Caller, InboundCall {
   readonly number: number
-  taken: Taken | null = null
-  readonly #connection: WayBack
+  handle: Taken | null = null
+  readonly #connection: ReplyChannel
   readonly #link: Link
   readonly #message: CommandMessage
 
-  constructor(connection: WayBack, link: Link, frame: Frame) {
+  constructor(connection: ReplyChannel, link: Link, frame: Frame) {
     this.#connection = connection
     this.#link = link
     this.number = frame.number()
@@ -66,11 +66,11 @@ export class RemoteCaller implements Caller, Heard {
     return this.#message.command
   }
 
-  get mayBeOld(): boolean {
+  get mayBeResent(): boolean {
     return this.#message.again
   }
 
-  get isOfCaller(): boolean {
+  get isFromCaller(): boolean {
     return true
   }
 
@@ -79,73 +79,73 @@ export class RemoteCaller implements Caller, Heard {
   }
 
   start(suspect: boolean): void {
-    this.#connection.opened(this.number, this)
-    this.taken = this.#link.take(suspect ? { ...this.#message, suspect } : this.#message, this)
+    this.#connection.trackCall(this.number, this)
+    this.handle = this.#link.take(suspect ? { ...this.#message, suspect } : this.#message, this)
   }
 
   settled(outcome: Settled): void {
-    this.#connection.settled(this.number, outcome)
+    this.#connection.sendOutcome(this.number, outcome)
   }
 
   kept(): void {
-    this.#connection.kept(this.number)
+    this.#connection.sendPersisted(this.number)
   }
 
   refused(error: HeadraceError): void {
-    this.#connection.answered(this.number, toEdge.refused, errorText(error))
+    this.#connection.sendReply(this.number, toEdge.refused, serializeError(error))
   }
 }
 
-export class RemoteRequest implements Heard {
+export class RemoteRequest implements InboundCall {
   readonly number: number
   readonly method: string
   readonly command = null
-  readonly #connection: WayBack
-  readonly #given: readonly unknown[]
+  readonly #connection: ReplyChannel
+  readonly #args: readonly unknown[]
 
-  constructor(connection: WayBack, frame: Frame) {
+  constructor(connection: ReplyChannel, frame: Frame) {
     this.#connection = connection
     this.number = frame.number()
     this.method = frame.text()
-    const given: unknown = JSON.parse(frame.text())
-    if (!Array.isArray(given)) throw broken('a request without its arguments')
-    this.#given = given
+    const args: unknown = JSON.parse(frame.text())
+    if (!Array.isArray(args)) throw protocolError('a request without its arguments')
+    this.#args = args
   }
 
-  get mayBeOld(): boolean {
+  get mayBeResent(): boolean {
     return this.method === 'ask'
   }
 
-  get isOfCaller(): boolean {
+  get isFromCaller(): boolean {
     return isRequest(this.method)
   }
 
   start(): void {
-    const gone = new AbortController()
-    this.#connection.opened(this.number, gone)
-    this.#connection.call(this.method, this.#given, gone.signal).then(
-      (answer) => this.#answer(answer),
+    const cancellation = new AbortController()
+    this.#connection.trackCall(this.number, cancellation)
+    this.#connection.call(this.method, this.#args, cancellation.signal).then(
+      (result) => this.#sendResult(result),
       (error: unknown) => this.refused(error as HeadraceError),
     )
   }
 
   /** An answer that the edge would take for garbage is refused, or the edge would ask for it again. */
-  #answer(answer: unknown): void {
+  #sendResult(result: unknown): void {
     let text: string
     try {
-      text = carriageOf[this.method as keyof typeof carriageOf].text ? String(answer) : (JSON.stringify(answer) ?? '')
+      text = routingRules[this.method as keyof typeof routingRules].text ? String(result) : (JSON.stringify(result) ?? '')
     } catch (error) {
-      this.refused(isInstance(error, RangeError) ? tooLarge() : new HeadraceError('internal', errorMessage(error)))
+      this.refused(isInstance(error, RangeError) ? resultTooLargeError() : new HeadraceError('internal', errorMessage(error)))
       return
     }
-    if (!fitsFrame(text)) this.refused(tooLarge())
-    else this.#connection.answered(this.number, toEdge.answered, text)
+    if (!fitsFrame(text)) this.refused(resultTooLargeError())
+    else this.#connection.sendReply(this.number, toEdge.result, text)
   }
 
   refused(error: HeadraceError): void {
-    this.#connection.answered(this.number, toEdge.refused, errorText(error))
+    this.#connection.sendReply(this.number, toEdge.refused, serializeError(error))
   }
 }
 
-const tooLarge = (): HeadraceError =>
+const resultTooLargeError = (): HeadraceError =>
   new HeadraceError('message-too-large', `The result has more than ${textBytesMax} bytes. Request less data at a time.`)

@@ -23,8 +23,8 @@ async function linked() {
   })
   onTestFinished(() => server.close())
   const socket = connect(server.port, '127.0.0.1')
-  const bounds = { awayMsMax: 60_000, waitingMax: 1_000, waitingUnitsMax: 1_000_000 }
-  const edge = new LinkClient({ ...bounds, connect: () => (socket.destroyed ? null : socket), gone: () => void seen.lost++ })
+  const bounds = { unavailableMsMax: 60_000, waitingMax: 1_000, waitingUnitsMax: 1_000_000 }
+  const edge = new LinkClient({ ...bounds, connect: () => (socket.destroyed ? null : socket), onDisconnect: () => void seen.lost++ })
   onTestFinished(() => edge.close())
   await edge.describe()
   const bytesOf = async (bytes: number): Promise<number> =>
@@ -76,13 +76,13 @@ test('an edge that is far behind is not listened to, and loses its connection wh
 test('a link that ends sends what it has answered, also what the socket had not taken yet', async () => {
   const { server, socket, ownersEnd, bytesOf } = await linked()
   socket.pause()
-  const answer = bytesOf(20 * mebibyte)
+  const result = bytesOf(20 * mebibyte)
   await expect.poll(() => ownersEnd.writableLength).toBeGreaterThan(0)
   // Nobody ends the link because it took too long.
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
   onTestFinished(() => void vi.useRealTimers())
   const closing = server.close()
   socket.resume()
-  expect(await answer).toBe(20 * mebibyte)
+  expect(await result).toBe(20 * mebibyte)
   await closing
 })

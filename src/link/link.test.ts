@@ -106,13 +106,13 @@ const command = (id: string): CommandMessage => ({
 })
 
 /** A caller that tells what it heard. */
-function listener(): Caller & { readonly heard: Promise<unknown> } {
-  const heard = deferred<unknown>()
+function listener(): Caller & { readonly received: Promise<unknown> } {
+  const received = deferred<unknown>()
   return {
-    heard: heard.promise,
-    settled: (outcome: Settled) => heard.resolve(outcome),
-    kept: () => heard.resolve('kept'),
-    refused: (error) => heard.resolve(error),
+    received: received.promise,
+    settled: (outcome: Settled) => received.resolve(outcome),
+    kept: () => received.resolve('kept'),
+    refused: (error) => received.resolve(error),
   }
 }
 
@@ -125,7 +125,7 @@ async function serve(link: Link, path: string, options: Partial<LinkServerOption
 function client(path: string, options: Partial<LinkClientOptions> = {}): LinkClient {
   const made = new LinkClient({
     connect: () => connect(path),
-    awayMsMax: 60_000,
+    unavailableMsMax: 60_000,
     waitingMax: 1_000,
     waitingUnitsMax: 1_000_000,
     ...options,
@@ -163,7 +163,9 @@ describe.each([
     await arrived(100)
     expect(taken.map(({ message }) => message)).toEqual(ids.map(command))
     for (const { message, caller } of [...taken].reverse()) caller.settled({ status: 'rejected', body: `{"of":"${message.id}ü"}` })
-    expect(await Promise.all(callers.map(({ heard }) => heard))).toEqual(ids.map((id) => ({ status: 'rejected', body: `{"of":"${id}ü"}` })))
+    expect(await Promise.all(callers.map(({ received }) => received))).toEqual(
+      ids.map((id) => ({ status: 'rejected', body: `{"of":"${id}ü"}` })),
+    )
   })
 
   test('asks for a command to be kept, and tells when it is', async () => {
@@ -175,7 +177,7 @@ describe.each([
     await arrived(2)
     expect(taken[0]?.kept).toBe(true)
     taken[0]?.caller.kept()
-    expect(await caller.heard).toBe('kept')
+    expect(await caller.received).toBe('kept')
   })
 
   test('carries an error whole', async () => {
@@ -202,8 +204,8 @@ describe.each([
 })
 
 describe('an outcome that an edge has read', () => {
-  /** `beside` runs in the turn in which the edge reads the outcome of its first command. */
-  async function answered(caller: Caller, beside: (link: LinkClient, socket: Socket) => void): Promise<void> {
+  /** `inSameTurn` runs in the turn in which the edge reads the outcome of its first command. */
+  async function withFirstOutcome(caller: Caller, inSameTurn: (link: LinkClient, socket: Socket) => void): Promise<void> {
     const { link: owner, taken, arrived } = testOwner()
     const path = temporaryPath()
     await serve(owner, path)
@@ -215,7 +217,7 @@ describe('an outcome that an edge has read', () => {
     // Behind the sign of life that follows a greeting.
     await link.ask({ query: 'q', input: '{}', tenant: 't', caller: '' })
     const read = once(socket, 'data')
-    socket.once('data', () => beside(link, socket))
+    socket.once('data', () => inSameTurn(link, socket))
     taken[0]?.caller.settled({ status: 'committed', body: '{}' })
     await read
   }
@@ -223,7 +225,7 @@ describe('an outcome that an edge has read', () => {
   test('is told after the commands of that turn have left for the owner', async () => {
     const written = deferred<number>()
     let bytesSince = (): number => 0
-    await answered({ ...listener(), settled: () => written.resolve(bytesSince()) }, (link, socket) => {
+    await withFirstOutcome({ ...listener(), settled: () => written.resolve(bytesSince()) }, (link, socket) => {
       const before = socket.bytesWritten
       bytesSince = () => socket.bytesWritten - before
       link.take(command('next'), listener())
@@ -238,22 +240,25 @@ describe('an outcome that an edge has read', () => {
     const settled = (): never => {
       throw new Error('the caller is broken')
     }
-    await answered({ ...listener(), settled }, (link) => {
+    await withFirstOutcome({ ...listener(), settled }, (link) => {
       link.take(command('other'), other)
       link.close()
     })
-    expect(await other.heard).toMatchObject({ code: 'outcome-unknown' })
+    expect(await other.received).toMatchObject({ code: 'outcome-unknown' })
     expect(warn).toHaveBeenCalledWith(expect.stringContaining('the caller is broken'), expect.objectContaining({ code: defectCode }))
   })
 
   test('is told once, and before `close` returns', async () => {
-    const heard: string[] = []
-    await answered({ ...listener(), settled: ({ status }) => heard.push(status), refused: ({ code }) => heard.push(code) }, (link) => {
-      link.close()
-      heard.push('closed')
-    })
+    const received: string[] = []
+    await withFirstOutcome(
+      { ...listener(), settled: ({ status }) => received.push(status), refused: ({ code }) => received.push(code) },
+      (link) => {
+        link.close()
+        received.push('closed')
+      },
+    )
     await new Promise(setImmediate)
-    expect(heard).toEqual(['committed', 'closed'])
+    expect(received).toEqual(['committed', 'closed'])
   })
 })
 
@@ -272,7 +277,7 @@ describe('when an owner goes', () => {
     })
     await first.arrived(4)
     first.taken[1]?.caller.settled({ status: 'committed', body: '"b"' })
-    expect(await callers[1]?.heard).toEqual({ status: 'committed', body: '"b"' })
+    expect(await callers[1]?.received).toEqual({ status: 'committed', body: '"b"' })
     const inBatch = first.taken[2]?.caller.sent
     await firstServer.close()
 
@@ -287,7 +292,7 @@ describe('when an owner goes', () => {
       ['d', true, false],
     ])
     for (const { message, caller } of second.taken) caller.settled({ status: 'committed', body: `"${message.id}"` })
-    expect(await callers[3]?.heard).toEqual({ status: 'committed', body: '"d"' })
+    expect(await callers[3]?.received).toEqual({ status: 'committed', body: '"d"' })
   })
 
   test('and none comes in time, callers hear that the outcome is unknown, and new ones at once that the node is not ready', async () => {
@@ -295,16 +300,16 @@ describe('when an owner goes', () => {
     const path = temporaryPath()
     const owner = testOwner()
     const server = await serve(owner.link, path)
-    const link = client(path, { awayMsMax: 30 })
+    const link = client(path, { unavailableMsMax: 30 })
     await link.describe()
     const caller = listener()
     link.take(command('a'), caller)
     await owner.arrived(1)
     await server.close()
-    expect(await caller.heard).toMatchObject({ code: 'outcome-unknown', status: 503 })
+    expect(await caller.received).toMatchObject({ code: 'outcome-unknown', status: 503 })
     const late = listener()
     link.take(command('b'), late)
-    expect(await late.heard).toMatchObject({ code: 'not-ready' })
+    expect(await late.received).toMatchObject({ code: 'not-ready' })
     const next = testOwner()
     await serve(next.link, path)
     await expect.poll(() => link.outcome({ command: 'c', tenant: 't', id: 'done' }).catch(() => null)).toMatchObject({ state: 'done' })
@@ -315,7 +320,7 @@ describe('when an owner goes', () => {
     const owner = testOwner()
     const server = await serve(owner.link, path)
     const gone = deferred<void>()
-    const link = client(path, { gone: gone.resolve })
+    const link = client(path, { onDisconnect: gone.resolve })
     await link.describe()
     const [applied, passedOn, never] = [listener(), listener(), listener()]
     link.take(command('a'), applied)
@@ -325,7 +330,7 @@ describe('when an owner goes', () => {
     link.take({ ...command('b'), again: true }, passedOn)
     link.take(command('c'), never)
     link.close()
-    expect(await Promise.all([applied, passedOn, never].map(({ heard }) => heard))).toMatchObject([
+    expect(await Promise.all([applied, passedOn, never].map(({ received }) => received))).toMatchObject([
       { code: 'outcome-unknown' },
       { code: 'outcome-unknown' },
       { code: 'stopping' },
@@ -334,10 +339,10 @@ describe('when an owner goes', () => {
 
   test('a redrive under way is not asked for twice', async () => {
     const path = temporaryPath()
-    const asked = deferred<void>()
+    const requested = deferred<void>()
     const owner = testOwner()
     owner.link.operations.redrive = () => {
-      asked.resolve()
+      requested.resolve()
       return new Promise(() => {})
     }
     const server = await serve(owner.link, path)
@@ -345,17 +350,17 @@ describe('when an owner goes', () => {
     await link.describe()
     const redriven = link.operations.redrive(1)
     redriven.catch(() => undefined)
-    await asked.promise
+    await requested.promise
     await server.close()
     await expect(redriven).rejects.toMatchObject({ code: 'not-ready' })
   })
 
   test('what was checked at that moment is checked alone, and never again when it was alone', async () => {
     const path = temporaryPath()
-    const signs: (readonly number[])[] = []
+    const tracked: (readonly number[])[] = []
     const owner = testOwner()
     await serve(owner.link, path, {
-      watch: { checks: (_client, numbers) => signs.push(numbers), checked: () => signs.push([]) },
+      watch: { validationStarted: (_client, numbers) => tracked.push(numbers), validationEnded: () => tracked.push([]) },
       past: { verdict: (_client, number) => (number === 2 ? 'doubted' : number === 4 ? 'guilty' : null) },
     })
     const link = client(path)
@@ -366,8 +371,8 @@ describe('when an owner goes', () => {
       return caller
     })
     await owner.arrived(3)
-    expect(await callers[3]?.heard).toMatchObject({ code: 'handler-failed' })
-    expect(signs).toEqual([[1], [], [2], [], [3], []])
+    expect(await callers[3]?.received).toMatchObject({ code: 'handler-failed' })
+    expect(tracked).toEqual([[1], [], [2], [], [3], []])
   })
 })
 
@@ -394,7 +399,7 @@ describe('a link to another machine', () => {
       sockets.push(socket)
       return socket
     }
-    const link = client('', { connect: connectTo, gone: left.resolve })
+    const link = client('', { connect: connectTo, onDisconnect: left.resolve })
     await link.describe()
     const caller = listener()
     link.take(command('a'), caller)
@@ -414,16 +419,16 @@ describe('a link to another machine', () => {
     await owner.arrived(2)
     expect(owner.taken[1]?.message).toMatchObject({ id: 'a', again: true })
     owner.taken[1]?.caller.settled({ status: 'committed', body: '"a"' })
-    expect(await caller.heard).toEqual({ status: 'committed', body: '"a"' })
+    expect(await caller.received).toEqual({ status: 'committed', body: '"a"' })
   })
 
   test('stays while the owner gives a sign of life, also one that stops and takes nothing more', async () => {
     const { server, socket, second } = await linked()
     for (let seconds = 0; seconds < 12; seconds++) {
       if (seconds === 6) server.pause()
-      const answer = once(socket, 'data')
+      const reply = once(socket, 'data')
       second()
-      await answer
+      await reply
     }
     expect(socket.destroyed).toBe(false)
   })
@@ -431,20 +436,20 @@ describe('a link to another machine', () => {
   test('tells whether the owner may not have read what waits', async () => {
     const { owner, link, proxy, second } = await linked()
     second()
-    await expect.poll(() => link.isUnread).toBe(false)
+    await expect.poll(() => link.hasUnreadCalls).toBe(false)
     proxy.hold('up')
     link.take(command('b'), listener())
     second()
-    expect(link.isUnread).toBe(true)
+    expect(link.hasUnreadCalls).toBe(true)
     // The owner answers what it has read before.
     owner.taken[0]?.caller.settled({ status: 'committed', body: '"a"' })
-    expect(link.isUnread).toBe(true)
+    expect(link.hasUnreadCalls).toBe(true)
     proxy.drop()
     await expect.poll(() => link.state).toBe('away')
-    expect(link.isUnread).toBe(true)
+    expect(link.hasUnreadCalls).toBe(true)
     proxy.heal()
     await owner.arrived(2)
-    await expect.poll(() => link.isUnread).toBe(false)
+    await expect.poll(() => link.hasUnreadCalls).toBe(false)
   })
 
   test('stays while the owner reads what is long on its way', { timeout: 30_000 }, async () => {
@@ -455,9 +460,9 @@ describe('a link to another machine', () => {
     for (let seconds = 0; seconds < 12; seconds++) {
       await expect.poll(() => ownersEnd.readableLength, { interval: 1 }).toBeGreaterThan(1)
       second()
-      const sign = once(socket, 'data')
+      const heartbeat = once(socket, 'data')
       ownersEnd.read(1)
-      await sign
+      await heartbeat
     }
     expect(owner.taken).toHaveLength(1)
     ownersEnd.resume()
@@ -477,7 +482,7 @@ describe('the bounds of an edge', () => {
       link.take(command('a'), listener())
       const refused = listener()
       link.take(command('b'), refused)
-      expect(await refused.heard).toMatchObject({ code: 'overloaded' })
+      expect(await refused.received).toMatchObject({ code: 'overloaded' })
       await expect(link.ask({ query: 'q', tenant: 't', caller: '', input: '{}' })).rejects.toMatchObject({ code: 'overloaded' })
     }
   })
@@ -486,7 +491,7 @@ describe('the bounds of an edge', () => {
     const caller = listener()
     const link = client(temporaryPath())
     link.take(command('a'), caller)
-    expect(await caller.heard).toMatchObject({ code: 'not-ready' })
+    expect(await caller.received).toMatchObject({ code: 'not-ready' })
     // Null would say that the app does not ask who is calling.
     expect(() => link.identity).toThrow('The app is starting.')
   })
@@ -562,10 +567,10 @@ test('an owner that breaks off in the middle of an answer costs its caller nothi
     frames.begin(toEdge.welcome)
     frames.text(description)
     socket.write(frames.take())
-    let heard = 0
+    let received = 0
     socket.on('data', () => {
-      heard += 1
-      if (heard < 2) return
+      received += 1
+      if (received < 2) return
       frames.begin(toEdge.settled)
       frames.number(1)
       frames.number(0)
@@ -583,7 +588,7 @@ test('an owner that breaks off in the middle of an answer costs its caller nothi
   await serve(next.link, path)
   await next.arrived(1)
   next.taken[0]?.caller.settled({ status: 'committed', body: '"a"' })
-  expect(await caller.heard).toEqual({ status: 'committed', body: '"a"' })
+  expect(await caller.received).toEqual({ status: 'committed', body: '"a"' })
 })
 
 test('the callers of an edge that has gone wait for no outcome', async () => {
@@ -617,7 +622,7 @@ test('the figures of a node are those of the owner and of all edges but the one 
   let busy = false
   const edges = ['one', 'two', 'three'].map((name) => {
     const edge = client(path)
-    edge.figures = () => (busy ? new Promise(() => {}) : Promise.resolve(JSON.stringify([{ name }])))
+    edge.metrics = () => (busy ? new Promise(() => {}) : Promise.resolve(JSON.stringify([{ name }])))
     return edge
   })
   await Promise.all(edges.map((edge) => edge.describe()))
@@ -635,12 +640,12 @@ test('the figures of a node are those of the owner and of all edges but the one 
 test('an edge that cannot tell its figures ends no process, and is asked again', async () => {
   const path = temporaryPath()
   await serve(testOwner().link, path)
-  const [asking, asked] = [client(path), client(path)]
-  await Promise.all([asking.describe(), asked.describe()])
-  asked.figures = () => Promise.reject(new Error('no figures'))
-  expect(await asking.operations.metrics()).toBe('[{"name":"owner"}]')
-  asked.figures = async () => '[{"name":"edge"}]'
-  await expect.poll(() => asking.operations.metrics()).toContain('edge')
+  const [requester, responder] = [client(path), client(path)]
+  await Promise.all([requester.describe(), responder.describe()])
+  responder.metrics = () => Promise.reject(new Error('no figures'))
+  expect(await requester.operations.metrics()).toBe('[{"name":"owner"}]')
+  responder.metrics = async () => '[{"name":"edge"}]'
+  await expect.poll(() => requester.operations.metrics()).toContain('edge')
 })
 
 test('an answer that cannot be written is refused', async () => {
@@ -668,9 +673,9 @@ test('an edge that is taken and never greeted, as by another version, tries ever
 
 test('who is calling is asked again when other things end the owner twice', async () => {
   const path = temporaryPath()
-  let asked = 0
+  let requestCount = 0
   const identify: Link['identify'] = async () => {
-    if (++asked <= 2) server.drop()
+    if (++requestCount <= 2) server.drop()
     return { tenant: 't', caller: '' }
   }
   const server = await serve(testOwner({ identify }).link, path)
@@ -694,12 +699,12 @@ test('a query that ends each owner is sent to eight of them, more than one comma
 
 test('what an operator asks is not held to the time of a schema', async () => {
   const path = temporaryPath()
-  const checks = vi.fn()
-  await serve(testOwner().link, path, { watch: { checks, checked: () => {} } })
+  const validationStarted = vi.fn()
+  await serve(testOwner().link, path, { watch: { validationStarted, validationEnded: () => {} } })
   const link = client(path)
   await link.describe()
   await link.operations.deadLetters({ after: 0, limit: 1_000 })
-  expect(checks).not.toHaveBeenCalled()
+  expect(validationStarted).not.toHaveBeenCalled()
 })
 
 test('an error whose details are no JSON is told without them', async () => {

@@ -16,7 +16,7 @@ export function nodeFindings(nodes: readonly NodeStatus[]): Finding[] {
       finding(
         'nodes',
         'error',
-        `No heartbeat from ${named(gone, ({ name, silentMs }) => `'${name}' for ${formatElapsed(silentMs)}`)}.`,
+        `No heartbeat from ${listNodes(gone, ({ name, silentMs }) => `'${name}' for ${formatElapsed(silentMs)}`)}.`,
         'Restart the node, or check its machine and its connection to the database. The node is removed from the list after a minute.',
         { gone: gone.map(({ name }) => name) },
       ),
@@ -26,7 +26,7 @@ export function nodeFindings(nodes: readonly NodeStatus[]): Finding[] {
       finding(
         'draining',
         'warn',
-        `Draining: ${named(draining, ({ name }) => `'${name}'`)}.`,
+        `Draining: ${listNodes(draining, ({ name }) => `'${name}'`)}.`,
         'To stop draining: headrace nodes resume NAME',
         {
           draining: draining.map(({ name }) => name),
@@ -47,7 +47,7 @@ function ownerFinding(owner: NodeStatus | undefined): Finding {
   )
 }
 
-function named(nodes: readonly NodeStatus[], words: (node: NodeStatus) => string): string {
+function listNodes(nodes: readonly NodeStatus[], describe: (node: NodeStatus) => string): string {
   const more = nodes.length > namedMax ? [`${nodes.length - namedMax} more`] : []
-  return [...nodes.slice(0, namedMax).map(words), ...more].join(', ')
+  return [...nodes.slice(0, namedMax).map(describe), ...more].join(', ')
 }

@@ -1,36 +1,36 @@
 /** What an edge has sent and has no answer for: it can be sent again to the next owner. */
 import type { Deferred } from '../std/async/deferred.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { type Caller, type CommandMessage, carriageOf, type OperationName, type RequestName, type Taken } from './contract.ts'
+import { type Caller, type CommandMessage, routingRules, type OperationName, type RequestName, type Taken } from './contract.ts'
 import type { FrameWriter } from './frames.ts'
 import { commandFlags, toOwner } from './protocol.ts'
 
 /** The answer to a request that is asked only once, when its owner has gone. */
-export const endedBefore = (): HeadraceError =>
+export const ownerExitedError = (): HeadraceError =>
   new HeadraceError('not-ready', 'The owner exited before it replied. Check whether the operation was carried out.')
 
-export interface Sent {
+export interface OutboundCall {
   /** UTF-16 units of its text. */
   readonly units: number
   /** An owner may have done what must not be done twice. */
-  readonly mayBeDone: boolean
+  readonly mayHaveRun: boolean
   write(frames: FrameWriter): void
-  failed(error: HeadraceError): void
+  fail(error: HeadraceError): void
 }
 
-interface Keeper {
-  keep(number: number): void
+interface PersistRequester {
+  requestPersist(number: number): void
 }
 
-export class SentCommand implements Sent, Taken {
+export class OutboundCommand implements OutboundCall, Taken {
   readonly number: number
   readonly caller: Caller
-  readonly #client: Keeper
+  readonly #client: PersistRequester
   readonly #message: CommandMessage
-  #keep = false
-  #sent = false
+  #wantsPersist = false
+  #wasSent = false
 
-  constructor(client: Keeper, number: number, message: CommandMessage, caller: Caller) {
+  constructor(client: PersistRequester, number: number, message: CommandMessage, caller: Caller) {
     this.#client = client
     this.number = number
     this.#message = message
@@ -46,13 +46,13 @@ export class SentCommand implements Sent, Taken {
   }
 
   /** An owner has it, or had it. */
-  get mayBeDone(): boolean {
-    return this.#sent || this.#message.again
+  get mayHaveRun(): boolean {
+    return this.#wasSent || this.#message.again
   }
 
   keep(): void {
-    this.#keep = true
-    this.#client.keep(this.number)
+    this.#wantsPersist = true
+    this.#client.requestPersist(this.number)
   }
 
   write(frames: FrameWriter): void {
@@ -62,7 +62,7 @@ export class SentCommand implements Sent, Taken {
     frames.number(
       (patient ? commandFlags.patient : 0) |
         (prompt ? commandFlags.prompt : 0) |
-        (this.mayBeDone ? commandFlags.again : 0) |
+        (this.mayHaveRun ? commandFlags.again : 0) |
         (suspect ? commandFlags.suspect : 0),
     )
     frames.text(command)
@@ -71,49 +71,49 @@ export class SentCommand implements Sent, Taken {
     frames.text(caller)
     frames.text(input)
     frames.text(traceparent)
-    this.#sent = true
-    if (!this.#keep) return
-    frames.begin(toOwner.keep)
+    this.#wasSent = true
+    if (!this.#wantsPersist) return
+    frames.begin(toOwner.persist)
     frames.number(this.number)
   }
 
-  failed(error: HeadraceError): void {
+  fail(error: HeadraceError): void {
     this.caller.refused(error)
   }
 }
 
-export class SentRequest implements Sent {
+export class OutboundRequest implements OutboundCall {
   readonly number: number
   readonly method: OperationName | RequestName
-  readonly answer: Deferred<string>
-  readonly #given: string
+  readonly reply: Deferred<string>
+  readonly #argsJson: string
   /** How often it was sent. */
-  sent = 0
+  attempts = 0
 
-  constructor(number: number, method: OperationName | RequestName, given: string, answer: Deferred<string>) {
+  constructor(number: number, method: OperationName | RequestName, argsJson: string, reply: Deferred<string>) {
     this.number = number
     this.method = method
-    this.#given = given
-    this.answer = answer
+    this.#argsJson = argsJson
+    this.reply = reply
   }
 
   get units(): number {
-    return this.#given.length
+    return this.#argsJson.length
   }
 
-  get mayBeDone(): boolean {
-    return this.sent > 0 && carriageOf[this.method].once === true
+  get mayHaveRun(): boolean {
+    return this.attempts > 0 && routingRules[this.method].once === true
   }
 
   write(frames: FrameWriter): void {
-    this.sent += 1
+    this.attempts += 1
     frames.begin(toOwner.request)
     frames.number(this.number)
     frames.text(this.method)
-    frames.text(this.#given)
+    frames.text(this.#argsJson)
   }
 
-  failed(error: HeadraceError): void {
-    this.answer.reject(error)
+  fail(error: HeadraceError): void {
+    this.reply.reject(error)
   }
 }

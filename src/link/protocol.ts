@@ -10,7 +10,7 @@ import { errorMessage } from '../std/errors/thrown.ts'
 export const linkVersion = 5
 
 /** The number of no message: an answer to it says only that the owner reads what the edge sends. */
-export const nobody = 0
+export const noCallNumber = 0
 
 export const toOwner = {
   /** version, client: a number that stays the same when the edge connects again */
@@ -18,13 +18,13 @@ export const toOwner = {
   /** number, flags, command, id, tenant, caller, input, traceparent (empty for none) */
   command: 2,
   /** number */
-  keep: 3,
+  persist: 3,
   /** number, method, arguments as JSON */
   request: 4,
   /** number: nobody waits for this request any more */
   cancel: 5,
-  /** the figures that `tellFigures` asked for, as JSON */
-  figures: 6,
+  /** the figures that `requestMetrics` asked for, as JSON */
+  metrics: 6,
 } as const
 
 export const commandFlags = { patient: 1, again: 2, suspect: 4, prompt: 8 } as const
@@ -35,21 +35,21 @@ export const toEdge = {
   /** number, index of the status, outcome document */
   settled: 2,
   /** number */
-  kept: 3,
+  persisted: 3,
   /** number, error as JSON: of a command or a request */
   refused: 4,
   /** number, answer as JSON, or as it is (`text` in the tables of `contract.ts`) */
-  answered: 5,
+  result: 5,
   /** another edge wants the figures of the whole node */
-  tellFigures: 6,
+  requestMetrics: 6,
 } as const
 
 /** A request for nothing but an answer. An owner of an earlier version refuses it, which says as much. */
-export const signOfLife = 'alive'
+export const pingMethod = 'alive'
 
 export const statuses = ['committed', 'rejected', 'failed'] as const
 
-export function errorText(error: unknown): string {
+export function serializeError(error: unknown): string {
   if (!HeadraceError.is(error)) return JSON.stringify({ code: 'internal', message: errorMessage(error) })
   const { code, message, details, retryAfterMs } = error
   try {
@@ -60,7 +60,7 @@ export function errorText(error: unknown): string {
   }
 }
 
-export function errorOf(text: string): HeadraceError {
+export function deserializeError(text: string): HeadraceError {
   const { code, message, details, retryAfterMs } = JSON.parse(text) as {
     code: string
     message: string

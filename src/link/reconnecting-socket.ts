@@ -4,7 +4,7 @@ import type { Socket } from 'node:net'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { type Frame, FrameReader, FrameWriter } from './frames.ts'
 import { linkVersion, toOwner } from './protocol.ts'
-import { endWhenSilent } from './keepalive.ts'
+import { startKeepalive } from './keepalive.ts'
 
 /** Pause between two tries to reach an owner, in milliseconds. */
 const reconnectMs = 10
@@ -14,51 +14,51 @@ const reconnectMs = 10
  */
 const reconnectMsMax = 250
 
-export interface LineParts {
+export interface ReconnectingSocketDependencies {
   /** Null while nobody knows where the owner is. */
   readonly connect: () => Socket | null
   /** Reads one message. When it throws, the connection ends. */
-  readonly hear: (frame: Frame, socket: Socket) => void
-  /** As `endWhenSilent` takes it. */
-  readonly askForLife: () => boolean
+  readonly onMessage: (frame: Frame, socket: Socket) => void
+  /** As `startKeepalive` takes it. */
+  readonly sendPing: () => boolean
   /** A connection has ended. */
-  readonly ended: () => void
+  readonly onClose: () => void
 }
 
-export class Line {
-  readonly #parts: LineParts
-  readonly #life = new Lifetime()
+export class ReconnectingSocket {
+  readonly #dependencies: ReconnectingSocketDependencies
+  readonly #lifetime = new Lifetime()
   /** Stays the same when this edge connects again. */
   readonly #id = randomInt(2 ** 32)
   #socket: Socket | null = null
   /** Connections in a row that were taken, and not greeted. */
-  #ungreeted = 0
+  #failedHandshakes = 0
 
-  constructor(parts: LineParts) {
-    this.#parts = parts
+  constructor(dependencies: ReconnectingSocketDependencies) {
+    this.#dependencies = dependencies
   }
 
   open(): void {
-    const { connect, hear, askForLife, ended } = this.#parts
+    const { connect, onMessage, sendPing, onClose } = this.#dependencies
     const socket = connect()
     if (socket === null) {
       this.#openLater(false)
       return
     }
     const reader = new FrameReader()
-    let isTaken = false
+    let isAccepted = false
     this.#socket = socket
     socket.on('data', (chunk: Buffer) => {
       try {
-        for (const frame of reader.read(chunk)) while (!frame.ended) hear(frame, socket)
+        for (const frame of reader.read(chunk)) while (!frame.ended) onMessage(frame, socket)
       } catch {
         // Whatever this is, it is no owner that can be understood.
         socket.destroy()
       }
     })
     socket.on('connect', () => {
-      isTaken = true
-      this.#ungreeted += 1
+      isAccepted = true
+      this.#failedHandshakes += 1
       const hello = new FrameWriter()
       hello.begin(toOwner.hello)
       hello.number(linkVersion)
@@ -67,15 +67,15 @@ export class Line {
     })
     socket.on('error', () => {})
     socket.on('close', () => {
-      ended()
-      this.#openLater(isTaken)
+      onClose()
+      this.#openLater(isAccepted)
     })
-    endWhenSilent(socket, askForLife)
+    startKeepalive(socket, sendPing)
   }
 
   /** An owner has answered the greeting. */
-  greeted(): void {
-    this.#ungreeted = 0
+  markHandshakeDone(): void {
+    this.#failedHandshakes = 0
   }
 
   write(bytes: Buffer): void {
@@ -83,18 +83,18 @@ export class Line {
   }
 
   /** Ends this connection, and makes the next one soon. */
-  leave(): void {
-    this.#ungreeted = 0
+  reconnect(): void {
+    this.#failedHandshakes = 0
     this.#socket?.destroy()
   }
 
   close(): void {
-    this.#life.end()
-    this.leave()
+    this.#lifetime.end()
+    this.reconnect()
   }
 
-  #openLater(wasTaken: boolean): void {
-    if (!wasTaken) this.#ungreeted = 0
-    this.#life.after(Math.min(reconnectMs * 1.1 ** this.#ungreeted, reconnectMsMax), 'busy', () => this.open())
+  #openLater(wasAccepted: boolean): void {
+    if (!wasAccepted) this.#failedHandshakes = 0
+    this.#lifetime.after(Math.min(reconnectMs * 1.1 ** this.#failedHandshakes, reconnectMsMax), 'busy', () => this.open())
   }
 }

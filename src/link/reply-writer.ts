@@ -9,23 +9,23 @@ import type { Socket } from 'node:net'
 import { Lifetime } from '../std/async/lifetime.ts'
 
 /** Bytes of one write. A socket tells only when a whole write has left. */
-const pieceBytesMax = 1024 * 1024
+const chunkBytesMax = 1024 * 1024
 /** Bytes of answers that one edge has not read; past it the edge is far behind. */
 const unreadBytesMax = 64 * 1024 * 1024
 /** Between two looks at an edge that is far behind, and how long it may take for a piece, in milliseconds. */
-const lookEveryMs = 1_000
-const pieceMsMax = 10_000
+const pollEveryMs = 1_000
+const chunkMsMax = 10_000
 
-export class Outlet {
+export class ReplyWriter {
   readonly #socket: Socket
   /** What the socket has not been given yet. */
-  #pieces: Buffer[] = []
+  #chunks: Buffer[] = []
   /** Of those pieces, and of the write that is under way. */
   #bytes = 0
   /** Lasts while the edge is far behind. */
-  #behind: Lifetime | null = null
+  #backpressure: Lifetime | null = null
   /** Counted, not timed: this process may have stood still. */
-  #looks = 0
+  #stalledPolls = 0
 
   constructor(socket: Socket) {
     this.#socket = socket
@@ -36,19 +36,19 @@ export class Outlet {
     const socket = this.#socket
     if (!socket.writable) return
     const isIdle = this.#bytes === 0
-    if (isIdle && socket.writableLength + bytes.length <= pieceBytesMax) {
+    if (isIdle && socket.writableLength + bytes.length <= chunkBytesMax) {
       socket.write(bytes)
       return
     }
-    for (let at = 0; at < bytes.length; at += pieceBytesMax) this.#pieces.push(bytes.subarray(at, at + pieceBytesMax))
+    for (let at = 0; at < bytes.length; at += chunkBytesMax) this.#chunks.push(bytes.subarray(at, at + chunkBytesMax))
     this.#bytes += bytes.length
     if (isIdle) this.#writeNext()
-    if (this.#bytes > unreadBytesMax) this.#behind ??= this.#watch()
+    if (this.#bytes > unreadBytesMax) this.#backpressure ??= this.#startBackpressure()
   }
 
   /** Ends the connection behind all that was written. */
   end(): void {
-    for (const piece of this.#pieces) this.#socket.write(piece)
+    for (const chunk of this.#chunks) this.#socket.write(chunk)
     this.#clear()
     this.#socket.end()
   }
@@ -56,34 +56,34 @@ export class Outlet {
   #writeNext(): void {
     // Small answers go together, or each of them would take a turn of the event loop.
     let [count, size] = [0, 0]
-    for (; count < this.#pieces.length && size < pieceBytesMax; count++) size += (this.#pieces[count] as Buffer).length
-    this.#socket.write(Buffer.concat(this.#pieces.splice(0, count), size), (error) => {
+    for (; count < this.#chunks.length && size < chunkBytesMax; count++) size += (this.#chunks[count] as Buffer).length
+    this.#socket.write(Buffer.concat(this.#chunks.splice(0, count), size), (error) => {
       if (error || !this.#socket.writable) return
       this.#bytes -= size
-      this.#looks = 0
-      if (this.#bytes <= unreadBytesMax) this.#caughtUp()
+      this.#stalledPolls = 0
+      if (this.#bytes <= unreadBytesMax) this.#endBackpressure()
       if (this.#bytes > 0) this.#writeNext()
     })
   }
 
-  #watch(): Lifetime {
-    const behind = new Lifetime()
+  #startBackpressure(): Lifetime {
+    const backpressure = new Lifetime()
     this.#socket.pause()
-    behind.atClose(() => this.#socket.resume())
-    behind.every(lookEveryMs, 'idle', () => {
-      this.#looks += 1
-      if (this.#looks * lookEveryMs >= pieceMsMax) this.#socket.destroy()
+    backpressure.onClose(() => this.#socket.resume())
+    backpressure.every(pollEveryMs, 'idle', () => {
+      this.#stalledPolls += 1
+      if (this.#stalledPolls * pollEveryMs >= chunkMsMax) this.#socket.destroy()
     })
-    return behind
+    return backpressure
   }
 
-  #caughtUp(): void {
-    this.#behind?.end()
-    this.#behind = null
+  #endBackpressure(): void {
+    this.#backpressure?.end()
+    this.#backpressure = null
   }
 
   #clear(): void {
-    this.#pieces = []
-    this.#caughtUp()
+    this.#chunks = []
+    this.#endBackpressure()
   }
 }

@@ -9,16 +9,16 @@
  * (`flush`), since handlers may hold the thread for long.
  */
 import { createServer, type ListenOptions, type Server, type Socket } from 'node:net'
-import { Connection, type ConnectionParts } from './connection.ts'
+import { Connection, type ConnectionDependencies } from './connection.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
-import { followFile } from '../std/os/private-files.ts'
-import { within } from '../std/async/timeout.ts'
+import { inheritPermissions } from '../std/os/private-files.ts'
+import { withTimeout } from '../std/async/timeout.ts'
 import type { Link } from './contract.ts'
 
 /** How long an edge has to read its last answers, in milliseconds: one that stands still never does. */
 const endMsMax = 2_000
 
-export interface LinkServerOptions extends Pick<ConnectionParts, 'watch' | 'past' | 'toNodes'> {
+export interface LinkServerOptions extends Pick<ConnectionDependencies, 'watch' | 'past' | 'toNodes'> {
   /** The path of a socket or the name of a pipe, or a host and a port. */
   readonly at: Pick<ListenOptions, 'path' | 'host' | 'port'>
   /** Makes the server that accepts connections. Default: one that takes everybody who can reach it. */
@@ -26,27 +26,27 @@ export interface LinkServerOptions extends Pick<ConnectionParts, 'watch' | 'past
 }
 
 export class LinkServer {
-  readonly #parts: ConnectionParts
+  readonly #dependencies: ConnectionDependencies
   readonly #server: Server
   readonly #connections = new Set<Connection>()
-  readonly #life = new Lifetime()
+  readonly #lifetime = new Lifetime()
 
   /** Resolves when edges can connect. */
   static async open(link: Link, options: LinkServerOptions): Promise<LinkServer> {
     const server = new LinkServer({ ...options, link, description: JSON.stringify(await link.describe()) })
     // The listener stays: a connection that cannot be accepted is an error, too, and its edge tries again.
     await new Promise<void>((resolve, reject) => server.#server.on('error', reject).listen(options.at, resolve))
-    if (options.at.path !== undefined) followFile(options.at.path)
+    if (options.at.path !== undefined) inheritPermissions(options.at.path)
     return server
   }
 
-  private constructor(parts: ConnectionParts & Pick<LinkServerOptions, 'make'>) {
-    this.#parts = parts
-    this.#server = (parts.make ?? createServer)((socket) => {
+  private constructor(dependencies: ConnectionDependencies & Pick<LinkServerOptions, 'make'>) {
+    this.#dependencies = dependencies
+    this.#server = (dependencies.make ?? createServer)((socket) => {
       const connection: Connection = new Connection(
         socket,
-        parts,
-        () => this.#figures(connection),
+        dependencies,
+        () => this.#collectMetrics(connection),
         () => this.#dropEarlier(connection),
       )
       this.#connections.add(connection)
@@ -77,31 +77,33 @@ export class LinkServer {
 
   /** Sends what was answered, and ends the connections. */
   close(): Promise<void> {
-    return this.#life.close(() => {
+    return this.#lifetime.close(() => {
       const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()))
       for (const connection of this.#connections) connection.end()
-      return within(closed, endMsMax, () => this.drop())
+      return withTimeout(closed, endMsMax, () => this.drop())
     })
   }
 
   /** A node that connects again has given its last connection up: what that still brings, nobody counts on any more. */
-  #dropEarlier(greeted: Connection): void {
-    if (this.#parts.toNodes !== true) return
+  #dropEarlier(newest: Connection): void {
+    if (this.#dependencies.toNodes !== true) return
     for (const connection of this.#connections) {
-      if (connection === greeted) return
-      if (connection.client === greeted.client) connection.drop()
+      if (connection === newest) return
+      if (connection.client === newest.client) connection.drop()
     }
   }
 
   /** What the owner and all other edges count. */
-  async #figures(asker: Connection): Promise<string> {
-    const others = [...this.#connections].filter((connection) => connection !== asker)
-    return joinFigures(await Promise.all([this.#parts.link.operations.metrics(), ...others.map((connection) => connection.figures())]))
+  async #collectMetrics(requester: Connection): Promise<string> {
+    const others = [...this.#connections].filter((connection) => connection !== requester)
+    return joinMetrics(
+      await Promise.all([this.#dependencies.link.operations.metrics(), ...others.map((connection) => connection.requestMetrics())]),
+    )
   }
 }
 
 /** The metrics of several processes, each a JSON list, as one list. */
-export function joinFigures(lists: readonly string[]): string {
+export function joinMetrics(lists: readonly string[]): string {
   const items = lists.map((list) => list.slice(1, -1)).filter((text) => text !== '')
   return `[${items.join()}]`
 }

@@ -3,19 +3,19 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { fieldOf } from '../std/errors/thrown.ts'
 import type { LockAnswer, LockRequest } from './contract.ts'
 
-export function refusal(request: LockRequest, answer: Exclude<LockAnswer, { state: 'granted' | 'queued' }>): HeadraceError {
-  if (answer.state === 'limit-differs') return limitDiffers(request, answer.limit)
-  if (answer.state === 'refused') return timedOut(request)
+export function refusalError(request: LockRequest, result: Exclude<LockAnswer, { state: 'granted' | 'queued' }>): HeadraceError {
+  if (result.state === 'limit-differs') return limitMismatchError(request, result.limit)
+  if (result.state === 'refused') return lockTimeoutError(request)
   return new HeadraceError('lock-queue-full', `The queue of the lock ${JSON.stringify(request.key)} is full.`)
 }
 
-export function timedOut(request: LockRequest): HeadraceError {
+export function lockTimeoutError(request: LockRequest): HeadraceError {
   return new HeadraceError('lock-timeout', `The lock ${JSON.stringify(request.key)} was not free within ${request.waitMs} ms (waitMs).`, {
     details: { key: request.key, waitMs: request.waitMs },
   })
 }
 
-export function limitDiffers(request: LockRequest, limit: number): HeadraceError {
+export function limitMismatchError(request: LockRequest, limit: number): HeadraceError {
   return new HeadraceError(
     'lock-limit-differs',
     `The lock ${JSON.stringify(request.key)} is in use with the limit ${limit}, not ${request.limit}. Use one limit for a semaphore everywhere, and a different key for each lock.`,

@@ -4,7 +4,7 @@
  * It counts the time for which the machine slept, since the clock of the engine has gone on.
  */
 import { uptime } from 'node:os'
-import { answerLimit } from '../std/async/io-timeout.ts'
+import { ioTimeout } from '../std/async/io-timeout.ts'
 
 export interface LockClock {
   /** Milliseconds since some moment in the past; monotonic. */
@@ -21,33 +21,33 @@ const jumpMsMin = 1_500
  * The monotonic clock stands still while Linux sleeps, and the uptime does not. That
  * is slow to read, so it is asked only when the wall clock has jumped. All in milliseconds.
  */
-export function countingSleep(monotonic: () => number, wall: () => number, sinceBoot: () => number): () => number {
-  let last: { readonly wallAhead: number; readonly bootAhead: number } | null = null
+export function sleepAwareClock(monotonic: () => number, wall: () => number, sinceBoot: () => number): () => number {
+  let last: { readonly wallOffset: number; readonly bootOffset: number } | null = null
   let sleptMs = 0
   return () => {
     const now = monotonic()
-    const wallAhead = wall() - now
-    if (last === null || Math.abs(wallAhead - last.wallAhead) >= jumpMsMin) {
-      const bootAhead = sinceBoot() - monotonic()
-      if (last !== null && bootAhead - last.bootAhead >= jumpMsMin) sleptMs += bootAhead - last.bootAhead
-      last = { wallAhead, bootAhead }
+    const wallOffset = wall() - now
+    if (last === null || Math.abs(wallOffset - last.wallOffset) >= jumpMsMin) {
+      const bootOffset = sinceBoot() - monotonic()
+      if (last !== null && bootOffset - last.bootOffset >= jumpMsMin) sleptMs += bootOffset - last.bootOffset
+      last = { wallOffset, bootOffset }
     }
     return now + sleptMs
   }
 }
 
 export const monotonicClock: LockClock = {
-  now: countingSleep(
+  now: sleepAwareClock(
     () => performance.now(),
     () => Date.now(),
     () => uptime() * 1_000,
   ),
   set(callback, ms, kind) {
     // Who waits may have the lock already: a push that came while the process stood still.
-    if (kind === 'limit') return answerLimit(ms, callback)
+    if (kind === 'limit') return ioTimeout(ms, callback)
     const timer = setTimeout(callback, Math.max(0, ms))
     if (kind === 'idle') timer.unref()
     return () => clearTimeout(timer)
   },
-  clear: (end) => (end as () => void)(),
+  clear: (cancel) => (cancel as () => void)(),
 }

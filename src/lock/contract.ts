@@ -23,7 +23,7 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
 
 /** The limit of locks that are exclusive or shared: exclusive takes all of it, shared takes one. */
-export const wholeLimit = 1_048_576
+export const readWriteLimit = 1_048_576
 /** Highest limit of a semaphore. */
 export const semaphoreLimitMax = 1_000_000
 /** Highest token that a caller may set as the floor: 2^52, the microseconds of the year 2112. */
@@ -128,7 +128,7 @@ export interface Fenceable {
 }
 
 /** The answer to the commit of a fenced write on a server was lost. */
-export const commitUnknown = (server: string, cause: unknown): HeadraceError =>
+export const commitUnknownError = (server: string, cause: unknown): HeadraceError =>
   new HeadraceError(
     'transaction-unknown',
     `The connection to ${server} was lost at the COMMIT of a fenced transaction: ${errorMessage(cause)}. To find out whether the transaction committed, read the data that it wrote.`,

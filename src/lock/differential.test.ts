@@ -6,8 +6,8 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { rounds } from '../../test/support/sample.ts'
-import { type LockEngine, wholeLimit } from './contract.ts'
+import { repeatCount } from '../../test/support/sample.ts'
+import { type LockEngine, readWriteLimit } from './contract.ts'
 import { etcdLocks } from './etcd/engine.ts'
 import { MemoryLockStore, memoryLocks } from './memory/engine.ts'
 import { postgresLocks } from './postgres/engine.ts'
@@ -19,7 +19,7 @@ import { testSeed as seed } from '../testing/seed.ts'
 import { type Server, serverMissing, startEtcd, startRedis } from '../dev-servers/test-support/servers.ts'
 
 const missing = serverMissing('redis') ?? serverMissing('postgres') ?? serverMissing('etcd')
-const steps = rounds({ some: 150, all: 400 })
+const steps = repeatCount({ some: 150, all: 400 })
 const clients = 3
 const keys = ['a', 'b']
 
@@ -47,18 +47,18 @@ function script(random: Random): Step[] {
     }
     if (dice > 0.98) return { do: 'break', client: random.int(clients), key: random.pick(keys) }
     const again = known.length > 0 && dice > 0.9
-    const who = again ? random.pick(known.slice(-12)) : { client: random.int(clients), key: random.pick(keys), name }
-    if (!again) known.push(who)
-    const limit = random.chance(0.7) ? wholeLimit : 3
+    const acquisition = again ? random.pick(known.slice(-12)) : { client: random.int(clients), key: random.pick(keys), name }
+    if (!again) known.push(acquisition)
+    const limit = random.chance(0.7) ? readWriteLimit : 3
     const permits = limit === 3 ? random.between(1, 3) : random.chance(0.5) ? limit : 1
-    return { do: 'acquire', ...who, permits, limit, waitMs: random.chance(0.8) ? 60_000 : 0 }
+    return { do: 'acquire', ...acquisition, permits, limit, waitMs: random.chance(0.8) ? 60_000 : 0 }
   })
 }
 
 /** What the engines say to a script, in words that do not depend on the engine. */
 async function play(open: () => Promise<LockEngine>, prefix: string, what: readonly Step[]): Promise<string[]> {
   const engines = await Promise.all(Array.from({ length: clients }, open))
-  const said: string[] = []
+  const transcript: string[] = []
   const tokens = new Map<string, number>()
   const names = new Map<string, string>()
   const highest = new Map<string, number>()
@@ -80,7 +80,7 @@ async function play(open: () => Promise<LockEngine>, prefix: string, what: reado
     const id = 'name' in step ? `${engine.client}/${step.name}` : ''
     if ('name' in step) names.set(id, `#${step.name}`)
     if (step.do === 'acquire') {
-      const answer = await engine.acquire({
+      const result = await engine.acquire({
         key,
         id,
         permits: step.permits,
@@ -89,19 +89,19 @@ async function play(open: () => Promise<LockEngine>, prefix: string, what: reado
         waitMs: step.waitMs,
         tokenFloor: 0,
       })
-      said.push(`${step.do} ${names.get(id)} ${answer.state}${answer.state === 'limit-differs' ? ` ${answer.limit}` : ''}`)
-      if (answer.state === 'granted') tokens.set(id, answer.token)
+      transcript.push(`${step.do} ${names.get(id)} ${result.state}${result.state === 'limit-differs' ? ` ${result.limit}` : ''}`)
+      if (result.state === 'granted') tokens.set(id, result.token)
     } else if (step.do === 'break') {
-      said.push(`break ${await engine.break(key)}`)
+      transcript.push(`break ${await engine.break(key)}`)
     } else {
       const end = step.do === 'release' ? await engine.release(key, id) : await engine.extend(key, id, tokens.get(id) ?? 1, 60_000)
-      said.push(`${step.do} ${names.get(id)} ${end.held}`)
+      transcript.push(`${step.do} ${names.get(id)} ${end.held}`)
     }
     const listed = (await engine.list(1_000)).filter((lock) => lock.key.startsWith(prefix)).sort((a, b) => (a.key < b.key ? -1 : 1))
     for (const { key: name, limit, lastToken, waiting, holders } of listed) {
       for (const holder of holders) tokens.set(holder.id, holder.token)
       const inOrder = [...holders].sort((a, b) => a.token - b.token)
-      said.push(
+      transcript.push(
         `  ${name.slice(prefix.length)} limit ${limit} waiting ${waiting} held by ${inOrder.map((holder) => `${names.get(holder.id)}×${holder.permits}`).join(' ')}`,
       )
       expect(lastToken).toBeGreaterThanOrEqual(highest.get(name) ?? 0)
@@ -110,7 +110,7 @@ async function play(open: () => Promise<LockEngine>, prefix: string, what: reado
   }
   expect(new Set(pushes).size, 'a push came twice').toBe(pushes.length)
   await Promise.all(engines.map((engine) => engine.close()))
-  return said
+  return transcript
 }
 
 describe.skipIf(missing !== null)(`every engine answers as the one in memory${missing === null ? '' : ` (${missing})`}`, () => {

@@ -7,7 +7,7 @@ import { sampled } from '../../test/support/sample.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { detach } from '../std/async/detach.ts'
 import { listen } from '../std/diagnostics.ts'
-import { atEveryStep, type Scene, type Strike } from '../../test/support/every-step.ts'
+import { injectAtEveryStep, type Scenario, type Fault } from '../../test/support/every-step.ts'
 import { serverMissing, startEtcd, startRedis } from '../dev-servers/test-support/servers.ts'
 import type { LockEngine } from './contract.ts'
 import { etcdLocks } from './etcd/engine.ts'
@@ -84,13 +84,13 @@ const calls: Record<string, (locks: Locks, key: string, signal: AbortSignal) => 
 
 let keys = 0
 
-function scene(place: Place, other: Locks, call: (typeof calls)[string], strike: Strike): Scene {
-  const isLocal = strike === 'close' || strike === 'abort'
+function scene(place: Place, other: Locks, call: (typeof calls)[string], fault: Fault): Scenario {
+  const isLocal = fault === 'close' || fault === 'abort'
   return {
     ...(place.port === undefined ? {} : { port: place.port }),
     open(port) {
       const key = `step:${keys++}:`
-      const locks = createLocks(place.open(strike.startsWith('silence') ? 500 : 20_000, port), {
+      const locks = createLocks(place.open(fault.startsWith('silence') ? 500 : 20_000, port), {
         ttlMs: 30_000,
         waitMs: isLocal ? 20_000 : 5_000,
       })
@@ -107,8 +107,8 @@ function scene(place: Place, other: Locks, call: (typeof calls)[string], strike:
 
 for (const [name, { server, start }] of Object.entries(engines)) {
   const missing = server === undefined ? null : serverMissing(server)
-  const strikes: Strike[] = server === undefined ? ['close', 'abort'] : ['close', 'abort', 'cut', 'silence', 'silence-and-close']
-  const cases = Object.entries(calls).flatMap(([what, call]) => strikes.map((strike) => ({ what, call, strike })))
+  const faults: Fault[] = server === undefined ? ['close', 'abort'] : ['close', 'abort', 'cut', 'silence', 'silence-and-close']
+  const cases = Object.entries(calls).flatMap(([what, call]) => faults.map((fault) => ({ what, call, strike: fault })))
 
   describe.skipIf(missing !== null)(`locks on ${name}${missing === null ? '' : ` (${missing})`}`, () => {
     let place: Place
@@ -123,9 +123,9 @@ for (const [name, { server, start }] of Object.entries(engines)) {
       await place.stop?.()
     })
 
-    for (const { what, call, strike } of sampled(cases, server === undefined ? 2 : 1))
-      it(`${what}, with '${strike}' at every step`, { timeout: 900_000 }, async () => {
-        await atEveryStep(strike, scene(place, other, call, strike))
+    for (const { what, call, strike: fault } of sampled(cases, server === undefined ? 2 : 1))
+      it(`${what}, with '${fault}' at every step`, { timeout: 900_000 }, async () => {
+        await injectAtEveryStep(fault, scene(place, other, call, fault))
       })
   })
 }

@@ -15,12 +15,12 @@
  * A process that was stopped for longer than that cannot know it until it runs
  * again: only the fence in the database stops its writes.
  */
-import { checkWhole } from '../std/options/bounds.ts'
+import { checkInteger } from '../std/options/bounds.ts'
 import { detach } from '../std/async/detach.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { type LockEnd, type LockEngine, type LockRequest, ttlMsMax, ttlMsMin } from './contract.ts'
 import type { LockClock } from './clock.ts'
-import type { Releases } from './release-retry.ts'
+import type { ReleaseRetrier } from './release-retry.ts'
 import { wasRefused } from './acquire-errors.ts'
 
 /** An extension is sent when this part of the lease is over. */
@@ -35,67 +35,67 @@ export interface Grant {
   /** When the engine may end the lease, on our clock. */
   readonly endsAt: number
   /** Whether a request may still be on its way. */
-  readonly maybeAsked: () => boolean
+  readonly mayHavePendingRequest: () => boolean
   /** Whether an extension by the `ttlMs` of the request may still arrive. */
-  readonly maybeExtended: boolean
+  readonly mayHavePendingExtension: boolean
 }
 
 /** The time that a lease is sure to have. */
-interface Term {
+interface LeaseTerm {
   /** When the engine may end it, on our clock. */
   readonly endsAt: number
   readonly ms: number
 }
 
-const termOf = (sentAt: number, ms: number): Term => ({ endsAt: sentAt + ms, ms })
-const earlier = (a: Term, b: Term): Term => (b.endsAt < a.endsAt ? b : a)
+const termOf = (sentAt: number, ms: number): LeaseTerm => ({ endsAt: sentAt + ms, ms })
+const earlier = (a: LeaseTerm, b: LeaseTerm): LeaseTerm => (b.endsAt < a.endsAt ? b : a)
 
-export interface HoldOwner {
+export interface HeldLockOwner {
   readonly engine: LockEngine
   readonly clock: LockClock
-  readonly releases: Releases
+  readonly releases: ReleaseRetrier
   /** A call on this key was sent at `sentAt`, when its last token was `tokenBefore`. */
-  seen(key: string, tokenBefore: number | null, sentAt: number): void
-  lost(hold: Hold): void
-  released(hold: Hold): void
+  observeToken(key: string, tokenBefore: number | null, sentAt: number): void
+  onLockLost(lock: HeldLock): void
+  onLockReleased(lock: HeldLock): void
 }
 
-export class Hold {
+export class HeldLock {
   readonly key: string
   readonly id: string
   readonly token: number
   readonly ttlMs: number
   readonly heldSince: number
-  readonly #owner: HoldOwner
-  readonly #extends: boolean
-  readonly #maybeAsked: () => boolean
+  readonly #owner: HeldLockOwner
+  readonly #autoExtends: boolean
+  readonly #mayHavePendingRequest: () => boolean
   #state: 'held' | 'lost' | 'released' = 'held'
   /** Why it was lost. */
   #reason: HeadraceError | null = null
-  #term: Term
+  #term: LeaseTerm
   /** Extensions that wait for their answers, each with what its answer will prove. */
-  readonly #underWay: { readonly ttlMs: number; sure: Term }[] = []
+  readonly #pendingExtensions: { readonly ttlMs: number; guaranteed: LeaseTerm }[] = []
   /** The shortest extension that had no answer: the engine may still come to it, after any other. */
-  #unansweredMs: number
+  #unconfirmedTtlMs: number
   /** The latest end that was asked for: until then a release is worth another try. */
-  #keptUntil: number
+  #releaseRetryUntil: number
   #extendAt: number
   #extending = false
   #timer: unknown = null
   #timerAt = Number.POSITIVE_INFINITY
   onLost: ((reason: HeadraceError) => void) | null = null
 
-  constructor(owner: HoldOwner, { key, id, ttlMs }: LockRequest, grant: Grant, extend: boolean) {
+  constructor(owner: HeldLockOwner, { key, id, ttlMs }: LockRequest, grant: Grant, extend: boolean) {
     this.key = key
     this.id = id
     this.token = grant.token
     this.ttlMs = ttlMs
     this.#owner = owner
     this.#term = { endsAt: grant.endsAt, ms: ttlMs }
-    this.#maybeAsked = grant.maybeAsked
-    this.#unansweredMs = grant.maybeExtended ? ttlMs : Number.POSITIVE_INFINITY
-    this.#keptUntil = grant.endsAt
-    this.#extends = extend
+    this.#mayHavePendingRequest = grant.mayHavePendingRequest
+    this.#unconfirmedTtlMs = grant.mayHavePendingExtension ? ttlMs : Number.POSITIVE_INFINITY
+    this.#releaseRetryUntil = grant.endsAt
+    this.#autoExtends = extend
     this.#extendAt = extend ? grant.endsAt - ttlMs * (1 - extendShare) : Number.POSITIVE_INFINITY
     this.heldSince = owner.clock.now()
     this.#arm()
@@ -117,39 +117,39 @@ export class Hold {
 
   /** Extends now. Rejects with 'lease-lost', or with the error of the engine while the lease goes on. */
   async extend(ttlMs: number = this.ttlMs): Promise<void> {
-    checkWhole('ttlMs', ttlMs, ttlMsMin, ttlMsMax)
+    checkInteger('ttlMs', ttlMs, ttlMsMin, ttlMsMax)
     const { engine, clock } = this.#owner
-    if (!this.held) throw this.#lose('it had expired')
+    if (!this.held) throw this.#markLost('it had expired')
     const sentAt = clock.now()
-    const asked = termOf(sentAt, ttlMs)
-    const call = { ttlMs, sure: termOf(sentAt, Math.min(ttlMs, this.#unansweredMs)) }
-    for (const other of this.#underWay) {
-      other.sure = earlier(other.sure, asked)
-      call.sure = earlier(call.sure, termOf(sentAt, other.ttlMs))
+    const requested = termOf(sentAt, ttlMs)
+    const call = { ttlMs, guaranteed: termOf(sentAt, Math.min(ttlMs, this.#unconfirmedTtlMs)) }
+    for (const other of this.#pendingExtensions) {
+      other.guaranteed = earlier(other.guaranteed, requested)
+      call.guaranteed = earlier(call.guaranteed, termOf(sentAt, other.ttlMs))
     }
-    this.#underWay.push(call)
+    this.#pendingExtensions.push(call)
     // An extension can make the lease shorter, and the engine may carry it out without an answer.
-    if (asked.endsAt < this.#term.endsAt) this.#countWith(asked)
-    this.#keptUntil = Math.max(this.#keptUntil, asked.endsAt)
-    let end: LockEnd
+    if (requested.endsAt < this.#term.endsAt) this.#setTerm(requested)
+    this.#releaseRetryUntil = Math.max(this.#releaseRetryUntil, requested.endsAt)
+    let result: LockEnd
     try {
-      end = await engine.extend(this.key, this.id, this.token, ttlMs)
+      result = await engine.extend(this.key, this.id, this.token, ttlMs)
     } catch (error) {
-      if (!wasRefused(error)) this.#unansweredMs = Math.min(this.#unansweredMs, ttlMs)
+      if (!wasRefused(error)) this.#unconfirmedTtlMs = Math.min(this.#unconfirmedTtlMs, ttlMs)
       throw error
     } finally {
-      this.#underWay.splice(this.#underWay.indexOf(call), 1)
+      this.#pendingExtensions.splice(this.#pendingExtensions.indexOf(call), 1)
     }
-    this.#owner.seen(this.key, end.tokenBefore, sentAt)
+    this.#owner.observeToken(this.key, result.tokenBefore, sentAt)
     if (this.#reason !== null) throw this.#reason
     if (this.#state !== 'held') return
-    if (!end.held) throw this.#lose('the engine had ended it')
-    this.#countWith(call.sure)
+    if (!result.held) throw this.#markLost('the engine had ended it')
+    this.#setTerm(call.guaranteed)
   }
 
-  #countWith(term: Term): void {
+  #setTerm(term: LeaseTerm): void {
     this.#term = term
-    if (this.#extends) this.#extendAt = term.endsAt - term.ms * (1 - extendShare)
+    if (this.#autoExtends) this.#extendAt = term.endsAt - term.ms * (1 - extendShare)
     this.#arm()
   }
 
@@ -160,30 +160,30 @@ export class Hold {
     const inTime = this.held
     this.#state = 'released'
     this.#disarm()
-    this.#owner.released(this)
+    this.#owner.onLockReleased(this)
     const sentAt = clock.now()
-    const end = await releases.giveBack(this.key, this.id, this.#keptUntil)
-    if (this.#maybeAsked()) detach(releases.giveBackUnanswered(this.key, this.id, this.#keptUntil))
-    if (end === null) return inTime
-    this.#owner.seen(this.key, end.tokenBefore, sentAt)
-    return end.held && inTime
+    const result = await releases.release(this.key, this.id, this.#releaseRetryUntil)
+    if (this.#mayHavePendingRequest()) detach(releases.releaseUnconfirmed(this.key, this.id, this.#releaseRetryUntil))
+    if (result === null) return inTime
+    this.#owner.observeToken(this.key, result.tokenBefore, sentAt)
+    return result.held && inTime
   }
 
   /** An operator took it away. */
-  broken(): void {
-    if (this.#state === 'held') this.#lose('an operator broke it')
+  markBroken(): void {
+    if (this.#state === 'held') this.#markLost('an operator broke it')
   }
 
   /** The locks are closed under its holder, who hears of it before the next one can have the key. */
   close(): Promise<boolean> {
     if (this.#state === 'held') {
-      this.#reason = this.#lossFor('the locks were closed')
+      this.#reason = this.#leaseLostError('the locks were closed')
       this.onLost?.(this.#reason)
     }
     return this.release()
   }
 
-  #lossFor(why: string): HeadraceError {
+  #leaseLostError(why: string): HeadraceError {
     return new HeadraceError(
       'lease-lost',
       `The lease of the lock ${JSON.stringify(this.key)} was lost: ${why}. Stop writing under this lease, take the lock again and start over.`,
@@ -191,16 +191,18 @@ export class Hold {
     )
   }
 
-  #lose(why: string): HeadraceError {
-    if (this.#state !== 'held') return this.#reason ?? this.#lossFor(why)
-    const reason = this.#lossFor(why)
+  #markLost(why: string): HeadraceError {
+    if (this.#state !== 'held') return this.#reason ?? this.#leaseLostError(why)
+    const reason = this.#leaseLostError(why)
     this.#reason = reason
     this.#state = 'lost'
     this.#disarm()
-    this.#owner.lost(this)
+    this.#owner.onLockLost(this)
     this.onLost?.(reason)
     // Whatever the engine still has of it, or is yet to carry out, would only keep others waiting.
-    detach(this.#owner.releases[this.#maybeAsked() ? 'giveBackUnanswered' : 'giveBack'](this.key, this.id, this.#keptUntil))
+    detach(
+      this.#owner.releases[this.#mayHavePendingRequest() ? 'releaseUnconfirmed' : 'release'](this.key, this.id, this.#releaseRetryUntil),
+    )
     return reason
   }
 
@@ -223,17 +225,17 @@ export class Hold {
     this.#timer = null
     const now = this.#owner.clock.now()
     if (this.#lostAt - now < 1) {
-      this.#lose('it could not be extended in time')
+      this.#markLost('it could not be extended in time')
     } else if (this.#extendAt - now < 1 && !this.#extending) {
       this.#extending = true
-      detach(this.#extendSoon())
+      detach(this.#autoExtend())
       this.#arm()
     } else {
       this.#arm()
     }
   }
 
-  async #extendSoon(): Promise<void> {
+  async #autoExtend(): Promise<void> {
     try {
       await this.extend()
     } catch {

@@ -1,6 +1,6 @@
 /** What an operator sees and does: which locks are held and waited for, and taking one away. */
-import { checkNames, checkWhole } from '../std/options/bounds.ts'
-import { type LockEngine, type LockStatus, wholeLimit } from './contract.ts'
+import { checkNames, checkInteger } from '../std/options/bounds.ts'
+import { type LockEngine, type LockStatus, readWriteLimit } from './contract.ts'
 import { checkKey } from './options.ts'
 
 /** Keys in one listing. */
@@ -36,15 +36,15 @@ export interface ListLocksOptions {
 export async function listLocks(engine: LockEngine, options: ListLocksOptions = {}): Promise<LockListing[]> {
   checkNames('list', options, ['max', 'scan'])
   const { max = 1_000, scan } = options
-  checkWhole('max', max, 1, listKeysMax)
+  checkInteger('max', max, 1, listKeysMax)
   const found = await engine.list(max, scan)
-  return found.map(listing).sort((a, b) => (a.key < b.key ? -1 : 1))
+  return found.map(toListing).sort((a, b) => (a.key < b.key ? -1 : 1))
 }
 
 /** The lock of one key; null when nobody holds it or waits for it. */
 export async function findLock(engine: LockEngine, key: string): Promise<LockListing | null> {
   const found = engine.status === undefined ? (await engine.list(listKeysMax)).find((each) => each.key === key) : await engine.status(key)
-  return found ? listing(found) : null
+  return found ? toListing(found) : null
 }
 
 /**
@@ -58,17 +58,17 @@ export async function breakLock(engine: LockEngine, key: string, options: { read
   return engine.break(key, options.id)
 }
 
-function listing(status: LockStatus): LockListing {
+function toListing(status: LockStatus): LockListing {
   const { key, limit, holders, waiting, lastToken } = status
-  const whole = limit === wholeLimit
-  const shared = whole && holders.length > 0 && holders.every((holder) => holder.permits < wholeLimit)
+  const isReadWrite = limit === readWriteLimit
+  const shared = isReadWrite && holders.length > 0 && holders.every((holder) => holder.permits < readWriteLimit)
   return {
     key,
-    kind: whole ? (shared ? 'shared' : 'exclusive') : 'semaphore',
-    limit: whole ? null : limit,
+    kind: isReadWrite ? (shared ? 'shared' : 'exclusive') : 'semaphore',
+    limit: isReadWrite ? null : limit,
     holders: holders.map((holder) => ({
       ...holder,
-      permits: whole ? 1 : holder.permits,
+      permits: isReadWrite ? 1 : holder.permits,
       owner: holder.id.split(':').slice(0, 2).join(':'),
     })),
     waiting,

@@ -1,7 +1,7 @@
 /** What a caller holds: one or several keys, together. */
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { Fenceable } from './contract.ts'
-import type { Hold } from './held-lock.ts'
+import type { HeldLock } from './held-lock.ts'
 
 export interface Lease extends Fenceable, AsyncDisposable {
   /** The keys, in the order in which they were taken. */
@@ -24,55 +24,55 @@ export interface Lease extends Fenceable, AsyncDisposable {
   release(): Promise<boolean>
 }
 
-export class KeysLease implements Lease {
+export class MultiKeyLease implements Lease {
   readonly keys: readonly string[]
   readonly token: number
   readonly tokens: ReadonlyMap<string, number>
-  readonly #holds: readonly Hold[]
+  readonly #locks: readonly HeldLock[]
   #controller: AbortController | null = null
-  #lost: HeadraceError | null = null
+  #lostError: HeadraceError | null = null
   #released: Promise<boolean> | null = null
 
-  constructor(holds: readonly Hold[]) {
-    this.#holds = holds
-    this.keys = holds.map((hold) => hold.key)
-    this.tokens = new Map(holds.map((hold) => [hold.key, hold.token]))
-    this.token = (holds[0] as Hold).token
-    for (const hold of holds) hold.onLost = this.#onLost
+  constructor(locks: readonly HeldLock[]) {
+    this.#locks = locks
+    this.keys = locks.map((lock) => lock.key)
+    this.tokens = new Map(locks.map((lock) => [lock.key, lock.token]))
+    this.token = (locks[0] as HeldLock).token
+    for (const lock of locks) lock.onLost = this.#onLost
   }
 
   get signal(): AbortSignal {
     if (this.#controller === null) {
       this.#controller = new AbortController()
-      if (this.#lost !== null) this.#controller.abort(this.#lost)
+      if (this.#lostError !== null) this.#controller.abort(this.#lostError)
     }
     return this.#controller.signal
   }
 
   get held(): boolean {
-    return this.#released === null && this.#holds.every((hold) => hold.held)
+    return this.#released === null && this.#locks.every((lock) => lock.held)
   }
 
   get lost(): HeadraceError | null {
-    return this.#lost
+    return this.#lostError
   }
 
   get remainingMs(): number {
-    return this.#released === null ? Math.min(...this.#holds.map((hold) => hold.remainingMs)) : 0
+    return this.#released === null ? Math.min(...this.#locks.map((lock) => lock.remainingMs)) : 0
   }
 
   assertHeld(): void {
     if (this.held) return
-    const why = this.#released === null ? 'it may have expired' : 'it was released'
+    const reason = this.#released === null ? 'it may have expired' : 'it was released'
     throw (
-      this.#lost ??
-      new HeadraceError('lease-lost', `The lease of ${this.keys.map((key) => JSON.stringify(key)).join(', ')} is not held: ${why}.`)
+      this.#lostError ??
+      new HeadraceError('lease-lost', `The lease of ${this.keys.map((key) => JSON.stringify(key)).join(', ')} is not held: ${reason}.`)
     )
   }
 
   async extend(ttlMs?: number): Promise<void> {
     if (this.#released !== null) this.assertHeld()
-    await Promise.all(this.#holds.map((hold) => hold.extend(ttlMs)))
+    await Promise.all(this.#locks.map((lock) => lock.extend(ttlMs)))
   }
 
   release(): Promise<boolean> {
@@ -81,10 +81,10 @@ export class KeysLease implements Lease {
   }
 
   async #releaseAll(): Promise<boolean> {
-    const [only, ...more] = this.#holds
+    const [only, ...more] = this.#locks
     if (more.length === 0 && only !== undefined) return only.release()
-    const ends = await Promise.all([...this.#holds].reverse().map((hold) => hold.release()))
-    return ends.every((held) => held)
+    const results = await Promise.all([...this.#locks].reverse().map((lock) => lock.release()))
+    return results.every((held) => held)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -92,17 +92,17 @@ export class KeysLease implements Lease {
   }
 
   #onLost = (reason: HeadraceError): void => {
-    this.#lost ??= reason
-    this.#controller?.abort(this.#lost)
+    this.#lostError ??= reason
+    this.#controller?.abort(this.#lostError)
   }
 }
 
 /** A key taken again by the one who holds it: the same lease, given back only by the outer one. */
 export class NestedLease implements Lease {
-  readonly #outer: KeysLease
+  readonly #outer: MultiKeyLease
   #released = false
 
-  constructor(outer: KeysLease) {
+  constructor(outer: MultiKeyLease) {
     this.#outer = outer
   }
 

@@ -5,7 +5,7 @@
  */
 import pg from 'pg'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
-import { rounds } from '../../test/support/sample.ts'
+import { repeatCount } from '../../test/support/sample.ts'
 import { postgresFenceSql } from './postgres/fence.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { type Server, serverMissing, startRedis } from '../dev-servers/test-support/servers.ts'
@@ -18,7 +18,7 @@ const ttlMs = 60
 const workers = 4
 /** How long a worker is stopped, or thinks: past its lease. */
 const pauseMs = 2 * ttlMs
-const roundsWanted = rounds({ some: 500, all: 2_500 })
+const roundsWanted = repeatCount({ some: 500, all: 2_500 })
 const longestMs = 240_000
 
 interface Verdict {
@@ -62,14 +62,14 @@ describe.skipIf(missing !== null)(`a register under a lock${missing === null ? '
     )
     const ends = players.map(
       (player) =>
-        player.call({ do: 'register', key: `register:${fault}`, ttlMs, fault, thinkMs: pauseMs, seed: random.int(2 ** 31) }).answer,
+        player.call({ do: 'register', key: `register:${fault}`, ttlMs, fault, thinkMs: pauseMs, seed: random.int(2 ** 31) }).reply,
     )
     const deadline = performance.now() + longestMs
     for (;;) {
       const victim = random.pick(players)
       victim.stop()
       await new Promise((resolve) => setTimeout(resolve, pauseMs))
-      victim.goOn()
+      victim.resume()
       await new Promise((resolve) => setTimeout(resolve, random.between(50, 300)))
       const { rows, overwritten } = await count()
       if (enough(rows, overwritten) || performance.now() > deadline) break

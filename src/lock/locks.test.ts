@@ -3,10 +3,10 @@ import { describe, expect, it, vi } from 'vitest'
 import { deferred } from '../std/async/deferred.ts'
 import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { answerInSocket, standStill } from '../../test/support/process-pause.ts'
-import { type LockEngine, type LockEvents, wholeLimit } from './contract.ts'
+import { bufferedResponse, blockEventLoop } from '../../test/support/process-pause.ts'
+import { type LockEngine, type LockEvents, readWriteLimit } from './contract.ts'
 import { MemoryLockStore, memoryLocks } from './memory/engine.ts'
-import { countingSleep, type LockClock } from './clock.ts'
+import { sleepAwareClock, type LockClock } from './clock.ts'
 import { createLocks, type Locks } from './locks.ts'
 import type { Lease } from './lease.ts'
 import type { AcquireOptions, LocksOptions } from './options.ts'
@@ -186,18 +186,18 @@ describe('holding a lock', () => {
 
   it('aborts the signal before the engine can end the lease, when the engine does not answer', async () => {
     const { clock, open } = world()
-    let away = false
+    let isUnavailable = false
     const flaky = (engine: LockEngine): LockEngine => ({
       ...engine,
-      extend: (...call) => (away ? Promise.reject(new HeadraceError('engine-unavailable')) : engine.extend(...call)),
+      extend: (...call) => (isUnavailable ? Promise.reject(new HeadraceError('engine-unavailable')) : engine.extend(...call)),
     })
     const [mine, theirs] = [open({ ttlMs: 1_000 }, flaky), open()]
     const lease = await mine.acquire('k')
     await clock.advance(5_000)
-    away = true
+    isUnavailable = true
     const order: string[] = []
-    const awayAt = clock.time
-    lease.signal.addEventListener('abort', () => order.push(clock.time < awayAt + 1_000 ? 'aborted in time' : 'aborted late'))
+    const unavailableAt = clock.time
+    lease.signal.addEventListener('abort', () => order.push(clock.time < unavailableAt + 1_000 ? 'aborted in time' : 'aborted late'))
     void theirs.acquire('k').then(() => order.push('handed on'))
     await clock.advance(1_100)
     expect(order).toEqual(['aborted in time', 'handed on'])
@@ -207,7 +207,7 @@ describe('holding a lock', () => {
     expect(await lease.release()).toBe(false)
   })
 
-  const ways: Record<string, (locks: Locks) => Promise<Lease | null>> = {
+  const scenarios: Record<string, (locks: Locks) => Promise<Lease | null>> = {
     'granted at once': (locks) => locks.tryAcquire('k', { extend: false }),
     'waited for': (locks) => locks.acquire('k', { extend: false }),
     extended: async (locks) => {
@@ -216,17 +216,17 @@ describe('holding a lock', () => {
       return lease
     },
   }
-  it.each(Object.keys(ways))(
+  it.each(Object.keys(scenarios))(
     'gives up a lease that was %s before its end, however late answers come, on clocks 1 %% apart',
-    async (way) => {
+    async (scenario) => {
       const clock = new ManualClock()
       const store = new MemoryLockStore({ now: () => clock.time * 1.01, wallUs: () => clock.time * 1_000 })
-      const late = async <T>(answer: Promise<T>): Promise<T> => {
-        await answer
+      const late = async <T>(response: Promise<T>): Promise<T> => {
+        await response
         await new Promise<void>((resolve) => {
           clock.set(resolve, 300)
         })
-        return answer
+        return response
       }
       const engine = memoryLocks({ store })
       const locks = createLocks(
@@ -236,7 +236,7 @@ describe('holding a lock', () => {
           clock: { now: () => clock.now(), set: (callback, ms) => clock.set(callback, ms + 3), clear: (timer) => clock.clear(timer) },
         },
       )
-      const taking = ways[way]?.(locks)
+      const taking = scenarios[scenario]?.(locks)
       await clock.advance(600)
       const lease = await taking
       let stillThere: number | undefined
@@ -250,16 +250,16 @@ describe('holding a lock', () => {
 
   it('goes on with a lease when the engine answers again in time', async () => {
     const { clock, open } = world()
-    let away = false
+    let isUnavailable = false
     const flaky = (engine: LockEngine): LockEngine => ({
       ...engine,
-      extend: (...call) => (away ? Promise.reject(new HeadraceError('engine-timeout')) : engine.extend(...call)),
+      extend: (...call) => (isUnavailable ? Promise.reject(new HeadraceError('engine-timeout')) : engine.extend(...call)),
     })
     const locks = open({ ttlMs: 1_000 }, flaky)
     const lease = await locks.acquire('k')
-    away = true
+    isUnavailable = true
     await clock.advance(900)
-    away = false
+    isUnavailable = false
     await clock.advance(5_000)
     expect(lease.held).toBe(true)
   })
@@ -313,7 +313,7 @@ describe('holding a lock', () => {
 
   it('counts the time for which the machine slept, and not that by which its clock was set', () => {
     const at = { monotonic: 5, wall: 1_000_000, boot: 70_000 }
-    const now = countingSleep(
+    const now = sleepAwareClock(
       () => at.monotonic,
       () => at.wall,
       () => at.boot,
@@ -332,7 +332,7 @@ describe('holding a lock', () => {
     const { clock, open } = world()
     const locks = open({}, (engine) => ({
       ...engine,
-      extend: (...given) => engine.extend(...given).then(() => Promise.reject(new HeadraceError('engine-timeout'))),
+      extend: (...args) => engine.extend(...args).then(() => Promise.reject(new HeadraceError('engine-timeout'))),
     }))
     const lease = await locks.acquire('k', { ttlMs: 60_000, extend: false })
     expect(await codeOf(lease.extend(1_000))).toBe('engine-timeout')
@@ -352,9 +352,9 @@ describe('holding a lock', () => {
     const late: (() => Promise<unknown>)[] = []
     const locks = open({}, (engine) => ({
       ...engine,
-      extend: (...given) => {
-        if (given[3] !== 1_000) return engine.extend(...given)
-        late.push(() => engine.extend(...given))
+      extend: (...args) => {
+        if (args[3] !== 1_000) return engine.extend(...args)
+        late.push(() => engine.extend(...args))
         return Promise.reject(new HeadraceError(code))
       },
     }))
@@ -373,13 +373,13 @@ describe('holding a lock', () => {
     let events!: LockEvents
     const mine = open({ ttlMs: 1_000 }, (engine) => ({
       ...engine,
-      listen(given) {
-        events = given
-        engine.listen(given)
+      listen(listener) {
+        events = listener
+        engine.listen(listener)
       },
-      extend: (...given) => {
-        if (given[3] !== 1_000) return engine.extend(...given)
-        late.push(() => engine.extend(...given))
+      extend: (...args) => {
+        if (args[3] !== 1_000) return engine.extend(...args)
+        late.push(() => engine.extend(...args))
         return fate === 'has failed' ? Promise.reject(new HeadraceError('engine-timeout')) : new Promise(() => {})
       },
     }))
@@ -399,23 +399,23 @@ describe('holding a lock', () => {
 
   it('gives back, after an outage longer than ttlMs, a long extension without an answer and the place of a waiter', async () => {
     const { clock, open, store } = world()
-    let away = false
+    let isUnavailable = false
     const lost = (): Promise<never> => Promise.reject(new HeadraceError('engine-unavailable'))
     const mine = open({ ttlMs: 1_000 }, (engine) => ({
       ...engine,
-      extend: (...given) => engine.extend(...given).then(lost),
-      release: (...given) => (away ? lost() : engine.release(...given)),
+      extend: (...args) => engine.extend(...args).then(lost),
+      release: (...args) => (isUnavailable ? lost() : engine.release(...args)),
     }))
     await open().acquire('theirs')
     const lease = await mine.acquire('mine', { extend: false })
     const stop = new AbortController()
     const waiting = codeOf(mine.acquire('theirs', { waitMs: 60_000, signal: stop.signal }))
-    away = true
+    isUnavailable = true
     await codeOf(lease.extend(60_000))
     stop.abort()
     await waiting
     await clock.advance(5_000)
-    away = false
+    isUnavailable = false
     await clock.advance(2_000)
     expect(store.list(9)).toMatchObject([{ key: 'theirs', waiting: 0 }])
   })
@@ -428,10 +428,10 @@ describe('holding a lock', () => {
     const locks = open({}, (engine) => ({
       ...engine,
       // The engine comes to the short one last, and its answer stays away.
-      extend: async (...given) => {
-        if (given[3] === 60_000) return engine.extend(...given)
+      extend: async (...args) => {
+        if (args[3] === 60_000) return engine.extend(...args)
         await settled()
-        await engine.extend(...given)
+        await engine.extend(...args)
         return new Promise(() => {})
       },
     }))
@@ -447,7 +447,7 @@ describe('holding a lock', () => {
     const { clock, open } = world()
     const locks = open({}, (engine) => ({
       ...engine,
-      extend: (...given) => (given[3] === 2_000 ? Promise.reject(new HeadraceError('sql-busy')) : engine.extend(...given)),
+      extend: (...args) => (args[3] === 2_000 ? Promise.reject(new HeadraceError('sql-busy')) : engine.extend(...args)),
     }))
     const lease = await locks.acquire('k', { ttlMs: 2_000, extend: false })
     expect(await codeOf(lease.extend())).toBe('sql-busy')
@@ -466,15 +466,15 @@ describe('holding a lock', () => {
 
   it('does not say that it is extended when it was lost before the answer came', async () => {
     const { clock, open } = world()
-    const answer = deferred<void>()
+    const mayReply = deferred<void>()
     const locks = open({}, (engine) => ({
       ...engine,
-      extend: (...given) => engine.extend(...given).then((said) => answer.promise.then(() => said)),
+      extend: (...args) => engine.extend(...args).then((result) => mayReply.promise.then(() => result)),
     }))
     const lease = await locks.acquire('k', { ttlMs: 1_000, extend: false })
     const extended = codeOf(lease.extend())
     await clock.advance(1_000)
-    answer.resolve()
+    mayReply.resolve()
     expect(await extended).toBe('lease-lost')
   })
 
@@ -564,7 +564,7 @@ describe('waiting for a lock', () => {
   })
 
   it('takes a lock that came while the process stood still, though its time to wait is over since', async () => {
-    const push = await answerInSocket()
+    const push = await bufferedResponse()
     const engine = memoryLocks()
     const pushed = (events: LockEvents): void =>
       engine.listen({
@@ -572,7 +572,7 @@ describe('waiting for a lock', () => {
         granted(id, token) {
           void push.read().then(() => events.granted(id, token))
           push.send()
-          standStill(200)
+          blockEventLoop(200)
         },
       })
     const locks = createLocks({ ...engine, listen: pushed })
@@ -587,12 +587,12 @@ describe('waiting for a lock', () => {
 
   it('asks at once for a lock whose holder died while the process stood still', async () => {
     const engine = memoryLocks()
-    const dead = { key: 'k', id: 'dead', permits: wholeLimit, limit: wholeLimit, ttlMs: 300, waitMs: 0, tokenFloor: 0 }
+    const dead = { key: 'k', id: 'dead', permits: readWriteLimit, limit: readWriteLimit, ttlMs: 300, waitMs: 0, tokenFloor: 0 }
     expect((await engine.acquire(dead)).state).toBe('granted')
     const locks = createLocks(engine)
     const next = locks.acquire('k', { waitMs: 60_000 })
     await settled()
-    standStill(1_000)
+    blockEventLoop(1_000)
     const later = new Promise((resolve) => setTimeout(resolve, 150, 'not yet'))
     expect(await Promise.race([next.then(({ held }) => held), later])).toBe(true)
     await locks.close()
@@ -601,8 +601,8 @@ describe('waiting for a lock', () => {
   it('gets in time what a holder with a shorter lease than the first has left by dying', async () => {
     const { clock, open } = world()
     const first = await open().acquire('k', { ttlMs: 60_000 })
-    const dying = open({}, (engine) => ({ ...engine, release: () => new Promise(() => {}) }))
-    void dying.acquire('k', { ttlMs: 300, waitMs: 60_000, extend: false })
+    const crashing = open({}, (engine) => ({ ...engine, release: () => new Promise(() => {}) }))
+    void crashing.acquire('k', { ttlMs: 300, waitMs: 60_000, extend: false })
     await settled()
     const waiting = open().acquire('k', { ttlMs: 60_000, waitMs: 4_000 })
     await settled()
@@ -669,18 +669,18 @@ describe('waiting for a lock', () => {
 
   it('rides out an engine that is away for a while, and passes its error on when it stays away', async () => {
     const { clock, open } = world()
-    let away = true
+    let isUnavailable = true
     const flaky = (engine: LockEngine): LockEngine => ({
       ...engine,
-      acquire: (request) => (away ? Promise.reject(new HeadraceError('engine-unavailable')) : engine.acquire(request)),
+      acquire: (request) => (isUnavailable ? Promise.reject(new HeadraceError('engine-unavailable')) : engine.acquire(request)),
     })
     const locks = open({ waitMs: 2_000 }, flaky)
     const rode = locks.acquire('k')
     await clock.advance(1_000)
-    away = false
+    isUnavailable = false
     await clock.advance(600)
     expect((await rode).held).toBe(true)
-    away = true
+    isUnavailable = true
     const failed = codeOf(locks.acquire('other'))
     await clock.advance(2_100)
     expect(await failed).toBe('engine-unavailable')
@@ -693,15 +693,15 @@ describe('waiting for a lock', () => {
     const far = (engine: LockEngine): LockEngine => ({
       ...engine,
       async acquire(request) {
-        const answer = await engine.acquire(request)
+        const result = await engine.acquire(request)
         await new Promise<void>((resolve) => {
           clock.set(resolve, 20)
         })
-        return answer
+        return result
       },
     })
     // Of a process that died: nobody extends the lease, or gives it back.
-    const dead = { key: 'k', id: 'dead/1', permits: wholeLimit, limit: wholeLimit, ttlMs: 1_500, waitMs: 0, tokenFloor: 0 }
+    const dead = { key: 'k', id: 'dead/1', permits: readWriteLimit, limit: readWriteLimit, ttlMs: 1_500, waitMs: 0, tokenFloor: 0 }
     await memoryLocks({ store }).acquire(dead)
     const locks = open({ ttlMs: 300, waitMs: 5_000 }, far)
     const leaves = new AbortController()
@@ -749,12 +749,12 @@ describe('waiting for a lock', () => {
     const refusals = { 'lock-limit-differs': { state: 'limit-differs', limit: 3 }, 'lock-queue-full': { state: 'full' } } as const
     for (const end of ['released', 'broken', 'lock-limit-differs', 'lock-queue-full'] as const) {
       const { clock, open } = world()
-      let asked = 0
+      let requestCount = 0
       const slow = (engine: LockEngine): LockEngine => ({
         ...engine,
         acquire: async (request) => {
-          asked += 1
-          if (asked > 1) return end in refusals ? refusals[end as keyof typeof refusals] : engine.acquire(request)
+          requestCount += 1
+          if (requestCount > 1) return end in refusals ? refusals[end as keyof typeof refusals] : engine.acquire(request)
           clock.set(() => void engine.acquire(request), 1_500)
           throw new HeadraceError('engine-timeout')
         },
@@ -775,13 +775,13 @@ describe('waiting for a lock', () => {
     for (const releaseFirst of [true, false]) {
       const { clock, open } = world()
       const held: (() => void)[] = []
-      let asked = 0
+      let requestCount = 0
       /** The second request of a waiter is on its way for as long as the test wants. */
       const slow = (engine: LockEngine): LockEngine => ({
         ...engine,
         acquire: async (request) => {
-          asked += 1
-          if (asked === 2) await new Promise<void>((resolve) => held.push(resolve))
+          requestCount += 1
+          if (requestCount === 2) await new Promise<void>((resolve) => held.push(resolve))
           return engine.acquire(request)
         },
       })
@@ -802,22 +802,22 @@ describe('waiting for a lock', () => {
 
   it('asks again when a gap comes while its answer is on the way', async () => {
     const { store, open } = world()
-    const answer = deferred<void>()
+    const mayReply = deferred<void>()
     let events: LockEvents | undefined
     const locks = open({}, (engine) => ({
       ...engine,
-      listen: (given) => {
-        events = given
-        engine.listen(given)
+      listen: (listener) => {
+        events = listener
+        engine.listen(listener)
       },
-      acquire: (request) => engine.acquire(request).then((said) => answer.promise.then(() => said)),
+      acquire: (request) => engine.acquire(request).then((result) => mayReply.promise.then(() => result)),
     }))
     await open().acquire('k')
     const waiting = locks.acquire('k')
     await settled()
     store.clear()
     events?.gap()
-    answer.resolve()
+    mayReply.resolve()
     await new Promise(setImmediate)
     expect(locks.counts).toEqual({ held: 1, waiting: 0 })
     await waiting
@@ -851,11 +851,11 @@ describe('waiting for a lock', () => {
       return {
         ...engine,
         async acquire(request) {
-          const answer = await engine.acquire(request)
+          const result = await engine.acquire(request)
           await new Promise<void>((resolve) => {
             clock.set(resolve, 20)
           })
-          return answer
+          return result
         },
         release: (key, id) => (closed ? Promise.reject(new HeadraceError('engine-unavailable')) : engine.release(key, id)),
         async close() {
@@ -957,11 +957,11 @@ describe('closing', () => {
 
   it('ends the tries to give back what the engine has not heard', async () => {
     const { clock, open } = world()
-    const away = () => Promise.reject(new HeadraceError('engine-unavailable'))
+    const rejectUnavailable = () => Promise.reject(new HeadraceError('engine-unavailable'))
     const locks = open({}, (engine) => ({
       ...engine,
-      release: away,
-      acquire: (request) => (request.key === 'k' ? engine.acquire(request) : away()),
+      release: rejectUnavailable,
+      acquire: (request) => (request.key === 'k' ? engine.acquire(request) : rejectUnavailable()),
     }))
     await locks.acquire('k')
     await codeOf(locks.tryAcquire('other'))
@@ -1046,9 +1046,9 @@ describe('taking a key that is held already', () => {
       new Promise((resolve) => {
         void locks.using('k', async (lease) => {
           if (left > 0) return void setImmediate(() => resolve(turn(left - 1, first ?? lease)))
-          const looks = vi.spyOn(first as Lease, 'held', 'get')
+          const heldGetter = vi.spyOn(first as Lease, 'held', 'get')
           await locks.using('other', () => {})
-          resolve(looks.mock.calls.length)
+          resolve(heldGetter.mock.calls.length)
         })
       })
     expect(await turn(3)).toBe(0)
@@ -1060,8 +1060,8 @@ describe('what the locks tell of themselves', () => {
     const { clock, open } = world()
     // The counts cover every Locks object of the process whose engine has this name.
     const locks = open({ ttlMs: 1_000 }, (engine) => ({ ...engine, engine: 'observed' }))
-    const heard: DiagnosticEvents['headrace:lock'][] = []
-    const stop = listen('headrace:lock', (event) => heard.push(event))
+    const events: DiagnosticEvents['headrace:lock'][] = []
+    const stop = listen('headrace:lock', (event) => events.push(event))
     const first = await locks.acquire('k')
     const second = locks.acquire('k')
     await clock.advance(20)
@@ -1073,7 +1073,7 @@ describe('what the locks tell of themselves', () => {
     await locks.tryAcquire('k')
     await locks.tryAcquire('k')
     stop()
-    expect(heard.map((event) => event.event)).toEqual([
+    expect(events.map((event) => event.event)).toEqual([
       'granted',
       'waiting',
       'released',
@@ -1084,9 +1084,9 @@ describe('what the locks tell of themselves', () => {
       'granted',
       'refused',
     ])
-    expect(heard[1]).toEqual({ engine: 'observed', event: 'waiting', key: 'k', waitMs: 0, heldMs: 0, held: 1, waiting: 1 })
-    expect(heard[2]).toMatchObject({ heldMs: 20, held: 0 })
-    expect(heard[3]).toMatchObject({ waitMs: 20, held: 1, waiting: 0 })
+    expect(events[1]).toEqual({ engine: 'observed', event: 'waiting', key: 'k', waitMs: 0, heldMs: 0, held: 1, waiting: 1 })
+    expect(events[2]).toMatchObject({ heldMs: 20, held: 0 })
+    expect(events[3]).toMatchObject({ waitMs: 20, held: 1, waiting: 0 })
   })
 
   it('lists locks by kind, with who holds them', async () => {

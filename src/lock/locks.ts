@@ -9,18 +9,18 @@
  */
 import { Totals } from '../std/collections/totals.ts'
 import { detach } from '../std/async/detach.ts'
-import { tell } from '../std/diagnostics.ts'
+import { publish } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
-import { checkWhole } from '../std/options/bounds.ts'
-import { type LockEngine, type LockRequest, semaphoreLimitMax, wholeLimit } from './contract.ts'
+import { checkInteger } from '../std/options/bounds.ts'
+import { type LockEngine, type LockRequest, semaphoreLimitMax, readWriteLimit } from './contract.ts'
 import { type LockClock, monotonicClock } from './clock.ts'
-import { Releases } from './release-retry.ts'
-import { type Grant, Hold, type HoldOwner } from './held-lock.ts'
+import { ReleaseRetrier } from './release-retry.ts'
+import { type Grant, HeldLock, type HeldLockOwner } from './held-lock.ts'
 import { breakLock, listLocks, type ListLocksOptions, type LockListing } from './inspect.ts'
-import { KeysLease, type Lease, NestedLease } from './lease.ts'
-import { type Acquisition, type AcquireOptions, checkAcquire, checkKeys, checkLocks, type LocksOptions } from './options.ts'
-import { heldHere, runHolding } from './reentrancy.ts'
+import { MultiKeyLease, type Lease, NestedLease } from './lease.ts'
+import { type AcquireSettings, type AcquireOptions, checkAcquire, checkKeys, checkLocks, type LocksOptions } from './options.ts'
+import { findHeldInScope, runHolding } from './reentrancy.ts'
 import { Waiters } from './waiters.ts'
 
 export interface SemaphoreOptions extends Omit<AcquireOptions, 'mode'> {
@@ -59,32 +59,32 @@ export function createLocks(engine: LockEngine, options: LocksOptions = {}): Loc
 }
 
 /** How a key is taken: how much of which limit. */
-interface Share {
+interface PermitRequest {
   readonly permits: number
   readonly limit: number
 }
 
-const exclusive: Share = { permits: wholeLimit, limit: wholeLimit }
-const shared: Share = { permits: 1, limit: wholeLimit }
+const exclusive: PermitRequest = { permits: readWriteLimit, limit: readWriteLimit }
+const shared: PermitRequest = { permits: 1, limit: readWriteLimit }
 /** A token this far ahead of our wall clock, in microseconds, was set by a caller, and is no floor for other keys. */
 const tokenAheadMax = 86_400_000_000
 
 /** The counts of all Locks objects of this process, by the name of their engine. */
 const totals = { held: new Totals(), waiting: new Totals() }
 
-class EngineLocks implements Locks, HoldOwner {
+class EngineLocks implements Locks, HeldLockOwner {
   readonly engine: LockEngine
   readonly clock: LockClock
-  readonly releases: Releases
-  readonly #life = new Lifetime(() => new HeadraceError('lock-closed'))
-  readonly #defaults: Acquisition
+  readonly releases: ReleaseRetrier
+  readonly #lifetime = new Lifetime(() => new HeadraceError('lock-closed'))
+  readonly #defaults: AcquireSettings
   readonly #waiters: Waiters
-  readonly #holds = new Map<string, Hold>()
+  readonly #heldLocks = new Map<string, HeldLock>()
   readonly #countHeld: (count: number) => number
   readonly #countWaiting: (count: number) => number
-  #count = 0
+  #nextId = 0
   /** The highest token that this process has seen: tokens of every key start above it, whatever the engine has lost. */
-  #highest = 0
+  #highestToken = 0
 
   constructor(engine: LockEngine, options: LocksOptions) {
     const { defaults, waitersMax } = checkLocks(options)
@@ -93,61 +93,64 @@ class EngineLocks implements Locks, HoldOwner {
     this.#defaults = defaults
     this.#countHeld = totals.held.contributor(engine.engine)
     this.#countWaiting = totals.waiting.contributor(engine.engine)
-    this.releases = new Releases(engine, this.clock, this.#life)
+    this.releases = new ReleaseRetrier(engine, this.clock, this.#lifetime)
     this.#waiters = new Waiters({
       engine,
       clock: this.clock,
-      life: this.#life,
+      lifetime: this.#lifetime,
       releases: this.releases,
       random: options.random ?? Math.random,
       waitersMax,
-      onQueued: (key) => this.#tell('waiting', key),
+      onQueued: (key) => this.#publishEvent('waiting', key),
     })
     engine.listen({
-      granted: (id, token) => this.#waiters.granted(id, token),
-      broken: (id) => this.#holds.get(id)?.broken(),
-      gap: () => detach(this.#waiters.gap()),
+      granted: (id, token) => this.#waiters.onGranted(id, token),
+      broken: (id) => this.#heldLocks.get(id)?.markBroken(),
+      gap: () => detach(this.#waiters.onGap()),
     })
   }
 
   get counts(): { readonly held: number; readonly waiting: number } {
-    return { held: this.#holds.size, waiting: this.#waiters.waiting }
+    return { held: this.#heldLocks.size, waiting: this.#waiters.waiting }
   }
 
   async acquire(key: string | readonly string[], options?: AcquireOptions): Promise<Lease> {
-    const asked = checkAcquire(options, this.#defaults)
-    return this.#acquire(checkKeys(key), asked.shared ? shared : exclusive, asked)
+    const settings = checkAcquire(options, this.#defaults)
+    return this.#acquire(checkKeys(key), settings.shared ? shared : exclusive, settings)
   }
 
   async tryAcquire(key: string | readonly string[], options?: Omit<AcquireOptions, 'waitMs'>): Promise<Lease | null> {
-    const asked = checkAcquire({ ...options, waitMs: 0 }, this.#defaults)
-    return this.#tryAcquire(checkKeys(key), asked.shared ? shared : exclusive, asked)
+    const settings = checkAcquire({ ...options, waitMs: 0 }, this.#defaults)
+    return this.#tryAcquire(checkKeys(key), settings.shared ? shared : exclusive, settings)
   }
 
   async using<T>(key: string | readonly string[], run: (lease: Lease) => Promise<T> | T, options?: AcquireOptions): Promise<T> {
-    const asked = checkAcquire(options, this.#defaults)
-    return this.#using(checkKeys(key), asked.shared ? shared : exclusive, asked, run)
+    const settings = checkAcquire(options, this.#defaults)
+    return this.#using(checkKeys(key), settings.shared ? shared : exclusive, settings, run)
   }
 
   semaphore(key: string, limit: number): Semaphore {
     const keys = checkKeys(key)
-    checkWhole('limit', limit, 1, semaphoreLimitMax)
-    const read = ({ permits = 1, ...rest }: SemaphoreOptions = {}): { readonly asked: Acquisition; readonly share: Share } => {
-      checkWhole('permits', permits, 1, limit)
-      return { asked: checkAcquire(rest, this.#defaults), share: { permits, limit } }
+    checkInteger('limit', limit, 1, semaphoreLimitMax)
+    const parseOptions = ({
+      permits = 1,
+      ...rest
+    }: SemaphoreOptions = {}): { readonly settings: AcquireSettings; readonly share: PermitRequest } => {
+      checkInteger('permits', permits, 1, limit)
+      return { settings: checkAcquire(rest, this.#defaults), share: { permits, limit } }
     }
     return {
       acquire: async (options) => {
-        const { asked, share } = read(options)
-        return this.#acquire(keys, share, asked)
+        const { settings, share } = parseOptions(options)
+        return this.#acquire(keys, share, settings)
       },
       tryAcquire: async (options) => {
-        const { asked, share } = read({ ...options, waitMs: 0 })
-        return this.#tryAcquire(keys, share, asked)
+        const { settings, share } = parseOptions({ ...options, waitMs: 0 })
+        return this.#tryAcquire(keys, share, settings)
       },
       using: async (run, options) => {
-        const { asked, share } = read(options)
-        return this.#using(keys, share, asked, run)
+        const { settings, share } = parseOptions(options)
+        return this.#using(keys, share, settings, run)
       },
     }
   }
@@ -161,34 +164,34 @@ class EngineLocks implements Locks, HoldOwner {
   }
 
   close(): Promise<void> {
-    return this.#life.close(async () => {
+    return this.#lifetime.close(async () => {
       // What is on its way may still take a lock, or give one back. The holders keep theirs until then.
-      await this.#life.settled()
-      await Promise.all([...this.#holds.values()].map((hold) => hold.close()))
-      await this.#life.settled()
+      await this.#lifetime.settled()
+      await Promise.all([...this.#heldLocks.values()].map((lock) => lock.close()))
+      await this.#lifetime.settled()
       await this.engine.close()
     })
   }
 
-  seen(key: string, tokenBefore: number | null, sentAt: number): void {
+  observeToken(key: string, tokenBefore: number | null, sentAt: number): void {
     if (tokenBefore !== null) this.#waiters.mark(key, tokenBefore, sentAt)
   }
 
-  lost(hold: Hold): void {
-    this.#holds.delete(hold.id)
-    this.#tell('lost', hold.key, 0, this.clock.now() - hold.heldSince)
+  onLockLost(lock: HeldLock): void {
+    this.#heldLocks.delete(lock.id)
+    this.#publishEvent('lost', lock.key, 0, this.clock.now() - lock.heldSince)
   }
 
-  released(hold: Hold): void {
-    this.#holds.delete(hold.id)
-    this.#tell('released', hold.key, 0, this.clock.now() - hold.heldSince)
+  onLockReleased(lock: HeldLock): void {
+    this.#heldLocks.delete(lock.id)
+    this.#publishEvent('released', lock.key, 0, this.clock.now() - lock.heldSince)
   }
 
-  async #acquire(keys: readonly string[], share: Share, asked: Acquisition): Promise<Lease> {
-    const lease = await this.#tryAcquire(keys, share, asked)
+  async #acquire(keys: readonly string[], share: PermitRequest, settings: AcquireSettings): Promise<Lease> {
+    const lease = await this.#tryAcquire(keys, share, settings)
     if (lease !== null) return lease
-    const mine = keys.find((key) => this.#holdsHere(key))
-    const hint = mine === undefined ? '' : ` A lease of this process holds ${JSON.stringify(mine)}.`
+    const heldKey = keys.find((key) => this.#isHeldInProcess(key))
+    const hint = heldKey === undefined ? '' : ` A lease of this process holds ${JSON.stringify(heldKey)}.`
     throw new HeadraceError(
       'lock-timeout',
       `The lock ${keys.map((key) => JSON.stringify(key)).join(', ')} is not free, and waitMs is 0.${hint}`,
@@ -196,21 +199,21 @@ class EngineLocks implements Locks, HoldOwner {
   }
 
   /** Null when it was not free and should not be waited for. */
-  async #tryAcquire(keys: readonly string[], share: Share, asked: Acquisition): Promise<Lease | null> {
-    this.#life.check()
-    asked.signal?.throwIfAborted()
-    const missing = this.#withoutHeld(keys, share, asked)
+  async #tryAcquire(keys: readonly string[], share: PermitRequest, settings: AcquireSettings): Promise<Lease | null> {
+    this.#lifetime.throwIfClosed()
+    settings.signal?.throwIfAborted()
+    const missing = this.#resolveReentry(keys, share, settings)
     if (missing instanceof NestedLease) return missing
-    const deadline = this.clock.now() + asked.waitMs
+    const deadline = this.clock.now() + settings.waitMs
     for (;;) {
-      const holds = await this.#takeAll(missing, share, asked, deadline)
-      if (holds === null) return null
-      if (!this.#life.isOver && holds.every((hold) => hold.held)) return new KeysLease(holds)
+      const locks = await this.#acquireKeys(missing, share, settings, deadline)
+      if (locks === null) return null
+      if (!this.#lifetime.isClosed && locks.every((lock) => lock.held)) return new MultiKeyLease(locks)
       // This process stood still for so long that a lease was over when it came to it: once more, while there is time.
-      await this.#giveUp(holds)
-      this.#life.check()
+      await this.#releaseAll(locks)
+      this.#lifetime.throwIfClosed()
       if (this.clock.now() >= deadline) {
-        if (asked.waitMs === 0) return null
+        if (settings.waitMs === 0) return null
         throw new HeadraceError(
           'lock-timeout',
           `The lease of ${keys.map((key) => JSON.stringify(key)).join(', ')} was granted but ended before the caller received it, and waitMs has elapsed.`,
@@ -220,36 +223,41 @@ class EngineLocks implements Locks, HoldOwner {
   }
 
   /** All of the keys in order, or none: null when one was not free and should not be waited for. */
-  async #takeAll(keys: readonly string[], share: Share, asked: Acquisition, deadline: number): Promise<Hold[] | null> {
-    const holds: Hold[] = []
+  async #acquireKeys(
+    keys: readonly string[],
+    share: PermitRequest,
+    settings: AcquireSettings,
+    deadline: number,
+  ): Promise<HeldLock[] | null> {
+    const locks: HeldLock[] = []
     try {
       for (const key of keys) {
-        const waitMs = asked.waitMs === 0 ? 0 : Math.max(1, Math.ceil(deadline - this.clock.now()))
-        const hold = await this.#life.keep(this.#take(key, share, asked, waitMs))
-        if (hold === null) {
-          await this.#giveUp(holds)
+        const waitMs = settings.waitMs === 0 ? 0 : Math.max(1, Math.ceil(deadline - this.clock.now()))
+        const lock = await this.#lifetime.track(this.#acquireKey(key, share, settings, waitMs))
+        if (lock === null) {
+          await this.#releaseAll(locks)
           return null
         }
-        holds.push(hold)
+        locks.push(lock)
       }
-      return holds
+      return locks
     } catch (error) {
-      await this.#giveUp(holds)
+      await this.#releaseAll(locks)
       throw error
     }
   }
 
-  async #giveUp(holds: readonly Hold[]): Promise<void> {
-    await Promise.all([...holds].reverse().map((hold) => hold.release()))
+  async #releaseAll(locks: readonly HeldLock[]): Promise<void> {
+    await Promise.all([...locks].reverse().map((lock) => lock.release()))
   }
 
   /** The keys to take, or the lease that already has them all. */
-  #withoutHeld(keys: readonly string[], share: Share, asked: Acquisition): readonly string[] | NestedLease {
+  #resolveReentry(keys: readonly string[], share: PermitRequest, settings: AcquireSettings): readonly string[] | NestedLease {
     for (const key of keys) {
-      const held = heldHere(this, key)
+      const held = findHeldInScope(this, key)
       if (held === undefined) continue
       const name = JSON.stringify(key)
-      if (!asked.reentrant) {
+      if (!settings.reentrant) {
         throw new HeadraceError(
           'lock-reentered',
           `This call already holds the lock ${name}, so taking it again would deadlock. Pass the lease on, or set { reentrant: true }.`,
@@ -272,47 +280,52 @@ class EngineLocks implements Locks, HoldOwner {
     return keys
   }
 
-  async #take(key: string, share: Share, asked: Acquisition, waitMs: number): Promise<Hold | null> {
+  async #acquireKey(key: string, share: PermitRequest, settings: AcquireSettings, waitMs: number): Promise<HeldLock | null> {
     // Closed between two of several keys.
-    this.#life.check()
-    const { ttlMs } = asked
+    this.#lifetime.throwIfClosed()
+    const { ttlMs } = settings
     const request: LockRequest = {
       key,
-      id: `${this.engine.client}/${(this.#count++).toString(36)}`,
+      id: `${this.engine.client}/${(this.#nextId++).toString(36)}`,
       permits: share.permits,
       limit: share.limit,
       ttlMs,
       waitMs,
-      tokenFloor: Math.max(asked.tokenFloor, this.#highest),
+      tokenFloor: Math.max(settings.tokenFloor, this.#highestToken),
     }
-    const askedAt = this.clock.now()
+    const requestedAt = this.clock.now()
     let grant: Grant | null
     try {
-      grant = waitMs === 0 ? await this.#waiters.tryTake(request) : await this.#waiters.take(request, asked.signal)
+      grant = waitMs === 0 ? await this.#waiters.tryAcquire(request) : await this.#waiters.acquire(request, settings.signal)
     } catch (error) {
-      this.#tell('refused', key, this.clock.now() - askedAt)
-      throw this.#life.isOver || !this.#holdsHere(key) ? error : explained(error, key)
+      this.#publishEvent('refused', key, this.clock.now() - requestedAt)
+      throw this.#lifetime.isClosed || !this.#isHeldInProcess(key) ? error : withHeldHereHint(error, key)
     }
     if (grant === null) {
-      this.#tell('refused', key, this.clock.now() - askedAt)
+      this.#publishEvent('refused', key, this.clock.now() - requestedAt)
       return null
     }
-    if (grant.token > this.#highest && grant.token < Date.now() * 1_000 + tokenAheadMax) this.#highest = grant.token
-    const hold = new Hold(this, request, grant, asked.extend)
-    this.#holds.set(request.id, hold)
-    this.#tell('granted', key, this.clock.now() - askedAt)
-    if (this.#life.isOver) {
-      await hold.release()
-      this.#life.check()
+    if (grant.token > this.#highestToken && grant.token < Date.now() * 1_000 + tokenAheadMax) this.#highestToken = grant.token
+    const lock = new HeldLock(this, request, grant, settings.extend)
+    this.#heldLocks.set(request.id, lock)
+    this.#publishEvent('granted', key, this.clock.now() - requestedAt)
+    if (this.#lifetime.isClosed) {
+      await lock.release()
+      this.#lifetime.throwIfClosed()
     }
-    return hold
+    return lock
   }
 
-  async #using<T>(keys: readonly string[], share: Share, asked: Acquisition, run: (lease: Lease) => Promise<T> | T): Promise<T> {
-    const lease = await this.#acquire(keys, share, asked)
+  async #using<T>(
+    keys: readonly string[],
+    share: PermitRequest,
+    settings: AcquireSettings,
+    run: (lease: Lease) => Promise<T> | T,
+  ): Promise<T> {
+    const lease = await this.#acquire(keys, share, settings)
     let result: T
     try {
-      result = await (lease instanceof KeysLease
+      result = await (lease instanceof MultiKeyLease
         ? runHolding(this, lease, share.permits < share.limit, async () => run(lease))
         : run(lease))
     } catch (error) {
@@ -321,7 +334,7 @@ class EngineLocks implements Locks, HoldOwner {
     }
     if (!(await lease.release())) {
       throw (
-        (lease as KeysLease | NestedLease).lost ??
+        (lease as MultiKeyLease | NestedLease).lost ??
         new HeadraceError(
           'lease-lost',
           `The lease of ${keys.map((key) => JSON.stringify(key)).join(', ')} ended before the work under it finished.`,
@@ -331,20 +344,20 @@ class EngineLocks implements Locks, HoldOwner {
     return result
   }
 
-  #holdsHere(key: string): boolean {
-    for (const hold of this.#holds.values()) if (hold.key === key) return true
+  #isHeldInProcess(key: string): boolean {
+    for (const lock of this.#heldLocks.values()) if (lock.key === key) return true
     return false
   }
 
-  #tell(event: 'waiting' | 'granted' | 'refused' | 'released' | 'lost', key: string, waitMs = 0, heldMs = 0): void {
-    const held = this.#countHeld(this.#holds.size)
+  #publishEvent(event: 'waiting' | 'granted' | 'refused' | 'released' | 'lost', key: string, waitMs = 0, heldMs = 0): void {
+    const held = this.#countHeld(this.#heldLocks.size)
     const waiting = this.#countWaiting(this.#waiters.waiting)
-    tell('headrace:lock', () => ({ engine: this.engine.engine, event, key, waitMs, heldMs, held, waiting }))
+    publish('headrace:lock', () => ({ engine: this.engine.engine, event, key, waitMs, heldMs, held, waiting }))
   }
 }
 
 /** A wait that ended for a lease of this very process is most often a lease that was not passed on, or not released. */
-function explained(error: unknown, key: string): unknown {
+function withHeldHereHint(error: unknown, key: string): unknown {
   if (!HeadraceError.is(error) || error.code !== 'lock-timeout') return error
   return new HeadraceError('lock-timeout', `${error.message} A lease of this process holds it now.`, {
     details: { ...error.details, key, heldHere: true },

@@ -1,5 +1,5 @@
 /** What a caller may ask for, and the check of it: bad input ends here, before an engine sees it. */
-import { checkFlag, checkNames, checkWhole } from '../std/options/bounds.ts'
+import { checkBoolean, checkNames, checkInteger } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { lockKeyBytesMax, tokenFloorMax, ttlMsMax, ttlMsMin, waitMsMax } from './contract.ts'
 import type { LockClock } from './clock.ts'
@@ -37,7 +37,7 @@ export interface LocksOptions {
   readonly random?: (() => number) | undefined
 }
 
-export interface Acquisition {
+export interface AcquireSettings {
   readonly ttlMs: number
   readonly waitMs: number
   readonly signal: AbortSignal | undefined
@@ -50,9 +50,9 @@ export interface Acquisition {
 const acquireNames = ['ttlMs', 'waitMs', 'signal', 'mode', 'reentrant', 'tokenFloor', 'extend']
 const locksNames = ['ttlMs', 'waitMs', 'waitersMax', 'clock', 'random']
 
-export function checkAcquire(given: AcquireOptions | undefined, defaults: Acquisition): Acquisition {
-  if (given === undefined) return defaults
-  checkNames('acquire', given, acquireNames)
+export function checkAcquire(options: AcquireOptions | undefined, defaults: AcquireSettings): AcquireSettings {
+  if (options === undefined) return defaults
+  checkNames('acquire', options, acquireNames)
   const {
     ttlMs = defaults.ttlMs,
     waitMs = defaults.waitMs,
@@ -61,39 +61,39 @@ export function checkAcquire(given: AcquireOptions | undefined, defaults: Acquis
     reentrant = false,
     tokenFloor = 0,
     extend = true,
-  } = given
-  checkWhole('ttlMs', ttlMs, ttlMsMin, ttlMsMax)
-  checkWhole('waitMs', waitMs, 0, waitMsMax)
-  checkWhole('tokenFloor', tokenFloor, 0, tokenFloorMax)
+  } = options
+  checkInteger('ttlMs', ttlMs, ttlMsMin, ttlMsMax)
+  checkInteger('waitMs', waitMs, 0, waitMsMax)
+  checkInteger('tokenFloor', tokenFloor, 0, tokenFloorMax)
   if (mode !== 'exclusive' && mode !== 'shared') throw new HeadraceError('option-invalid', "mode must be 'exclusive' or 'shared'.")
-  checkFlag('reentrant', reentrant)
-  checkFlag('extend', extend)
+  checkBoolean('reentrant', reentrant)
+  checkBoolean('extend', extend)
   return { ttlMs, waitMs, signal, shared: mode === 'shared', reentrant, tokenFloor, extend }
 }
 
-export function checkLocks(given: LocksOptions): { readonly defaults: Acquisition; readonly waitersMax: number } {
-  checkNames('createLocks', given, locksNames)
-  const { ttlMs = 10_000, waitMs = 10_000, waitersMax = 20_000 } = given
-  checkWhole('ttlMs', ttlMs, ttlMsMin, ttlMsMax)
-  checkWhole('waitMs', waitMs, 0, waitMsMax)
-  checkWhole('waitersMax', waitersMax, 1, 1_000_000)
+export function checkLocks(options: LocksOptions): { readonly defaults: AcquireSettings; readonly waitersMax: number } {
+  checkNames('createLocks', options, locksNames)
+  const { ttlMs = 10_000, waitMs = 10_000, waitersMax = 20_000 } = options
+  checkInteger('ttlMs', ttlMs, ttlMsMin, ttlMsMax)
+  checkInteger('waitMs', waitMs, 0, waitMsMax)
+  checkInteger('waitersMax', waitersMax, 1, 1_000_000)
   return { defaults: { ttlMs, waitMs, signal: undefined, shared: false, reentrant: false, tokenFloor: 0, extend: true }, waitersMax }
 }
 
 /** Keys in the order in which everybody takes them, so that two callers with the same keys cannot wait for each other. */
-export function checkKeys(given: string | readonly string[]): readonly string[] {
-  if (typeof given === 'string') {
-    checkKey(given)
-    return [given]
+export function checkKeys(keys: string | readonly string[]): readonly string[] {
+  if (typeof keys === 'string') {
+    checkKey(keys)
+    return [keys]
   }
-  if (!Array.isArray(given) || given.length === 0 || given.length > leaseKeysMax) {
+  if (!Array.isArray(keys) || keys.length === 0 || keys.length > leaseKeysMax) {
     throw new HeadraceError(
       'lock-key-invalid',
-      `A lease takes 1 to ${leaseKeysMax} keys, not ${Array.isArray(given) ? given.length : typeof given}.`,
+      `A lease takes 1 to ${leaseKeysMax} keys, not ${Array.isArray(keys) ? keys.length : typeof keys}.`,
     )
   }
-  for (const key of given) checkKey(key)
-  return [...new Set<string>(given)].sort((a, b) => (a < b ? -1 : 1))
+  for (const key of keys) checkKey(key)
+  return [...new Set<string>(keys)].sort((a, b) => (a < b ? -1 : 1))
 }
 
 export function checkKey(key: unknown): asserts key is string {

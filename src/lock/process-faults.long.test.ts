@@ -79,7 +79,7 @@ describe.skipIf(missing !== null)(`lock holders and waiters that die${missing ==
     it(`${engine}: a holder that is killed with -9 stalls the next one for its lease and no longer`, () =>
       using(async (locks) => {
         const holder = await worker()
-        const { token } = await holder.call({ do: 'acquire', key: 'killed', ttlMs }).answer
+        const { token } = await holder.call({ do: 'acquire', key: 'killed', ttlMs }).reply
         const next = locks.acquire('killed')
         await expect.poll(() => locks.counts.waiting, { interval: 2 }).toBe(1)
         const start = performance.now()
@@ -111,15 +111,15 @@ describe.skipIf(missing !== null)(`lock holders and waiters that die${missing ==
     it(`${engine}: a holder that was stopped past its lease finds it lost, and its write is refused`, () =>
       using(async (locks) => {
         const holder = await worker()
-        const { n, answer } = holder.call({ do: 'acquire', key: 'stopped', ttlMs })
-        await answer
-        expect(await holder.call({ do: 'write', lease: n, value: 1 }).answer).toMatchObject({ written: true })
+        const { n, reply } = holder.call({ do: 'acquire', key: 'stopped', ttlMs })
+        await reply
+        expect(await holder.call({ do: 'write', lease: n, value: 1 }).reply).toMatchObject({ written: true })
         holder.stop()
         const lease = await locks.acquire('stopped')
         await postgresFenced(pool, lease, (client) => client.query('update register set value = 2'))
-        holder.goOn()
-        expect(await holder.call({ do: 'write', lease: n, value: 3 }).answer).toMatchObject({ error: 'fenced' })
-        expect(await holder.seen((line) => line.n === n && line.lost === true)).toMatchObject({ held: false })
+        holder.resume()
+        expect(await holder.call({ do: 'write', lease: n, value: 3 }).reply).toMatchObject({ error: 'fenced' })
+        expect(await holder.waitForLine((line) => line.n === n && line.lost === true)).toMatchObject({ held: false })
         expect((await pool.query('select value from register')).rows).toEqual([{ value: '2' }])
         expect(lease.held).toBe(true)
         await pool.query('truncate headrace_fence')

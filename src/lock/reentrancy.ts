@@ -5,31 +5,31 @@
  * nobody in particular: its lease can be handed around.
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
-import type { KeysLease } from './lease.ts'
+import type { MultiKeyLease } from './lease.ts'
 
-interface Entered {
+interface ScopedLease {
   readonly owner: object
-  readonly lease: KeysLease
+  readonly lease: MultiKeyLease
   readonly shared: boolean
 }
 
 /** Emptied when its work has ended: promises keep their context, so each turn of a job that plans the next one would keep all earlier leases. */
 interface Scope {
-  held: Entered | null
+  held: ScopedLease | null
 }
 
 /** The innermost first. */
 const storage = new AsyncLocalStorage<readonly Scope[]>()
 
 /** The lease of `owner` under which the running code holds the key; work that outlived its lease holds nothing. */
-export function heldHere(owner: object, key: string): Entered | undefined {
+export function findHeldInScope(owner: object, key: string): ScopedLease | undefined {
   for (const { held } of storage.getStore() ?? []) {
     if (held?.owner === owner && held.lease.held && held.lease.tokens.has(key)) return held
   }
   return undefined
 }
 
-export async function runHolding<T>(owner: object, lease: KeysLease, shared: boolean, run: () => Promise<T>): Promise<T> {
+export async function runHolding<T>(owner: object, lease: MultiKeyLease, shared: boolean, run: () => Promise<T>): Promise<T> {
   const scope: Scope = { held: { owner, lease, shared } }
   const outer = storage.getStore()?.filter(({ held }) => held !== null) ?? []
   try {

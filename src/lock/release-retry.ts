@@ -4,7 +4,7 @@
  */
 import { backoffMs } from '../std/async/backoff.ts'
 import { detach } from '../std/async/detach.ts'
-import { isPassing } from '../std/async/retry.ts'
+import { isRetryable } from '../std/async/retry.ts'
 import type { Lifetime } from '../std/async/lifetime.ts'
 import type { LockClock } from './clock.ts'
 import type { LockEnd, LockEngine } from './contract.ts'
@@ -16,27 +16,27 @@ const lateMsMax = 60_000
 const latePauseMsMin = 100
 const latePauseGrowth = 3
 
-export class Releases {
+export class ReleaseRetrier {
   readonly #engine: LockEngine
   readonly #clock: LockClock
-  readonly #life: Lifetime
+  readonly #lifetime: Lifetime
 
-  constructor(engine: LockEngine, clock: LockClock, life: Lifetime) {
+  constructor(engine: LockEngine, clock: LockClock, lifetime: Lifetime) {
     this.#engine = engine
     this.#clock = clock
-    this.#life = life
+    this.#lifetime = lifetime
   }
 
   /**
    * Tries once and answers what the engine said; null when it did not answer.
    * Then it goes on in the background, until `until` at most. Never rejects.
    */
-  async giveBack(key: string, id: string, until: number, attempt = 0): Promise<LockEnd | null> {
+  async release(key: string, id: string, until: number, attempt = 0): Promise<LockEnd | null> {
     try {
-      return await this.#life.keep(this.#engine.release(key, id))
+      return await this.#lifetime.track(this.#engine.release(key, id))
     } catch (error) {
-      if (isPassing(error) && this.#clock.now() < until)
-        this.#later(backoffMs(attempt, retryBaseMs, retryMaxMs), () => this.giveBack(key, id, until, attempt + 1))
+      if (isRetryable(error) && this.#clock.now() < until)
+        this.#schedule(backoffMs(attempt, retryBaseMs, retryMaxMs), () => this.release(key, id, until, attempt + 1))
       return null
     }
   }
@@ -48,25 +48,25 @@ export class Releases {
    * passed: the later a request, the rarer, and an engine that has too much to do gets
    * few calls more. Never rejects.
    */
-  async giveBackUnanswered(key: string, id: string, until: number, from = this.#clock.now()): Promise<void> {
+  async releaseUnconfirmed(key: string, id: string, until: number, from = this.#clock.now()): Promise<void> {
     try {
-      await this.#life.keep(this.#engine.release(key, id))
+      await this.#lifetime.track(this.#engine.release(key, id))
     } catch (error) {
-      if (!isPassing(error)) return
+      if (!isRetryable(error)) return
     }
     const now = this.#clock.now()
     const leftMs = Math.max(until, from + lateMsMax) - now
     const pauseMs = Math.min(leftMs, Math.max(latePauseMsMin, latePauseGrowth * (now - from)))
-    if (pauseMs > 0) this.#later(pauseMs, () => this.giveBackUnanswered(key, id, until, from))
+    if (pauseMs > 0) this.#schedule(pauseMs, () => this.releaseUnconfirmed(key, id, until, from))
   }
 
   /** As `Lifetime.after`, on the clock of the locks. */
-  #later(ms: number, again: () => Promise<unknown>): void {
-    const due = (): void => {
-      forget()
-      detach(again())
+  #schedule(ms: number, retry: () => Promise<unknown>): void {
+    const onDue = (): void => {
+      removeCloseListener()
+      detach(retry())
     }
-    const timer = this.#clock.set(due, ms, 'idle')
-    const forget = this.#life.atClose(() => this.#clock.clear(timer))
+    const timer = this.#clock.set(onDue, ms, 'idle')
+    const removeCloseListener = this.#lifetime.onClose(() => this.#clock.clear(timer))
   }
 }

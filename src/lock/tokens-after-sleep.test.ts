@@ -17,8 +17,8 @@ it.each([
   onTestFinished(() => void vi.useRealTimers())
   const tokens: unknown[] = []
   for (const id of ['host:1:a/1', 'host:1:a/2']) {
-    const answer = await engine.acquire({ key: 'k', id, permits: 1, limit: 1, ttlMs: 60_000, waitMs: 0, tokenFloor: 0 })
-    tokens.push('token' in answer && answer.token)
+    const result = await engine.acquire({ key: 'k', id, permits: 1, limit: 1, ttlMs: 60_000, waitMs: 0, tokenFloor: 0 })
+    tokens.push('token' in result && result.token)
     await engine.release('k', id)
   }
   expect(tokens).toEqual([Date.now() * 1_000, Date.now() * 1_000 + 1])

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { createRandom } from '../std/random.ts'
-import { type BatchTime, climbsFrom, fitBatchTime, type LaneWorkload, predictLanes } from './batches.ts'
+import { type BatchTime, kneeRatePerSecond, fitBatchTime, type LaneWorkload, predictLanes } from './batches.ts'
 
 interface Walk {
   readonly batchCommands: number
@@ -76,7 +76,7 @@ describe('the model of the lanes', () => {
 
   it('says from where a percent more load costs more than a percent more time', () => {
     const { arrivalPerSecond: _, ...own } = lane(1)
-    const from = climbsFrom(own)
+    const from = kneeRatePerSecond(own)
     const growth = (rate: number): number => predictLanes(lane(rate * 1.01)).totalMs / predictLanes(lane(rate)).totalMs
     expect(growth(from * 0.9)).toBeLessThan(1.01)
     expect(growth(from * 1.1)).toBeGreaterThan(1.01)

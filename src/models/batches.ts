@@ -102,7 +102,7 @@ const kneeSteps = 1_000
  * than a percent more time. It is where the power of a queue, its rate over its
  * time, is greatest (L. Kleinrock, 1979).
  */
-export function climbsFrom(workload: Omit<LaneWorkload, 'arrivalPerSecond'>): number {
+export function kneeRatePerSecond(workload: Omit<LaneWorkload, 'arrivalPerSecond'>): number {
   const { capacityPerSecond } = predictLanes({ ...workload, arrivalPerSecond: 0 })
   let best = { arrivalPerSecond: 0, power: 0 }
   for (let step = 1; step < kneeSteps; step += 1) {
@@ -142,11 +142,11 @@ export function fitBatchTime(samples: readonly BatchSample[]): BatchTime | null 
     points.reduce((sum, point) => sum + point.weight * of(point), 0) / weight
   const size = mean((point) => point.size)
   const ms = mean((point) => point.ms)
-  const together = mean((point) => (point.size - size) * (point.ms - ms))
-  const ofSize = mean((point) => (point.size - size) ** 2)
-  const ofTime = mean((point) => (point.ms - ms) ** 2)
-  const commandMs = together / ofSize
+  const covariance = mean((point) => (point.size - size) * (point.ms - ms))
+  const sizeVariance = mean((point) => (point.size - size) ** 2)
+  const timeVariance = mean((point) => (point.ms - ms) ** 2)
+  const commandMs = covariance / sizeVariance
   const fixedMs = ms - commandMs * size
-  const explained = ofTime === 0 ? 1 : together ** 2 / (ofSize * ofTime)
+  const explained = timeVariance === 0 ? 1 : covariance ** 2 / (sizeVariance * timeVariance)
   return explained < explainedMin || commandMs < 0 || fixedMs < 0 ? null : { fixedMs, commandMs }
 }

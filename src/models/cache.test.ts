@@ -21,7 +21,7 @@ async function run(story: Story): Promise<{ hitRatio: number; keys: DrawnKey[] }
   let clock = 0
   const cache = createCache({ now: () => clock, ttlMs, earlyRefresh: 0, entriesMax: capacity })
   if (warm) for (let key = 0; key < keys; key += 1) void cache.set(`k${key}`, key)
-  const asked = zipf(5, keys, exponent, reads)
+  const requests = zipf(5, keys, exponent, reads)
   const written = zipf(6, keys, exponent, Math.ceil(reads * writes))
   const drawn = new Map<number, { reads: number; falls: number }>()
   const of = (key: number): { reads: number; falls: number } => {
@@ -31,7 +31,7 @@ async function run(story: Story): Promise<{ hitRatio: number; keys: DrawnKey[] }
   }
   let hits = 0
   let wrote = 0
-  for (const [index, key] of asked.entries()) {
+  for (const [index, key] of requests.entries()) {
     clock += (seconds * 1_000) / reads
     for (; wrote < Math.floor(index * writes); wrote += 1) {
       const other = written[wrote] as number

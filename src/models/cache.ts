@@ -45,17 +45,17 @@ export interface CachePrediction {
   readonly loadsAvoided: number
 }
 
-export function predictCache(run: CacheRun, presence = presenceByReads): CachePrediction {
-  const asked = run.keys.filter(({ reads }) => reads > 0)
-  const present = presence(asked, run.capacity)
+export function predictCache(run: CacheRun, residency = residencyByReads): CachePrediction {
+  const requested = run.keys.filter(({ reads }) => reads > 0)
+  const residentShare = residency(requested, run.capacity)
   let reads = 0
   let loads = 0
   let misses = 0
-  for (const key of asked) {
-    const of = predictKey(key, run, present(key.reads))
+  for (const key of requested) {
+    const prediction = predictKey(key, run, residentShare(key.reads))
     reads += key.reads
-    loads += of.loads
-    misses += of.misses
+    loads += prediction.loads
+    misses += prediction.misses
   }
   return { hitRatio: reads === 0 ? 0 : 1 - misses / reads, loads, loadsAvoided: reads - loads }
 }
@@ -63,27 +63,27 @@ export function predictCache(run: CacheRun, presence = presenceByReads): CachePr
 function predictKey(
   { reads, falls }: DrawnKey,
   { seconds, loadMs, ttlMs, warmShare }: CacheRun,
-  present: number,
+  residentShare: number,
 ): { readonly loads: number; readonly misses: number } {
   const perSecond = reads / seconds
   const joining = (perSecond * loadMs) / 1_000
-  const hitsPerFall = falls === 0 ? Infinity : reads / falls
-  const reloaded = present * (1 / (1 + joining + hitsPerFall)) + (1 - present) / (1 + joining)
+  const hitsPerInvalidation = falls === 0 ? Infinity : reads / falls
+  const reloaded = residentShare * (1 / (1 + joining + hitsPerInvalidation)) + (1 - residentShare) / (1 + joining)
   // What falls often does not live long enough to end by its time.
   const ttlSeconds = ttlMs / 1_000
-  const lasting = Math.exp(-(falls / seconds) * ttlSeconds)
-  const ends = Math.max(0, Math.floor((seconds - 1 / perSecond) / (ttlSeconds + 1 / perSecond))) * lasting * present
-  const first = 1 - warmShare * present
-  const loads = Math.min(reads, first + (reads - 1) * reloaded + ends)
+  const survivalShare = Math.exp(-(falls / seconds) * ttlSeconds)
+  const expirations = Math.max(0, Math.floor((seconds - 1 / perSecond) / (ttlSeconds + 1 / perSecond))) * survivalShare * residentShare
+  const first = 1 - warmShare * residentShare
+  const loads = Math.min(reads, first + (reads - 1) * reloaded + expirations)
   return { loads, misses: Math.min(reads, loads * (1 + joining)) }
 }
 
 /** How much of the time a key is there, by how often it was read. */
-function presenceByReads(keys: readonly DrawnKey[], capacity: number): (reads: number) => number {
+function residencyByReads(keys: readonly DrawnKey[], capacity: number): (reads: number) => number {
   if (capacity >= keys.length) return () => 1
   const keysOf = new Map<number, number>()
   for (const { reads } of keys) keysOf.set(reads, (keysOf.get(reads) ?? 0) + 1)
-  const there = (time: number): number => {
+  const residentKeys = (time: number): number => {
     let sum = 0
     for (const [reads, count] of keysOf) sum -= count * Math.expm1(-reads * time)
     return sum
@@ -92,7 +92,7 @@ function presenceByReads(keys: readonly DrawnKey[], capacity: number): (reads: n
   let [low, high] = [0, 64]
   for (let step = 0; step < 60; step++) {
     const middle = (low + high) / 2
-    if (there(middle) < capacity) low = middle
+    if (residentKeys(middle) < capacity) low = middle
     else high = middle
   }
   return (reads) => -Math.expm1(-reads * low)

@@ -11,8 +11,8 @@ export type HomeKind = (typeof homeKinds)[number]
 
 /** Of one outcome with a small result, by `npm run bench -- day`. The ids are read from a disk, not from a cache. */
 export const outcomeCosts = {
-  sqlite: { diskBytes: 330, retentionsKept: 1, idsReadPerSecond: 9e6 },
-  postgres: { diskBytes: 380, retentionsKept: 1.25, idsReadPerSecond: 5e6, walBytes: 700, indexBytes: 41 },
+  sqlite: { diskBytes: 330, retentionFactor: 1, idsReadPerSecond: 9e6 },
+  postgres: { diskBytes: 380, retentionFactor: 1.25, idsReadPerSecond: 5e6, walBytes: 700, indexBytes: 41 },
 } as const
 
 /** A result up to this size, as JSON, is in those costs. */
@@ -31,10 +31,10 @@ export const outcomesWarnShare = 0.8
 const outcomesMaxFactor = 1.5
 
 /** PostgreSQL keeps the log of about two checkpoints, and by default makes one each five minutes and allows a GiB. */
-const walKeptSeconds = 2 * 300
+const walRetentionSeconds = 2 * 300
 const walStepBytes = 1024 ** 3
 
-export interface Writes {
+export interface WriteLoad {
   readonly home: HomeKind
   readonly perSecond: number
   readonly retentionMs: number
@@ -42,7 +42,7 @@ export interface Writes {
   readonly resultBytes?: number
 }
 
-export interface Room {
+export interface Capacity {
   /** Remembered at once, at most. */
   readonly outcomes: number
   readonly diskBytes: number
@@ -66,21 +66,21 @@ export interface Room {
 const segmentOutcomesOf = (outcomes: number): number => Math.min(outcomes, Math.max(2 ** 20, Math.ceil(outcomes / 32)))
 
 /** For how long an outcome is remembered at most, in milliseconds. */
-export const lifeMsOf = (home: HomeKind, retentionMs: number): number => retentionMs * outcomeCosts[home].retentionsKept
+export const effectiveRetentionMs = (home: HomeKind, retentionMs: number): number => retentionMs * outcomeCosts[home].retentionFactor
 
-export function roomFor({ home, perSecond, retentionMs, resultBytes = 0 }: Writes): Room {
-  const outcomes = Math.ceil((perSecond * lifeMsOf(home, retentionMs)) / 1_000)
-  const moreBytes = Math.max(0, resultBytes - smallResultBytes)
-  const walBytesPerSecond = perSecond * (outcomeCosts.postgres.walBytes + moreBytes)
+export function capacityFor({ home, perSecond, retentionMs, resultBytes = 0 }: WriteLoad): Capacity {
+  const outcomes = Math.ceil((perSecond * effectiveRetentionMs(home, retentionMs)) / 1_000)
+  const extraBytes = Math.max(0, resultBytes - smallResultBytes)
+  const walBytesPerSecond = perSecond * (outcomeCosts.postgres.walBytes + extraBytes)
   const server = {
     walBytesPerSecond,
     walBytesPerDay: walBytesPerSecond * 86_400,
-    maxWalBytes: Math.ceil((walBytesPerSecond * walKeptSeconds) / walStepBytes) * walStepBytes,
+    maxWalBytes: Math.ceil((walBytesPerSecond * walRetentionSeconds) / walStepBytes) * walStepBytes,
     cacheBytes: segmentOutcomesOf(outcomes) * outcomeCosts.postgres.indexBytes,
   }
   return {
     outcomes,
-    diskBytes: outcomes * (outcomeCosts[home].diskBytes + moreBytes),
+    diskBytes: outcomes * (outcomeCosts[home].diskBytes + extraBytes),
     memoryBytes: emptyNodeBytes + outcomes * idBytes,
     startMemoryBytes: emptyNodeBytes + outcomes * idBytesAtStart,
     startMs: (outcomes * 1_000) / outcomeCosts[home].idsReadPerSecond,
@@ -89,7 +89,7 @@ export function roomFor({ home, perSecond, retentionMs, resultBytes = 0 }: Write
 }
 
 /** The ids that a node with this memory can start with. */
-export const idsIn = (memoryBytes: number): number => Math.max(0, memoryBytes - emptyNodeBytes) / idBytesAtStart
+export const idsThatFit = (memoryBytes: number): number => Math.max(0, memoryBytes - emptyNodeBytes) / idBytesAtStart
 
 /** An `outcomesMax` that leaves room above so many outcomes, with two digits that are not 0. */
 export function outcomesMaxFor(outcomes: number): number {

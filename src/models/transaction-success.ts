@@ -9,7 +9,7 @@
 
 /** P = ∏ pᵢ. */
 export function successOfTry(probabilities: readonly number[]): number {
-  return probabilities.reduce((product, each) => product * checked(each), 1)
+  return probabilities.reduce((product, each) => product * checkProbability(each), 1)
 }
 
 /** The success of a transaction that is tried again up to `retries` times. */
@@ -25,16 +25,16 @@ export interface Share {
   readonly high: number
 }
 
-export function measuredShare(hits: number, tries: number): Share {
-  if (tries === 0) return { share: 1, low: 0, high: 1 }
+export function measuredShare(hits: number, attempts: number): Share {
+  if (attempts === 0) return { share: 1, low: 0, high: 1 }
   const z = 1.959964
-  const share = hits / tries
-  const middle = (share + z ** 2 / (2 * tries)) / (1 + z ** 2 / tries)
-  const half = (z / (1 + z ** 2 / tries)) * Math.sqrt((share * (1 - share)) / tries + z ** 2 / (4 * tries ** 2))
+  const share = hits / attempts
+  const middle = (share + z ** 2 / (2 * attempts)) / (1 + z ** 2 / attempts)
+  const half = (z / (1 + z ** 2 / attempts)) * Math.sqrt((share * (1 - share)) / attempts + z ** 2 / (4 * attempts ** 2))
   return { share, low: Math.max(0, middle - half), high: Math.min(1, middle + half) }
 }
 
-function checked(probability: number): number {
+function checkProbability(probability: number): number {
   if (probability >= 0 && probability <= 1) return probability
   throw new RangeError(`a probability is from 0 to 1, not ${probability}`)
 }

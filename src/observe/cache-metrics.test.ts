@@ -29,7 +29,7 @@ describe('the cache of an app', () => {
         throw new Error('away')
       }),
     ).rejects.toThrow('away')
-    metrics.show(cache.stats())
+    metrics.update(cache.stats())
     expect(await lines()).toEqual(
       expect.arrayContaining([
         'headrace_cache_hits_total{tier="l1"} 5',
@@ -51,16 +51,16 @@ describe('the cache of an app', () => {
     const { metrics, lines } = listening('shop')
     const cache = createCache({ name: 'shop' })
     await cache.get('a', () => 1)
-    metrics.show(cache.stats())
-    metrics.show(cache.stats())
+    metrics.update(cache.stats())
+    metrics.update(cache.stats())
     expect(await lines()).toContain('headrace_cache_misses_total 1')
     await cache.close()
     const next = createCache({ name: 'shop' })
     closers.push(() => next.close())
     // One whose counts are below those of the old one, and so are all new.
-    metrics.show(next.stats())
+    metrics.update(next.stats())
     await next.get('a', () => 1)
-    metrics.show(next.stats())
+    metrics.update(next.stats())
     expect(await lines()).toContain('headrace_cache_misses_total 2')
   })
 
@@ -69,8 +69,8 @@ describe('the cache of an app', () => {
     const other = createCache({ name: 'other' })
     closers.push(() => other.close())
     await other.get('a', () => 1)
-    metrics.show(other.stats())
-    metrics.show(undefined)
+    metrics.update(other.stats())
+    metrics.update(undefined)
     const text = await lines()
     expect(text.filter((line) => line.startsWith('headrace_cache_loads_total') || line.startsWith('headrace_cache_entries '))).toEqual([])
   })

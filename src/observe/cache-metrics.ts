@@ -7,7 +7,7 @@ import { listen } from '../std/diagnostics.ts'
 import { Counters, Histograms } from './series.ts'
 
 /** What a cache counts of itself, as far as it is shown here. All but the last six only grow. */
-export interface CacheFigures {
+export interface CacheStats {
   readonly hits: number
   readonly misses: number
   readonly joined: number
@@ -33,12 +33,12 @@ export interface CacheFigures {
 
 export interface CacheMetrics {
   /** Takes over what the cache has counted; without figures, the gauges of the cache are left out. */
-  show(figures: CacheFigures | undefined): void
+  update(stats: CacheStats | undefined): void
   close(): void
 }
 
 /** A counter, its label if it has one, and what it counts. */
-type Counted = readonly [Counters, string | null, (figures: CacheFigures) => number]
+type CounterMapping = readonly [Counters, string | null, (stats: CacheStats) => number]
 
 export function listenToCache(registry: Registry, app: string, durations: readonly number[]): CacheMetrics {
   const counters = (name: string, help: string, labels: readonly string[] = []): Counters => new Counters(registry, name, help, labels)
@@ -49,73 +49,73 @@ export function listenToCache(registry: Registry, app: string, durations: readon
     'Queries served from the cache, by tier: l1 is this process, shared is the shared store.',
     ['tier'],
   )
-  const avoided = 'Queries served without their own load: hits in either tier, and queries that joined a load in progress.'
+  const avoidedHelp = 'Queries served without their own load: hits in either tier, and queries that joined a load in progress.'
   const storeCalls = counters(
     'headrace_cache_store_failures_total',
     'Calls to the shared store that failed or timed out, and calls skipped while the store was unavailable.',
     ['what'],
   )
-  const counted: readonly Counted[] = [
-    [hits, 'l1', (figures) => figures.hits],
-    [hits, 'shared', (figures) => figures.sharedHits],
-    [counters('headrace_cache_misses_total', 'Queries that found no fresh result in this process.'), null, (figures) => figures.misses],
-    [counters('headrace_cache_joined_loads_total', 'Misses that joined a load in progress.'), null, (figures) => figures.joined],
-    [counters('headrace_cache_loads_avoided_total', avoided), null, ({ hits: l1, sharedHits, joined }) => l1 + sharedHits + joined],
-    [counters('headrace_cache_stale_served_total', 'Queries served with a stale value.'), null, (figures) => figures.stale],
-    [counters('headrace_cache_early_loads_total', 'Loads started before the cached value expired.'), null, (figures) => figures.early],
+  const mappings: readonly CounterMapping[] = [
+    [hits, 'l1', (stats) => stats.hits],
+    [hits, 'shared', (stats) => stats.sharedHits],
+    [counters('headrace_cache_misses_total', 'Queries that found no fresh result in this process.'), null, (stats) => stats.misses],
+    [counters('headrace_cache_joined_loads_total', 'Misses that joined a load in progress.'), null, (stats) => stats.joined],
+    [counters('headrace_cache_loads_avoided_total', avoidedHelp), null, ({ hits: l1, sharedHits, joined }) => l1 + sharedHits + joined],
+    [counters('headrace_cache_stale_served_total', 'Queries served with a stale value.'), null, (stats) => stats.stale],
+    [counters('headrace_cache_early_loads_total', 'Loads started before the cached value expired.'), null, (stats) => stats.early],
     [
       counters('headrace_cache_repeated_loads_total', 'Loads repeated because the version they read was below the floor.'),
       null,
-      (figures) => figures.repeats,
+      (stats) => stats.repeats,
     ],
     [
       counters('headrace_cache_refused_fills_total', 'Load results that were not cached because a write happened during the load.'),
       null,
-      (figures) => figures.refusedFills,
+      (stats) => stats.refusedFills,
     ],
     [
       counters('headrace_cache_floors_raised_total', 'Floors raised by commands that invalidated cached results.'),
       null,
-      (figures) => figures.raises,
+      (stats) => stats.raises,
     ],
-    [counters('headrace_cache_dropped_total', 'Values dropped without a version.'), null, (figures) => figures.cuts],
+    [counters('headrace_cache_dropped_total', 'Values dropped without a version.'), null, (stats) => stats.cuts],
     [
       counters(
         'headrace_cache_flushes_total',
         'Times that the whole cache was flushed because invalidation messages may have been missed.',
       ),
       null,
-      (figures) => figures.flushes,
+      (stats) => stats.flushes,
     ],
-    [counters('headrace_cache_evictions_total', 'Values evicted to free space.'), null, (figures) => figures.evictions],
-    [counters('headrace_cache_too_large_total', 'Values not cached because they were too large.'), null, (figures) => figures.tooLarge],
-    [storeCalls, 'failed', (figures) => figures.storeErrors],
-    [storeCalls, 'skipped', (figures) => figures.storeSkipped],
+    [counters('headrace_cache_evictions_total', 'Values evicted to free space.'), null, (stats) => stats.evictions],
+    [counters('headrace_cache_too_large_total', 'Values not cached because they were too large.'), null, (stats) => stats.tooLarge],
+    [storeCalls, 'failed', (stats) => stats.storeErrors],
+    [storeCalls, 'skipped', (stats) => stats.storeSkipped],
   ]
-  const seen = counted.map(() => 0)
-  const gauges: readonly (readonly [Gauge, (figures: CacheFigures) => number])[] = [
-    [gauge('headrace_cache_entries', 'Values cached in this process.'), (figures) => figures.entries],
-    [gauge('headrace_cache_bytes', 'Approximate size of the values cached in this process.'), (figures) => figures.bytes],
-    [gauge('headrace_cache_entries_max', 'Maximum number of values cached in this process.'), (figures) => figures.entriesMax],
-    [gauge('headrace_cache_bytes_max', 'Maximum total size of the values cached in this process.'), (figures) => figures.bytesMax],
-    [gauge('headrace_cache_loads_under_way', 'Loads in progress.'), (figures) => figures.loading],
-    [gauge('headrace_cache_waiters', 'Queries that wait for a load.'), (figures) => figures.waiting],
+  const previous = mappings.map(() => 0)
+  const gauges: readonly (readonly [Gauge, (stats: CacheStats) => number])[] = [
+    [gauge('headrace_cache_entries', 'Values cached in this process.'), (stats) => stats.entries],
+    [gauge('headrace_cache_bytes', 'Approximate size of the values cached in this process.'), (stats) => stats.bytes],
+    [gauge('headrace_cache_entries_max', 'Maximum number of values cached in this process.'), (stats) => stats.entriesMax],
+    [gauge('headrace_cache_bytes_max', 'Maximum total size of the values cached in this process.'), (stats) => stats.bytesMax],
+    [gauge('headrace_cache_loads_under_way', 'Loads in progress.'), (stats) => stats.loading],
+    [gauge('headrace_cache_waiters', 'Queries that wait for a load.'), (stats) => stats.waiting],
   ]
   const loads = counters('headrace_cache_loads_total', 'Finished loads: the reads that the cache passed on to the databases.', ['ok'])
   const time = new Histograms(registry, 'headrace_cache_load_duration_seconds', 'Duration of a load.', ['ok'], durations)
   return {
-    show(figures) {
+    update(stats) {
       for (const [metric, read] of gauges) {
-        if (figures === undefined) metric.remove()
-        else metric.set(read(figures))
+        if (stats === undefined) metric.remove()
+        else metric.set(read(stats))
       }
-      if (figures === undefined) return
-      for (const [place, [metric, label, read]] of counted.entries()) {
-        const value = read(figures)
-        const before = seen[place] ?? 0
+      if (stats === undefined) return
+      for (const [index, [metric, label, read]] of mappings.entries()) {
+        const value = read(stats)
+        const before = previous[index] ?? 0
         // A cache that was made anew counts from 0.
         metric.add(value >= before ? value - before : value, ...(label === null ? [] : [label]))
-        seen[place] = value
+        previous[index] = value
       }
     },
     close: listen('headrace:cache-load', ({ cache, ms, ok }) => {

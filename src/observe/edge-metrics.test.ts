@@ -1,11 +1,11 @@
 import { AggregatorRegistry, Registry } from 'prom-client'
 import { expect, test } from 'vitest'
-import { timeFailures } from './edge-metrics.ts'
+import { createFailureTimer } from './edge-metrics.ts'
 
 test('failures count for as long as they keep coming, on the edge where they have lasted longest', async () => {
   let now = 0
   const edges = [new Registry(), new Registry()]
-  const failures = edges.map((registry) => timeFailures(registry, () => now))
+  const failures = edges.map((registry) => createFailureTimer(registry, () => now))
   const after = async (seconds: number, fail: boolean) => {
     now += seconds * 1_000
     if (fail) for (const failed of failures) failed()

@@ -4,7 +4,7 @@ import { Gauge, type Registry, type RegistryContentType } from 'prom-client'
 import { commitAgeGauge, hasOwnerGauge } from './health-metrics.ts'
 
 /** An owner whose last sign is younger is at work, and only too busy to answer, in milliseconds. */
-const workingMsMax = 2_000
+const heartbeatAgeMsMax = 2_000
 /** Failures with a longer gap between them do not belong together, in milliseconds. */
 const gapMsMax = 15_000
 
@@ -12,7 +12,7 @@ const gapMsMax = 15_000
  * Returns what to call at each failure. A counter would not do: it cannot tell one failure from many at every
  * interval of scrapes, and its sum falls when one of several edges answers late.
  */
-export function timeFailures(registry: Registry, now: () => number = () => performance.now()): () => void {
+export function createFailureTimer(registry: Registry, now: () => number = () => performance.now()): () => void {
   let first = Number.NEGATIVE_INFINITY
   let last = first
   new Gauge({
@@ -32,15 +32,15 @@ export function timeFailures(registry: Registry, now: () => number = () => perfo
 }
 
 /** Of several edges the fullest counts: each refuses by itself. A server without `maxConnections` has no such metrics. */
-export function countConnections(registry: Registry, server: Server): void {
+export function addConnectionGauges(registry: Registry, server: Server): void {
   if (!Number.isFinite(server.maxConnections)) return
-  const shared = { registers: [registry], aggregator: 'min' as const }
+  const common = { registers: [registry], aggregator: 'min' as const }
   const help = 'Maximum number of open connections per edge.'
-  new Gauge({ name: 'headrace_http_connections_max', help, ...shared }).set(server.maxConnections)
+  new Gauge({ name: 'headrace_http_connections_max', help, ...common }).set(server.maxConnections)
   new Gauge({
     name: 'headrace_http_connections_left',
     help: 'Connections that the fullest edge can still accept.',
-    ...shared,
+    ...common,
     async collect() {
       const open = await new Promise<number>((resolve) => server.getConnections((error, count) => resolve(error === null ? count : 0)))
       this.set(server.maxConnections - open)
@@ -48,12 +48,12 @@ export function countConnections(registry: Registry, server: Server): void {
   })
 }
 
-/** `sign` is the last that the owner gave of its batches; null when there is none. */
-export function showSilentOwner(
+/** `heartbeat` is the last that the owner gave of its batches; null when there is none. */
+export function addUnresponsiveOwnerGauges(
   registry: Registry<RegistryContentType>,
-  sign: { readonly ageMs: number; readonly waitsForDisk: boolean } | null,
+  heartbeat: { readonly ageMs: number; readonly waitsForDisk: boolean } | null,
 ): void {
   const registers = [registry]
-  new Gauge({ ...hasOwnerGauge, registers }).set(Number(sign !== null && sign.ageMs < workingMsMax))
-  if (sign?.waitsForDisk === true) new Gauge({ ...commitAgeGauge, registers }).set(sign.ageMs / 1_000)
+  new Gauge({ ...hasOwnerGauge, registers }).set(Number(heartbeat !== null && heartbeat.ageMs < heartbeatAgeMsMax))
+  if (heartbeat?.waitsForDisk === true) new Gauge({ ...commitAgeGauge, registers }).set(heartbeat.ageMs / 1_000)
 }

@@ -1,19 +1,19 @@
 import { Registry } from 'prom-client'
 import { expect, onTestFinished, test } from 'vitest'
-import type { OwnerVitals, Vitals } from '../link/health-contract.ts'
-import { vitalMetrics } from './health-metrics.ts'
+import type { OwnerHealthMetrics, HealthMetrics } from '../link/health-contract.ts'
+import { createHealthGauges } from './health-metrics.ts'
 
-function scraper(): (vitals: Vitals | null) => Promise<string[]> {
+function scraper(): (health: HealthMetrics | null) => Promise<string[]> {
   const registry = new Registry()
-  const { show, close } = vitalMetrics(registry, 'shop')
+  const { update, close } = createHealthGauges(registry, 'shop')
   onTestFinished(close)
-  return async (vitals) => {
-    show(vitals)
+  return async (health) => {
+    update(health)
     return (await registry.metrics()).split('\n').filter((line) => line.startsWith('headrace_'))
   }
 }
 
-const owning = (more: Partial<OwnerVitals>): Vitals => ({
+const owning = (more: Partial<OwnerHealthMetrics>): HealthMetrics => ({
   hasOwner: true,
   troubles: [],
   shared: null,
@@ -22,19 +22,19 @@ const owning = (more: Partial<OwnerVitals>): Vitals => ({
 
 test('a tenant is named only while commands are refused, shortened and as text', async () => {
   const scrape = scraper()
-  const greediest = [{ tenant: `\u001b"${'x'.repeat(500)}`, takenPerSecond: 9, refusedPerSecond: 4 }]
+  const topTenants = [{ tenant: `\u001b"${'x'.repeat(500)}`, takenPerSecond: 9, refusedPerSecond: 4 }]
   const ofTenants = (lines: string[]) => lines.filter((line) => line.includes('tenant='))
 
-  expect(ofTenants(await scrape(owning({ greediest, refusedPerSecond: 4 })))).toContain(
+  expect(ofTenants(await scrape(owning({ greediest: topTenants, refusedPerSecond: 4 })))).toContain(
     `headrace_tenant_commands_per_second{tenant="\\\\u001b\\"${'x'.repeat(98)}",answer="refused"} 4`,
   )
-  expect(ofTenants(await scrape(owning({ greediest, limitedPerSecond: 4 })))).toHaveLength(2)
-  expect(ofTenants(await scrape(owning({ greediest })))).toEqual([])
+  expect(ofTenants(await scrape(owning({ greediest: topTenants, limitedPerSecond: 4 })))).toHaveLength(2)
+  expect(ofTenants(await scrape(owning({ greediest: topTenants })))).toEqual([])
 })
 
 test('limits are told by an owner that knows them, and by no standby', async () => {
   const scrape = scraper()
-  const ofLimits = async (vitals: Vitals) => (await scrape(vitals)).filter((line) => line.startsWith('headrace_limit_'))
+  const ofLimits = async (health: HealthMetrics) => (await scrape(health)).filter((line) => line.startsWith('headrace_limit_'))
 
   expect(await ofLimits(owning({ limits: [{ limit: 'disk', share: 0.5, reachedInMs: 7_000, isNear: true }] }))).toEqual([
     'headrace_limit_used_ratio{limit="disk"} 0.5',

@@ -6,9 +6,9 @@
  * `node` for its targets. Names of tenants are shown only while commands are refused.
  */
 import { Gauge, type Registry } from 'prom-client'
-import { type LimitVitals, storageTroubles, type Vitals } from '../link/health-contract.ts'
+import { type LimitMetrics, storageFaults, type HealthMetrics } from '../link/health-contract.ts'
 import { listen } from '../std/diagnostics.ts'
-import { shown } from '../std/text/escape.ts'
+import { escapeForDisplay } from '../std/text/escape.ts'
 
 /** Commits that must all be slow for a disk to be, and for how long the last of them counts, in milliseconds. */
 const recentCommits = 3
@@ -16,7 +16,7 @@ const recentMs = 12_000
 /** Longest value of a label that a caller or a database has chosen, in UTF-16 units. */
 const labelUnitsMax = 100
 
-const label = (text: string): string => shown(text.slice(0, labelUnitsMax))
+const label = (text: string): string => escapeForDisplay(text.slice(0, labelUnitsMax))
 
 /** An edge tells these two itself while the owner does not answer. */
 export const hasOwnerGauge = { name: 'headrace_has_owner', help: '1 while this node applies the commands, or reaches the node that does.' }
@@ -27,8 +27,8 @@ export const commitAgeGauge = {
 
 type Series = readonly [value: number, labels?: Readonly<Record<string, string>>]
 
-/** `show` takes null from an app that does not run: then all of these are left out. */
-export function vitalMetrics(registry: Registry, app: string): { show(vitals: Vitals | null): void; close(): void } {
+/** `update` takes null from an app that does not run: then all of these are left out. */
+export function createHealthGauges(registry: Registry, app: string): { update(health: HealthMetrics | null): void; close(): void } {
   const commits = { ms: [] as number[], at: 0 }
   const close = listen('headrace:batch', (event) => {
     if (event.app !== app) return
@@ -38,17 +38,20 @@ export function vitalMetrics(registry: Registry, app: string): { show(vitals: Vi
   const recentCommitMs = (): number =>
     commits.ms.length < recentCommits || performance.now() - commits.at > recentMs ? 0 : Math.min(...commits.ms)
 
-  const shows: ((vitals: Vitals | null) => void)[] = []
-  const gauge = (about: { name: string; help: string; labelNames?: string[] }, read: (vitals: Vitals) => readonly Series[]): void => {
-    const metric = new Gauge({ ...about, registers: [registry] })
-    shows.push((vitals) => {
+  const updaters: ((health: HealthMetrics | null) => void)[] = []
+  const gauge = (
+    config: { name: string; help: string; labelNames?: string[] },
+    read: (health: HealthMetrics) => readonly Series[],
+  ): void => {
+    const metric = new Gauge({ ...config, registers: [registry] })
+    updaters.push((health) => {
       metric.reset()
       // A gauge without labels would stay, at 0.
       metric.remove({})
-      for (const [value, labels = {}] of vitals === null ? [] : read(vitals)) metric.set(labels, value)
+      for (const [value, labels = {}] of health === null ? [] : read(health)) metric.set(labels, value)
     })
   }
-  const one = (value: number | null | undefined, per = 1): Series[] => (value == null ? [] : [[value / per]])
+  const singleSeries = (value: number | null | undefined, divisor = 1): Series[] => (value == null ? [] : [[value / divisor]])
 
   gauge(
     {
@@ -58,8 +61,8 @@ export function vitalMetrics(registry: Registry, app: string): { show(vitals: Vi
     },
     ({ shared }) => [[1, { app_name: app, node_name: shared?.name ?? '' }]],
   )
-  gauge({ name: 'headrace_owner', help: '1 on the node that applies the commands.' }, ({ owner }) => one(Number(owner !== null)))
-  gauge(hasOwnerGauge, ({ hasOwner }) => one(Number(hasOwner)))
+  gauge({ name: 'headrace_owner', help: '1 on the node that applies the commands.' }, ({ owner }) => singleSeries(Number(owner !== null)))
+  gauge(hasOwnerGauge, ({ hasOwner }) => singleSeries(Number(hasOwner)))
   gauge(
     {
       name: 'headrace_node_up',
@@ -69,11 +72,11 @@ export function vitalMetrics(registry: Registry, app: string): { show(vitals: Vi
     ({ shared }) => shared?.nodes.map(({ name, isUp }) => [Number(isUp), { node_name: name }]) ?? [],
   )
   gauge({ name: 'headrace_home_silent_seconds', help: 'Time since a shared home last responded to this node.' }, ({ shared }) =>
-    one(shared?.homeSilentMs, 1_000),
+    singleSeries(shared?.homeSilentMs, 1_000),
   )
   gauge(
     { name: 'headrace_home_connections_left', help: "Connections that a shared home's database server can still accept." },
-    ({ shared }) => one(shared?.connectionsLeft),
+    ({ shared }) => singleSeries(shared?.connectionsLeft),
   )
   gauge(
     {
@@ -81,18 +84,18 @@ export function vitalMetrics(registry: Registry, app: string): { show(vitals: Vi
       help: '1 while writes fail: a disk is full, a server is out of connections or unavailable, or a file is locked.',
       labelNames: ['trouble'],
     },
-    ({ troubles }) => storageTroubles.map((trouble) => [Number(troubles.includes(trouble)), { trouble }]),
+    ({ troubles: problems }) => storageFaults.map((problem) => [Number(problems.includes(problem)), { trouble: problem }]),
   )
   gauge(
     {
       name: 'headrace_batch_age_seconds',
       help: 'How long the current batch has been running, including all attempts; 0 if there is none.',
     },
-    ({ owner }) => one(owner?.batchMs, 1_000),
+    ({ owner }) => singleSeries(owner?.batchMs, 1_000),
   )
-  gauge(commitAgeGauge, ({ owner }) => one(owner?.commitMs, 1_000))
+  gauge(commitAgeGauge, ({ owner }) => singleSeries(owner?.commitMs, 1_000))
   gauge({ name: 'headrace_recent_commit_seconds', help: 'Duration of the fastest of the last three commits; 0 while idle.' }, ({ owner }) =>
-    one(owner && recentCommitMs(), 1_000),
+    singleSeries(owner && recentCommitMs(), 1_000),
   )
   gauge(
     {
@@ -107,25 +110,25 @@ export function vitalMetrics(registry: Registry, app: string): { show(vitals: Vi
       name: 'headrace_oldest_unparked_age_seconds',
       help: 'Age of the oldest waiting command whose key is not blocked; 0 if there is none.',
     },
-    ({ owner }) => one(owner?.unparkedMs, 1_000),
+    ({ owner }) => singleSeries(owner?.unparkedMs, 1_000),
   )
   gauge({ name: 'headrace_log_behind_messages', help: 'Messages that are waiting in the log (Kafka or RocketMQ).' }, ({ owner }) =>
-    one(owner?.log?.behind),
+    singleSeries(owner?.log?.behind),
   )
   gauge(
     { name: 'headrace_log_trouble_seconds', help: 'How long commands could not be read from the log, or from a part of the log.' },
-    ({ owner }) => one(owner?.log?.troubleMs, 1_000),
+    ({ owner }) => singleSeries(owner?.log?.troubleMs, 1_000),
   )
   gauge(
     { name: 'headrace_refused_commands_per_second', help: 'Commands per second that the owner recently refused for lack of capacity.' },
-    ({ owner }) => one(owner?.refusedPerSecond),
+    ({ owner }) => singleSeries(owner?.refusedPerSecond),
   )
   gauge(
     {
       name: 'headrace_rate_limited_commands_per_second',
       help: 'Commands per second that the owner recently refused because of a rate limit.',
     },
-    ({ owner }) => one(owner?.limitedPerSecond),
+    ({ owner }) => singleSeries(owner?.limitedPerSecond),
   )
   gauge(
     {
@@ -141,9 +144,9 @@ export function vitalMetrics(registry: Registry, app: string): { show(vitals: Vi
         ],
       ),
   )
-  const limitGauge = (name: string, help: string, read: (limit: LimitVitals) => number | null): void =>
+  const limitGauge = (name: string, help: string, read: (limit: LimitMetrics) => number | null): void =>
     gauge({ name, help, labelNames: ['limit'] }, ({ owner }) =>
-      (owner?.limits ?? []).flatMap((each) => one(read(each)).map(([value]): Series => [value, { limit: each.limit }])),
+      (owner?.limits ?? []).flatMap((each) => singleSeries(read(each)).map(([value]): Series => [value, { limit: each.limit }])),
     )
   limitGauge(
     'headrace_limit_used_ratio',
@@ -161,8 +164,8 @@ export function vitalMetrics(registry: Registry, app: string): { show(vitals: Vi
     ({ isNear }) => Number(isNear),
   )
   return {
-    show: (vitals) => {
-      for (const show of shows) show(vitals)
+    update: (health) => {
+      for (const update of updaters) update(health)
     },
     close,
   }

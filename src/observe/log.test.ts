@@ -1,5 +1,5 @@
 import { afterEach, expect, test } from 'vitest'
-import { tell } from '../std/diagnostics.ts'
+import { publish } from '../std/diagnostics.ts'
 import { logEvents, type Logger } from './log.ts'
 
 interface Line {
@@ -25,20 +25,20 @@ function logOf(app: string, options: Parameters<typeof logEvents>[2] = {}, level
   return { lines, stop }
 }
 
-const letter = { app: 'a', command: 'order.buy', key: 'k', id: 'i', position: 9, code: 'handler-failed', message: 'no such column' }
+const deadLetter = { app: 'a', command: 'order.buy', key: 'k', id: 'i', position: 9, code: 'handler-failed', message: 'no such column' }
 
 test('notices keep their level and details', () => {
   const { lines } = logOf('a')
-  tell('headrace:notice', () => ({ app: 'a', level: 'error', message: 'The disk is full', details: { path: '/d' } }))
+  publish('headrace:notice', () => ({ app: 'a', level: 'error', message: 'The disk is full', details: { path: '/d' } }))
   expect(lines).toEqual([{ level: 'error', message: 'The disk is full', fields: { app: 'a', path: '/d' } }])
 })
 
 test('dead letters, retries and recoveries become lines that name them', () => {
   const { lines } = logOf('a')
   const error = new Error('deadlock')
-  tell('headrace:dead-letter', () => letter)
-  tell('headrace:retry', () => ({ app: 'a', commands: 5, way: 'whole', error }))
-  tell('headrace:recovery', () => ({ app: 'a', queued: 3, redone: 1, ms: 2 }))
+  publish('headrace:dead-letter', () => deadLetter)
+  publish('headrace:retry', () => ({ app: 'a', commands: 5, way: 'whole', error }))
+  publish('headrace:recovery', () => ({ app: 'a', queued: 3, redone: 1, ms: 2 }))
   expect(lines).toMatchObject([
     {
       level: 'error',
@@ -61,7 +61,7 @@ test('a parked saga is an alarm, whatever the app: which one, where it stands, a
     code: 'call-refused',
     message: 'HTTP 409',
   }
-  tell('headrace:saga-parked', () => parked)
+  publish('headrace:saga-parked', () => parked)
   expect(lines).toEqual([
     {
       level: 'error',
@@ -73,20 +73,20 @@ test('a parked saga is an alarm, whatever the app: which one, where it stands, a
 
 test('another app is not logged, and nothing is after the stop', () => {
   const { lines, stop } = logOf('a')
-  tell('headrace:dead-letter', () => ({ ...letter, app: 'b' }))
+  publish('headrace:dead-letter', () => ({ ...deadLetter, app: 'b' }))
   stop()
-  tell('headrace:dead-letter', () => letter)
+  publish('headrace:dead-letter', () => deadLetter)
   expect(lines).toEqual([])
 })
 
 test('a flood of one kind is cut, told of, and does not silence the others', () => {
   let now = 0
   const { lines } = logOf('a', { linesMax: 3, windowMs: 100, now: () => now })
-  for (let number = 0; number < 1_000; number++) tell('headrace:dead-letter', () => letter)
-  tell('headrace:notice', () => ({ app: 'a', level: 'info', message: 'still here' }))
+  for (let number = 0; number < 1_000; number++) publish('headrace:dead-letter', () => deadLetter)
+  publish('headrace:notice', () => ({ app: 'a', level: 'info', message: 'still here' }))
   expect(lines.map(({ level }) => level)).toEqual(['error', 'error', 'error', 'info'])
   now = 100
-  tell('headrace:dead-letter', () => letter)
+  publish('headrace:dead-letter', () => deadLetter)
   expect(lines.at(-1)?.fields).toMatchObject({ leftOut: 997 })
 })
 
@@ -94,9 +94,9 @@ test('a flood of commands is cut at a thousand lines, and told of', () => {
   let now = 0
   const { lines } = logOf('a', { now: () => now }, 'debug')
   const refusal = { app: 'a', command: 'order.buy', answer: 'overloaded', refused: { tenant: 'default', id: 'i', reason: 'Too many.' } }
-  for (let number = 0; number < 1_500; number++) tell('headrace:admission', () => refusal)
+  for (let number = 0; number < 1_500; number++) publish('headrace:admission', () => refusal)
   expect(lines).toHaveLength(1_000)
   now = 1_000
-  tell('headrace:admission', () => refusal)
+  publish('headrace:admission', () => refusal)
   expect(lines.at(-1)).toMatchObject({ level: 'debug', message: 'refused', fields: { leftOut: 500 } })
 })

@@ -23,7 +23,7 @@ export interface Logger {
   error(fields: object, message: string): void
 }
 
-interface LeftOut {
+interface OmittedCount {
   readonly leftOut?: number
 }
 
@@ -40,7 +40,7 @@ export interface LogOptions {
 const commandLinesMax = 1_000
 
 /** Whether a logger wants a line for each command. */
-export function wantsCommands({ level }: Logger): boolean {
+export function logsEachCommand({ level }: Logger): boolean {
   return level === 'debug' || level === 'trace'
 }
 
@@ -48,7 +48,7 @@ export function wantsCommands({ level }: Logger): boolean {
 export function logEvents(app: string, logger: Logger, options: LogOptions = {}): () => void {
   const { linesMax = 20, windowMs = 1_000, now = () => performance.now() } = options
   /** Counts a line of one kind: null when it is left out, else the field that tells of those before it. */
-  const budget = (most: number): (() => LeftOut | null) => {
+  const createLineBudget = (max: number): (() => OmittedCount | null) => {
     let windowStart = now()
     let lines = 0
     let leftOut = 0
@@ -58,22 +58,22 @@ export function logEvents(app: string, logger: Logger, options: LogOptions = {})
         lines = 0
       }
       lines += 1
-      if (lines > most) {
+      if (lines > max) {
         leftOut += 1
         return null
       }
-      const told = leftOut
+      const omitted = leftOut
       leftOut = 0
-      return told === 0 ? {} : { leftOut: told }
+      return omitted === 0 ? {} : { leftOut: omitted }
     }
   }
   const on = <Name extends AppEventName | 'headrace:saga-parked'>(
     name: Name,
-    write: (event: DiagnosticEvents[Name], leftOut: LeftOut) => void,
+    write: (event: DiagnosticEvents[Name], leftOut: OmittedCount) => void,
   ): (() => void) => {
-    const take = budget(linesMax)
+    const takeLine = createLineBudget(linesMax)
     return listen(name, (event) => {
-      const leftOut = 'app' in event && event.app !== app ? null : take()
+      const leftOut = 'app' in event && event.app !== app ? null : takeLine()
       if (leftOut !== null) write(event, leftOut)
     })
   }
@@ -84,7 +84,7 @@ export function logEvents(app: string, logger: Logger, options: LogOptions = {})
       logger.error({ app, command, key, id, position, code, ...leftOut }, `Command '${command}' was dead-lettered: ${message}`),
     ),
     on('headrace:retry', ({ commands, way, error }, leftOut) =>
-      logThrown(error, (err) => logger.warn({ app, commands, way, err, ...leftOut }, retryWords[way])),
+      logThrown(error, (err) => logger.warn({ app, commands, way, err, ...leftOut }, retryMessages[way])),
     ),
     // Sagas belong to the process, not to an app.
     on('headrace:saga-parked', ({ kind, name, id, branch, operation, code, message }, leftOut) =>
@@ -95,11 +95,11 @@ export function logEvents(app: string, logger: Logger, options: LogOptions = {})
     ),
     on('headrace:recovery', ({ queued, redone, ms }, leftOut) =>
       logger.info(
-        { app, queued, redone, ms: tenths(ms), ...leftOut },
+        { app, queued, redone, ms: roundToTenths(ms), ...leftOut },
         `Recovered: ${queued} commands are waiting, ${redone} batches were finished.`,
       ),
     ),
-    ...(wantsCommands(logger) ? logCommands(app, logger, budget(commandLinesMax)) : []),
+    ...(logsEachCommand(logger) ? logCommands(app, logger, createLineBudget(commandLinesMax)) : []),
   ]
   return () => {
     for (const close of closers.splice(0)) close()
@@ -107,9 +107,9 @@ export function logEvents(app: string, logger: Logger, options: LogOptions = {})
 }
 
 /** The message is one word, what became of the command; what callers have chosen stands in fields. */
-function logCommands(app: string, logger: Logger, take: () => LeftOut | null): (() => void)[] {
+function logCommands(app: string, logger: Logger, takeLine: () => OmittedCount | null): (() => void)[] {
   const write = (message: string, command: string, tenant: string, fields: () => object): void => {
-    const leftOut = take()
+    const leftOut = takeLine()
     if (leftOut !== null) logger.debug({ app, command, ...(tenant === 'default' ? {} : { tenant }), ...fields(), ...leftOut }, message)
   }
   return [
@@ -121,20 +121,20 @@ function logCommands(app: string, logger: Logger, take: () => LeftOut | null): (
         write(isReused ? 'refused' : batch.repeated.has(applied) ? 'repeated' : status, command, tenant, () => {
           const { id, code } = JSON.parse(body) as { id: string; code?: string }
           if (isReused) return { id, code: 'id-reused', reason: errorTable['id-reused'].title }
-          return { id, key, ...(code === undefined ? {} : { code }), ms: tenths(performance.now() - applied.takenAt) }
+          return { id, key, ...(code === undefined ? {} : { code }), ms: roundToTenths(performance.now() - applied.takenAt) }
         })
       }
     }),
-    listen('headrace:admission', ({ app: its, command, answer, refused }) => {
-      if (its !== app || refused === undefined) return
-      write('refused', command, refused.tenant, () => ({ id: refused.id, code: answer, reason: refused.reason }))
+    listen('headrace:admission', ({ app: eventApp, command, answer: code, refused }) => {
+      if (eventApp !== app || refused === undefined) return
+      write('refused', command, refused.tenant, () => ({ id: refused.id, code, reason: refused.reason }))
     }),
   ]
 }
 
-const tenths = (ms: number): number => Math.round(ms * 10) / 10
+const roundToTenths = (ms: number): number => Math.round(ms * 10) / 10
 
-const retryWords: Readonly<Record<DiagnosticEvents['headrace:retry']['way'], string>> = {
+const retryMessages: Readonly<Record<DiagnosticEvents['headrace:retry']['way'], string>> = {
   whole: 'A batch failed and is retried as a whole.',
   split: 'A batch failed and is split in half.',
   alone: 'A command failed when run alone and is retried.',

@@ -1,6 +1,6 @@
 import { PerformanceObserver } from 'node:perf_hooks'
 import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest'
-import { listen, tell } from '../std/diagnostics.ts'
+import { listen, publish } from '../std/diagnostics.ts'
 import { AggregatorRegistry } from 'prom-client'
 import { resolveEdgeOptions } from '../edge/options.ts'
 import type { OwnerStatus } from '../link/contract.ts'
@@ -10,7 +10,7 @@ import { createMetrics, type Metrics } from './metrics.ts'
 
 /** As a scrape shows them. */
 async function textOf(metrics: Metrics, now: OwnerStatus = status): Promise<string> {
-  return AggregatorRegistry.aggregate([JSON.parse(await metrics.figures(now)) as object[]]).metrics()
+  return AggregatorRegistry.aggregate([JSON.parse(await metrics.collectJson(now)) as object[]]).metrics()
 }
 
 const open: Metrics[] = []
@@ -57,9 +57,9 @@ describe('what the node holds now is a gauge', () => {
 describe('what happens is counted', () => {
   test('by command and outcome, with the time in seconds', async () => {
     const metrics = metricsOf('a')
-    tell('headrace:admission', () => ({ app: 'a', command: 'order.buy', answer: 'taken' }))
-    tell('headrace:outcome', () => ({ app: 'a', command: 'order.buy', status: 'rejected', code: 'sold-out', ms: 20, repeated: false }))
-    tell('headrace:outcome', () => ({ app: 'a', command: 'order.buy', status: 'rejected', code: 'sold-out', ms: 900, repeated: true }))
+    publish('headrace:admission', () => ({ app: 'a', command: 'order.buy', answer: 'taken' }))
+    publish('headrace:outcome', () => ({ app: 'a', command: 'order.buy', status: 'rejected', code: 'sold-out', ms: 20, repeated: false }))
+    publish('headrace:outcome', () => ({ app: 'a', command: 'order.buy', status: 'rejected', code: 'sold-out', ms: 900, repeated: true }))
     expect(await sampleOf(metrics, 'headrace_admissions_total{command="order.buy",answer="taken"}')).toBe(1)
     expect(await sampleOf(metrics, 'headrace_outcomes_total{command="order.buy",status="rejected"}')).toBe(2)
     expect(await sampleOf(metrics, 'headrace_rejections_total{command="order.buy",code="sold-out"}')).toBe(2)
@@ -72,7 +72,7 @@ describe('what happens is counted', () => {
     const metrics = metricsOf('a')
     const fallbacks = [{ reason: 'cascade', count: 3 }]
     const costs = [{ command: 'order.buy', attempts: 4, ms: 250, outsideMs: 0, roundTrips: 1.5, fallbacks }]
-    for (const app of ['a', 'a', 'b']) tell('headrace:costs', () => ({ app, costs }))
+    for (const app of ['a', 'a', 'b']) publish('headrace:costs', () => ({ app, costs }))
     expect(await sampleOf(metrics, 'headrace_command_owner_seconds_total{command="order.buy"}')).toBe(0.5)
     expect(await sampleOf(metrics, 'headrace_command_round_trips_total{command="order.buy"}')).toBe(3)
     expect(await sampleOf(metrics, 'headrace_command_fallbacks_total{command="order.buy",reason="cascade"}')).toBe(6)
@@ -80,7 +80,7 @@ describe('what happens is counted', () => {
 
   test('by batch, with its phases', async () => {
     const metrics = metricsOf('a')
-    tell('headrace:batch', () => ({
+    publish('headrace:batch', () => ({
       app: 'a',
       commands: 100,
       ms: 10,
@@ -100,8 +100,8 @@ describe('what happens is counted', () => {
 
   test('by trouble: retries, dead letters, appends, queries, recoveries, notices', async () => {
     const metrics = metricsOf('a')
-    tell('headrace:retry', () => ({ app: 'a', commands: 4, way: 'split', error: null }))
-    tell('headrace:dead-letter', () => ({
+    publish('headrace:retry', () => ({ app: 'a', commands: 4, way: 'split', error: null }))
+    publish('headrace:dead-letter', () => ({
       app: 'a',
       command: 'order.buy',
       key: 'k',
@@ -110,10 +110,10 @@ describe('what happens is counted', () => {
       code: 'handler-failed',
       message: 'm',
     }))
-    tell('headrace:append', () => ({ app: 'a', commands: 12, ms: 1 }))
-    tell('headrace:query', () => ({ app: 'a', query: 'stock.left', ms: 1, ok: false }))
-    tell('headrace:recovery', () => ({ app: 'a', queued: 3, redone: 2, ms: 9 }))
-    tell('headrace:notice', () => ({ app: 'a', level: 'warn', message: 'm' }))
+    publish('headrace:append', () => ({ app: 'a', commands: 12, ms: 1 }))
+    publish('headrace:query', () => ({ app: 'a', query: 'stock.left', ms: 1, ok: false }))
+    publish('headrace:recovery', () => ({ app: 'a', queued: 3, redone: 2, ms: 9 }))
+    publish('headrace:notice', () => ({ app: 'a', level: 'warn', message: 'm' }))
     expect(await sampleOf(metrics, 'headrace_batch_retries_total{way="split"}')).toBe(1)
     expect(await sampleOf(metrics, 'headrace_dead_lettered_commands_total{command="order.buy",code="handler-failed"}')).toBe(1)
     expect(await sampleOf(metrics, 'headrace_appended_commands_total')).toBe(12)
@@ -125,8 +125,8 @@ describe('what happens is counted', () => {
   test('by lock and engine, with what is held now', async () => {
     const metrics = metricsOf('a')
     const lock = { engine: 'memory', key: 'k', waitMs: 40, heldMs: 0, held: 1, waiting: 2 } as const
-    tell('headrace:lock', () => ({ ...lock, event: 'granted' }))
-    tell('headrace:lock', () => ({ ...lock, event: 'lost', heldMs: 70, held: 0, waiting: 1 }))
+    publish('headrace:lock', () => ({ ...lock, event: 'granted' }))
+    publish('headrace:lock', () => ({ ...lock, event: 'lost', heldMs: 70, held: 0, waiting: 1 }))
     expect(await sampleOf(metrics, 'headrace_lock_events_total{engine="memory",event="lost"}')).toBe(1)
     expect(await sampleOf(metrics, 'headrace_lock_wait_seconds_sum{engine="memory"}')).toBeCloseTo(0.04)
     expect(await sampleOf(metrics, 'headrace_lock_held_seconds_sum{engine="memory"}')).toBeCloseTo(0.07)
@@ -137,24 +137,24 @@ describe('what happens is counted', () => {
   test('by engine, for all Locks objects of the process together', async () => {
     const metrics = metricsOf('a')
     const [stock, mail] = [1, 2].map(() => createLocks({ ...memoryLocks(), engine: 'several' })) as [Locks, Locks]
-    const shown = (): Promise<unknown[]> =>
+    const readGauges = (): Promise<unknown[]> =>
       Promise.all(['headrace_locks_held', 'headrace_lock_waiters'].map((name) => sampleOf(metrics, `${name}{engine="several"}`)))
     await stock.acquire(['a', 'b'])
     const waiting = stock.acquire('a').catch(() => undefined)
     await expect.poll(() => stock.counts.waiting).toBe(1)
     await mail.acquire('c')
-    expect(await shown()).toEqual([3, 1])
+    expect(await readGauges()).toEqual([3, 1])
     await Promise.all([stock.close(), waiting])
-    expect(await shown()).toEqual([1, 0])
+    expect(await readGauges()).toEqual([1, 0])
     await mail.close()
-    expect(await shown()).toEqual([0, 0])
+    expect(await readGauges()).toEqual([0, 0])
   })
 })
 
 test('names of commands that a caller made up share one series', async () => {
   const metrics = metricsOf('a')
   for (let number = 0; number < 100; number++)
-    tell('headrace:admission', () => ({ app: 'a', command: `made-up-${number}`, answer: 'command-unknown' }))
+    publish('headrace:admission', () => ({ app: 'a', command: `made-up-${number}`, answer: 'command-unknown' }))
   expect(await sampleOf(metrics, 'headrace_admissions_total{command="unknown",answer="command-unknown"}')).toBe(100)
   expect(await textOf(metrics)).not.toContain('made-up')
 })
@@ -162,11 +162,11 @@ test('names of commands that a caller made up share one series', async () => {
 test('two apps in one process do not count for each other, and a closed one counts no more', async () => {
   const a = metricsOf('a')
   const b = metricsOf('b')
-  tell('headrace:append', () => ({ app: 'b', commands: 5, ms: 1 }))
+  publish('headrace:append', () => ({ app: 'b', commands: 5, ms: 1 }))
   expect(await sampleOf(a, 'headrace_appended_commands_total')).toBeUndefined()
   expect(await sampleOf(b, 'headrace_appended_commands_total')).toBe(5)
   b.close()
-  tell('headrace:append', () => ({ app: 'b', commands: 5, ms: 1 }))
+  publish('headrace:append', () => ({ app: 'b', commands: 5, ms: 1 }))
   expect(await sampleOf(b, 'headrace_appended_commands_total')).toBe(5)
 })
 
@@ -201,12 +201,12 @@ test('a queue and a home that are silent leave the figures time to reach a scrap
   const clock = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
   onTestFinished(() => clock.mockRestore())
   onTestFinished(listen('headrace:queue-look', ({ add }) => add('silent', new Promise(() => {}))))
-  const told = vi.fn()
+  const onScraped = vi.fn()
   const scraped = metricsOf('a')
-    .figures(new Promise((resolve) => setTimeout(resolve, 400, status)))
-    .then(told)
+    .collectJson(new Promise((resolve) => setTimeout(resolve, 400, status)))
+    .then(onScraped)
   await vi.advanceTimersByTimeAsync(resolveEdgeOptions({}, {}).statusTimeoutMs * 0.6)
   await new Promise(setImmediate)
-  expect(told).toHaveBeenCalled()
+  expect(onScraped).toHaveBeenCalled()
   await scraped
 })

@@ -10,16 +10,16 @@ import { Gauge, Registry } from 'prom-client'
 import { addOldMetrics } from '../deprecated/observe/metrics.ts'
 import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
 import type { OwnerStatus } from '../link/contract.ts'
-import type { Vitals } from '../link/health-contract.ts'
+import type { HealthMetrics } from '../link/health-contract.ts'
 import type { AppEventName } from './app-events.ts'
-import { countBusyTime } from './utilization.ts'
-import { type CacheFigures, listenToCache } from './cache-metrics.ts'
+import { addUtilizationMetrics } from './utilization.ts'
+import { type CacheStats, listenToCache } from './cache-metrics.ts'
 import { addProcessMetrics } from './process-metrics.ts'
 import { listenToQueues } from './queue-metrics.ts'
 import { listenToSagas } from './saga-metrics.ts'
 import { Counters, Histograms } from './series.ts'
 import { listenToTransactions } from './transaction-metrics.ts'
-import { vitalMetrics } from './health-metrics.ts'
+import { createHealthGauges } from './health-metrics.ts'
 
 export interface MetricsSource {
   readonly name: string
@@ -32,7 +32,10 @@ export interface Metrics {
   /** For metrics of the user, beside ours. */
   readonly registry: Registry
   /** What a scrape finds now, as a JSON list that can be added to that of other processes. Queues are asked while the state is on its way. */
-  figures(status: OwnerStatus | Promise<OwnerStatus>, vitals?: Vitals | Promise<Vitals | undefined> | undefined): Promise<string>
+  collectJson(
+    status: OwnerStatus | Promise<OwnerStatus>,
+    health?: HealthMetrics | Promise<HealthMetrics | undefined> | undefined,
+  ): Promise<string>
   /** Listens no more. */
   close(): void
 }
@@ -43,12 +46,12 @@ const sizes = [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096]
 export function createMetrics(source: MetricsSource): Metrics {
   const registry = new Registry()
   addProcessMetrics(registry)
-  countBusyTime(registry, 'owner')
+  addUtilizationMetrics(registry, 'owner')
   const cache = listenToCache(registry, source.name, durations)
-  const vital = vitalMetrics(registry, source.name)
+  const healthGauges = createHealthGauges(registry, source.name)
   const queues = listenToQueues(registry, durations)
   const closers = [
-    vital.close,
+    healthGauges.close,
     ...listenToEvents(registry, source),
     listenToLocks(registry),
     ...listenToTransactions(registry, durations),
@@ -56,7 +59,7 @@ export function createMetrics(source: MetricsSource): Metrics {
     ...listenToSagas(registry, durations),
     cache.close,
   ]
-  const show = stateGauges(registry)
+  const updateStateGauges = stateGauges(registry)
   addOldMetrics(registry)
   new Gauge({ name: 'headrace_batch_commands_max', help: 'Maximum number of commands in one batch.', registers: [registry] }).set(
     source.options.batchCommandsMax,
@@ -67,12 +70,12 @@ export function createMetrics(source: MetricsSource): Metrics {
   )
   return {
     registry,
-    figures: (toldStatus, toldVitals) =>
-      queues.during(async () => {
-        const [status, vitals] = await Promise.all([Promise.resolve(toldStatus), Promise.resolve(toldVitals)])
-        show(status)
-        vital.show(vitals ?? null)
-        cache.show((status.cache ?? undefined) as CacheFigures | undefined)
+    collectJson: (pendingStatus, pendingHealth) =>
+      queues.withDepths(async () => {
+        const [status, health] = await Promise.all([Promise.resolve(pendingStatus), Promise.resolve(pendingHealth)])
+        updateStateGauges(status)
+        healthGauges.update(health ?? null)
+        cache.update((status.cache ?? undefined) as CacheStats | undefined)
         return JSON.stringify(await registry.getMetricsAsJSON())
       }),
     close: () => {
@@ -258,7 +261,7 @@ function listenToLocks(registry: Registry): () => void {
 
 function stateGauges(registry: Registry): (status: OwnerStatus) => void {
   const gauge = (name: string, help: string): Gauge => new Gauge({ name, help, registers: [registry] })
-  const known: readonly (readonly [Gauge, (status: OwnerStatus) => number])[] = [
+  const gauges: readonly (readonly [Gauge, (status: OwnerStatus) => number])[] = [
     [gauge('headrace_ready', '1 while the app accepts commands.'), ({ state, reason }) => (state === 'ready' && reason === null ? 1 : 0)],
     [gauge('headrace_in_flight_commands', 'Commands that callers wait for.'), ({ inFlight }) => inFlight],
     [gauge('headrace_expected_wait_seconds', 'The expected wait of a new command.'), ({ expectedWaitMs }) => expectedWaitMs / 1_000],
@@ -276,7 +279,7 @@ function stateGauges(registry: Registry): (status: OwnerStatus) => void {
     ],
   ]
   return (status) => {
-    for (const [metric, read] of known) metric.set(read(status))
+    for (const [metric, read] of gauges) metric.set(read(status))
   }
 }
 

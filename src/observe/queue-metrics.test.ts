@@ -29,9 +29,9 @@ function opened(): Queue {
 type Scrape = (series: string) => number | undefined
 
 /** The default timeout of half a second would drop the depths on a busy machine. */
-function listening(lookTimeoutMs = 60_000): () => Promise<Scrape> {
+function listening(pollTimeoutMs = 60_000): () => Promise<Scrape> {
   const registry = new Registry()
-  closers.push(...listenToQueues(registry, [0.1, 1, 60], lookTimeoutMs).closers)
+  closers.push(...listenToQueues(registry, [0.1, 1, 60], pollTimeoutMs).closers)
   return async () => {
     const lines = (await registry.metrics()).split('\n')
     return (series) => {
@@ -53,8 +53,8 @@ const partition = (fields: Partial<PartitionCounts>): PartitionCounts => ({
   ...fields,
 })
 
-const answers = (engine: string, answer: () => Promise<readonly GroupCounts[]>): void => {
-  closers.push(listen('headrace:queue-look', ({ add }) => add(engine, answer())))
+const addEngine = (engine: string, getCounts: () => Promise<readonly GroupCounts[]>): void => {
+  closers.push(listen('headrace:queue-look', ({ add }) => add(engine, getCounts())))
 }
 
 describe('what happens on queues is counted', () => {
@@ -157,9 +157,9 @@ describe('depths are asked for at each scrape', () => {
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] })
     onTestFinished(() => void vi.useRealTimers())
     const scrapeUntilTimeout = async (): Promise<Scrape> => (await Promise.all([scrape(), vi.runAllTimersAsync()]))[0]
-    answers('quick', async () => [{ topic: 'orders', group: 'default', paused: false, partitions: [partition({ depth: 4 })] }])
-    answers('away', () => new Promise(() => {}))
-    answers('broken', () => Promise.reject(new Error('gone')))
+    addEngine('quick', async () => [{ topic: 'orders', group: 'default', paused: false, partitions: [partition({ depth: 4 })] }])
+    addEngine('away', () => new Promise(() => {}))
+    addEngine('broken', () => Promise.reject(new Error('gone')))
     const start = performance.now()
     const seen = await scrapeUntilTimeout()
     expect(performance.now() - start).toBeLessThan(1_000)
@@ -172,15 +172,15 @@ describe('depths are asked for at each scrape', () => {
 
   test('once for all gauges of a scrape', async () => {
     const scrape = listening()
-    let asked = 0
-    answers('counting', async () => {
-      asked += 1
+    let polls = 0
+    addEngine('counting', async () => {
+      polls += 1
       return []
     })
     await scrape()
-    expect(asked).toBe(1)
+    expect(polls).toBe(1)
     await scrape()
-    expect(asked).toBe(2)
+    expect(polls).toBe(2)
   })
 
   test('with a bounded number of series: past it a group is told as a whole', async () => {
@@ -188,7 +188,7 @@ describe('depths are asked for at each scrape', () => {
     const many = Array.from({ length: seriesMax + 1 }, (_, index) =>
       partition({ partition: index, depth: 2, dead: 1, oldestPublishedAt: Date.now() - index * 1_000 }),
     )
-    answers('big', async () => [{ topic: 't', group: 'g', paused: false, partitions: many }])
+    addEngine('big', async () => [{ topic: 't', group: 'g', paused: false, partitions: many }])
     const seen = await scrape()
     const all = 'engine="big",topic="t",group="g",partition="all"'
     expect(seen(`headrace_queue_depth_messages{${all}}`)).toBe(2 * (seriesMax + 1))
@@ -199,7 +199,7 @@ describe('depths are asked for at each scrape', () => {
 
   test('with no age where messages wait and the engine cannot tell it', async () => {
     const scrape = listening()
-    answers('blind', async () => [
+    addEngine('blind', async () => [
       { topic: 't', group: 'g', paused: false, partitions: [partition({ depth: 3 }), partition({ partition: 1 })] },
     ])
     const seen = await scrape()

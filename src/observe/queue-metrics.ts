@@ -8,13 +8,13 @@
  * that stands still.
  */
 import { Gauge, type Registry } from 'prom-client'
-import { listen, tell } from '../std/diagnostics.ts'
-import { within } from '../std/async/timeout.ts'
+import { listen, publish } from '../std/diagnostics.ts'
+import { withTimeout } from '../std/async/timeout.ts'
 import { type GroupCounts, type PartitionCounts, partitionName } from '../queue/contract.ts'
 import { Counters, Histograms, seriesMax } from './series.ts'
 
 /** How long a scrape waits for the depths of an engine, in milliseconds: half of what an edge waits for all figures (`statusTimeoutMs`). */
-const lookTimeoutMsDefault = 500
+const pollTimeoutMsDefault = 500
 
 /** The depths behind one series. */
 type Depths = Pick<PartitionCounts, 'depth' | 'delayed' | 'dead' | 'oldestPublishedAt'>
@@ -30,21 +30,21 @@ interface GroupSeries {
   readonly unread: number
 }
 
-interface Look {
+interface DepthSnapshot {
   readonly partitions: readonly PartitionSeries[]
   readonly groups: readonly GroupSeries[]
 }
 
 export interface QueueMetrics {
   /** Asks for the depths at once, and shows these to the scrape, whatever it waits for first. */
-  readonly during: <T>(scrape: () => Promise<T>) => Promise<T>
+  readonly withDepths: <T>(scrape: () => Promise<T>) => Promise<T>
   readonly closers: readonly (() => void)[]
 }
 
 export function listenToQueues(
   registry: Registry,
   durations: readonly number[],
-  lookTimeoutMs: number = lookTimeoutMsDefault,
+  pollTimeoutMs: number = pollTimeoutMsDefault,
 ): QueueMetrics {
   const failures = new Counters(
     registry,
@@ -52,8 +52,8 @@ export function listenToQueues(
     'Scrapes for which an engine did not report its queue depths in time.',
     ['engine'],
   )
-  const during = showDepths(registry, () => askQueues(lookTimeoutMs, (engine) => failures.add(1, engine)))
-  return { during, closers: [listenToPublishers(registry, durations), listenToConsumers(registry, durations)] }
+  const withDepths = addDepthGauges(registry, () => pollQueues(pollTimeoutMs, (engine) => failures.add(1, engine)))
+  return { withDepths, closers: [listenToPublishers(registry, durations), listenToConsumers(registry, durations)] }
 }
 
 function listenToPublishers(registry: Registry, durations: readonly number[]): () => void {
@@ -77,11 +77,11 @@ function listenToPublishers(registry: Registry, durations: readonly number[]): (
     ['topic'],
     durations,
   )
-  return listen('headrace:queue-publish', ({ topic, event, messages, duplicates: known, waitMs, code }) => {
+  return listen('headrace:queue-publish', ({ topic, event, messages, duplicates: duplicateCount, waitMs, code }) => {
     if (event === 'refused') refused.add(messages, topic, code ?? 'unknown')
     else {
       published.add(messages, topic)
-      if (known > 0) duplicates.add(known, topic)
+      if (duplicateCount > 0) duplicates.add(duplicateCount, topic)
     }
     if (waitMs !== null) time.observe(waitMs / 1_000, topic)
   })
@@ -119,24 +119,24 @@ function listenToConsumers(registry: Registry, durations: readonly number[]): ()
 }
 
 /** Gauges that are asked for together: one look answers them all. */
-function showDepths(registry: Registry, ask: () => Promise<Look>): QueueMetrics['during'] {
-  let asking: Promise<Look> | null = null
+function addDepthGauges(registry: Registry, poll: () => Promise<DepthSnapshot>): QueueMetrics['withDepths'] {
+  let polling: Promise<DepthSnapshot> | null = null
   /** That of the newest scrape under way. */
-  let ahead: Promise<Look> | null = null
-  const look = (): Promise<Look> => {
-    asking ??= ask().finally(() => {
-      asking = null
+  let prefetched: Promise<DepthSnapshot> | null = null
+  const pollOnce = (): Promise<DepthSnapshot> => {
+    polling ??= poll().finally(() => {
+      polling = null
     })
-    return asking
+    return polling
   }
-  const gauge = (name: string, help: string, labelNames: readonly string[], fill: (gauge: Gauge, look: Look) => void): Gauge =>
+  const gauge = (name: string, help: string, labelNames: readonly string[], fill: (gauge: Gauge, snapshot: DepthSnapshot) => void): Gauge =>
     new Gauge({
       name,
       help,
       labelNames,
       registers: [registry],
       async collect() {
-        const seen = await (ahead ?? look())
+        const seen = await (prefetched ?? pollOnce())
         this.reset()
         fill(this, seen)
       },
@@ -166,46 +166,46 @@ function showDepths(registry: Registry, ask: () => Promise<Look>): QueueMetrics[
   perGroup('headrace_queue_unread_messages', 'Messages of a group that has no consumer and is not paused.', ({ unread }) => unread)
   perGroup('headrace_queue_paused', '1 while the group is paused.', ({ paused }) => (paused ? 1 : 0))
   return async (scrape) => {
-    const own = look()
-    ahead = own
+    const own = pollOnce()
+    prefetched = own
     try {
       return (await Promise.all([scrape(), own]))[0]
     } finally {
-      if (ahead === own) ahead = null
+      if (prefetched === own) prefetched = null
     }
   }
 }
 
-async function askQueues(timeoutMs: number, failed: (engine: string) => void): Promise<Look> {
-  const answers: Promise<readonly (readonly [string, GroupCounts])[]>[] = []
-  const silent = new Set<string>()
-  tell('headrace:queue-look', () => ({
-    add(engine, answer) {
-      answers.push(
-        within(answer, timeoutMs, () => null)
+async function pollQueues(timeoutMs: number, onFailure: (engine: string) => void): Promise<DepthSnapshot> {
+  const results: Promise<readonly (readonly [string, GroupCounts])[]>[] = []
+  const unresponsive = new Set<string>()
+  publish('headrace:queue-look', () => ({
+    add(engine, result) {
+      results.push(
+        withTimeout(result, timeoutMs, () => null)
           .catch(() => null)
           .then((groups) => {
-            if (groups === null) silent.add(engine)
+            if (groups === null) unresponsive.add(engine)
             return (groups ?? []).map((group) => [engine, group] as const)
           }),
       )
     },
   }))
-  const found = (await Promise.all(answers)).flat()
-  for (const engine of silent) failed(engine)
+  const found = (await Promise.all(results)).flat()
+  for (const engine of unresponsive) onFailure(engine)
   return seriesOf(found)
 }
 
 /** Past `seriesMax` partitions a group is one series; past `seriesMax` groups the rest is left out. */
-function seriesOf(found: readonly (readonly [string, GroupCounts])[]): Look {
+function seriesOf(found: readonly (readonly [string, GroupCounts])[]): DepthSnapshot {
   // Two queues of a process may share an engine and a topic: they tell the same.
-  const known = new Map(found.map(([engine, counts]) => [[engine, counts.topic, counts.group].join(' '), [engine, counts] as const]))
-  const groups = [...known.values()].slice(0, seriesMax)
-  const whole = groups.reduce((sum, [, { partitions }]) => sum + partitions.length, 0) > seriesMax
+  const unique = new Map(found.map(([engine, counts]) => [[engine, counts.topic, counts.group].join(' '), [engine, counts] as const]))
+  const groups = [...unique.values()].slice(0, seriesMax)
+  const isAggregated = groups.reduce((sum, [, { partitions }]) => sum + partitions.length, 0) > seriesMax
   return {
     partitions: groups.flatMap(([engine, { topic, group, partitions }]) => {
       const labels = { engine, topic, group }
-      if (whole) return [{ labels: { ...labels, partition: 'all' }, ...together(partitions) }]
+      if (isAggregated) return [{ labels: { ...labels, partition: 'all' }, ...sumDepths(partitions) }]
       return partitions.map((counts) => ({
         ...counts,
         labels: { ...labels, partition: partitionName(counts.partition) },
@@ -215,12 +215,12 @@ function seriesOf(found: readonly (readonly [string, GroupCounts])[]): Look {
       labels: { engine, topic, group },
       paused,
       leased: partitions.filter(({ partition, leases }) => partition >= 0 && leases > 0).length,
-      unread: paused || partitions.some(({ leases }) => leases > 0) ? 0 : together(partitions).depth,
+      unread: paused || partitions.some(({ leases }) => leases > 0) ? 0 : sumDepths(partitions).depth,
     })),
   }
 }
 
-function together(partitions: readonly PartitionCounts[]): Depths {
+function sumDepths(partitions: readonly PartitionCounts[]): Depths {
   const sum = (read: (counts: PartitionCounts) => number): number => partitions.reduce((total, counts) => total + read(counts), 0)
   const published = partitions.flatMap(({ oldestPublishedAt }) => (oldestPublishedAt === null ? [] : [oldestPublishedAt]))
   return {

@@ -1,6 +1,6 @@
 import { Registry } from 'prom-client'
 import { afterEach, describe, expect, test } from 'vitest'
-import { type DiagnosticEvents, tell } from '../std/diagnostics.ts'
+import { type DiagnosticEvents, publish } from '../std/diagnostics.ts'
 import { listenToSagas } from './saga-metrics.ts'
 
 const closers: (() => void)[] = []
@@ -16,21 +16,22 @@ function listening(): () => Promise<string[]> {
 
 type SagaEvent = DiagnosticEvents['headrace:saga']
 const trip = { kind: 'saga', name: 'trip', id: 'trip-1', branch: '', operation: '', attempt: 0, code: null, ms: 0 } as const
-const say = (event: SagaEvent['event'], more: Partial<SagaEvent> = {}): void => tell('headrace:saga', () => ({ ...trip, event, ...more }))
+const publishEvent = (event: SagaEvent['event'], more: Partial<SagaEvent> = {}): void =>
+  publish('headrace:saga', () => ({ ...trip, event, ...more }))
 const flight = { branch: 'flight', operation: 'do', attempt: 1 } as const
 
 describe('sagas are counted', () => {
   test('from their start to their end, by how they ended, with their time in seconds', async () => {
     const lines = listening()
-    say('started')
-    say('started')
-    say('turned', { branch: 'hotel', operation: 'do', code: 'full' })
-    say('completed', { ms: 20 })
-    say('undone', { ms: 7_000, code: 'full' })
-    say('parked', { code: 'saga-failed' })
-    say('redriven')
-    say('claimed')
-    say('lost', { code: 'saga-taken' })
+    publishEvent('started')
+    publishEvent('started')
+    publishEvent('turned', { branch: 'hotel', operation: 'do', code: 'full' })
+    publishEvent('completed', { ms: 20 })
+    publishEvent('undone', { ms: 7_000, code: 'full' })
+    publishEvent('parked', { code: 'saga-failed' })
+    publishEvent('redriven')
+    publishEvent('claimed')
+    publishEvent('lost', { code: 'saga-taken' })
     expect(await lines()).toEqual(
       expect.arrayContaining([
         'headrace_saga_started_total{kind="saga",name="trip"} 2',
@@ -48,10 +49,10 @@ describe('sagas are counted', () => {
 
   test('by the calls of their steps: tried, failed and repeated, failed for good, with the time of each', async () => {
     const lines = listening()
-    for (const attempt of [1, 2, 3]) say('call', { ...flight, attempt })
-    say('retry', { ...flight, ms: 50, code: 'saga-step-timeout' })
-    say('called', { ...flight, ms: 500 })
-    say('failed', { ...flight, ms: 450, code: 'sold-out' })
+    for (const attempt of [1, 2, 3]) publishEvent('call', { ...flight, attempt })
+    publishEvent('retry', { ...flight, ms: 50, code: 'saga-step-timeout' })
+    publishEvent('called', { ...flight, ms: 500 })
+    publishEvent('failed', { ...flight, ms: 450, code: 'sold-out' })
     const labels = 'kind="saga",name="trip",step="flight",operation="do"'
     expect(await lines()).toEqual(
       expect.arrayContaining([
@@ -66,15 +67,15 @@ describe('sagas are counted', () => {
 
   test('in the log: how many go on and are parked, and the age of the oldest, until they are gone', async () => {
     const lines = listening()
-    const census = (running: number, oldestMs: number): void =>
-      tell('headrace:saga-census', () => ({
+    const publishCensus = (running: number, oldestMs: number): void =>
+      publish('headrace:saga-census', () => ({
         deployment: 'shop',
         runs: [
           { kind: 'saga', name: 'trip', status: 'running', count: running, oldestMs },
           { kind: 'saga', name: 'trip', status: 'parked', count: 2, oldestMs: 90_000 },
         ],
       }))
-    census(5, 61_500)
+    publishCensus(5, 61_500)
     expect(await lines()).toEqual(
       expect.arrayContaining([
         'headrace_saga_running{kind="saga",name="trip"} 5',
@@ -83,7 +84,7 @@ describe('sagas are counted', () => {
         'headrace_saga_oldest_parked_age_seconds{kind="saga",name="trip"} 90',
       ]),
     )
-    census(0, 0)
+    publishCensus(0, 0)
     expect(await lines()).toEqual(
       expect.arrayContaining([
         'headrace_saga_running{kind="saga",name="trip"} 0',
@@ -94,11 +95,11 @@ describe('sagas are counted', () => {
 
   test('in the logs of several deployments are added up, and the oldest of all is shown', async () => {
     const lines = listening()
-    const census = (deployment: string, count: number, oldestMs: number): void =>
-      tell('headrace:saga-census', () => ({ deployment, runs: [{ kind: 'saga', name: 'trip', status: 'parked', count, oldestMs }] }))
-    census('north', 9, 1_000)
-    census('north', 2, 90_000)
-    census('south', 1, 5_000)
+    const publishCensus = (deployment: string, count: number, oldestMs: number): void =>
+      publish('headrace:saga-census', () => ({ deployment, runs: [{ kind: 'saga', name: 'trip', status: 'parked', count, oldestMs }] }))
+    publishCensus('north', 9, 1_000)
+    publishCensus('north', 2, 90_000)
+    publishCensus('south', 1, 5_000)
     expect(await lines()).toEqual(
       expect.arrayContaining([
         'headrace_saga_parked{kind="saga",name="trip"} 3',

@@ -32,7 +32,7 @@ export function listenToSagas(registry: Registry, durations: readonly number[]):
     [...names, 'status'],
     runDurations,
   )
-  const taken = new Counters(
+  const claimed = new Counters(
     registry,
     'headrace_saga_claimed_total',
     'Runs that this process took over, because they were released or their process died.',
@@ -45,7 +45,7 @@ export function listenToSagas(registry: Registry, durations: readonly number[]):
     [...names, 'code'],
   )
   const redriven = new Counters(registry, 'headrace_saga_redriven_total', 'Parked runs that an operator redrove from this process.', names)
-  const turned = new Counters(
+  const turnedBack = new Counters(
     registry,
     'headrace_saga_turned_back_total',
     'Runs that began to undo their steps, by the step that failed.',
@@ -79,13 +79,13 @@ export function listenToSagas(registry: Registry, durations: readonly number[]):
         case 'started':
           return started.add(1, kind, name)
         case 'claimed':
-          return taken.add(1, kind, name)
+          return claimed.add(1, kind, name)
         case 'lost':
           return lost.add(1, kind, name, code ?? 'none')
         case 'redriven':
           return redriven.add(1, kind, name)
         case 'turned':
-          return turned.add(1, kind, name, branch, code ?? 'none')
+          return turnedBack.add(1, kind, name, branch, code ?? 'none')
         case 'call':
           return calls.add(1, kind, name, branch, operation)
         case 'called':

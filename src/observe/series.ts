@@ -20,20 +20,20 @@ interface Sample {
 }
 
 /** The series with some first label values, by their next one. */
-interface Branch<Series> {
+interface LabelNode<Series> {
   series: Series | null
-  readonly next: Map<string, Branch<Series>>
+  readonly next: Map<string, LabelNode<Series>>
 }
 
-const newBranch = <Series>(): Branch<Series> => ({ series: null, next: new Map() })
+const newLabelNode = <Series>(): LabelNode<Series> => ({ series: null, next: new Map() })
 
-abstract class Family<Series> {
+abstract class MetricFamily<Series> {
   readonly name: string
   readonly help: string
   readonly labelNames: readonly string[]
   abstract readonly type: 'counter' | 'histogram'
   #all: { readonly labels: Readonly<Record<string, string>>; readonly series: Series }[] = []
-  #root = newBranch<Series>()
+  #root = newLabelNode<Series>()
 
   constructor(registry: Registry, name: string, help: string, labelNames: readonly string[]) {
     this.name = name
@@ -46,21 +46,21 @@ abstract class Family<Series> {
   protected abstract samples(labels: Readonly<Record<string, string>>, series: Series): Sample[]
 
   protected find(labels: readonly string[]): Series {
-    let branch: Branch<Series> | undefined = this.#root
-    for (const value of labels) branch = branch?.next.get(value)
-    return branch?.series ?? this.#add(labels)
+    let node: LabelNode<Series> | undefined = this.#root
+    for (const value of labels) node = node?.next.get(value)
+    return node?.series ?? this.#add(labels)
   }
 
   #add(values: readonly string[]): Series {
     if (this.#all.length >= seriesMax && values.some((value) => value !== 'other')) return this.find(values.map(() => 'other'))
     const series = this.create()
-    let branch = this.#root
+    let node = this.#root
     for (const value of values) {
-      const next = branch.next.get(value) ?? newBranch()
-      branch.next.set(value, next)
-      branch = next
+      const next = node.next.get(value) ?? newLabelNode()
+      node.next.set(value, next)
+      node = next
     }
-    branch.series = series
+    node.series = series
     this.#all.push({ labels: Object.fromEntries(this.labelNames.map((name, index) => [name, values[index] ?? ''])), series })
     return series
   }
@@ -73,11 +73,11 @@ abstract class Family<Series> {
 
   reset(): void {
     this.#all = []
-    this.#root = newBranch()
+    this.#root = newLabelNode()
   }
 }
 
-export class Counters extends Family<{ value: number }> {
+export class Counters extends MetricFamily<{ value: number }> {
   readonly type = 'counter'
 
   add(amount: number, ...labels: readonly string[]): void {
@@ -99,7 +99,7 @@ interface Distribution {
   count: number
 }
 
-export class Histograms extends Family<Distribution> {
+export class Histograms extends MetricFamily<Distribution> {
   readonly type = 'histogram'
   readonly #bounds: readonly number[]
 
@@ -123,10 +123,10 @@ export class Histograms extends Family<Distribution> {
 
   protected samples(labels: Readonly<Record<string, string>>, { buckets, sum, count }: Distribution): Sample[] {
     const samples: Sample[] = []
-    let below = 0
+    let cumulative = 0
     this.#bounds.forEach((bound, index) => {
-      below += buckets[index] as number
-      samples.push({ metricName: `${this.name}_bucket`, labels: { ...labels, le: bound }, value: below })
+      cumulative += buckets[index] as number
+      samples.push({ metricName: `${this.name}_bucket`, labels: { ...labels, le: bound }, value: cumulative })
     })
     samples.push({ metricName: `${this.name}_bucket`, labels: { ...labels, le: '+Inf' }, value: count })
     samples.push({ metricName: `${this.name}_sum`, labels, value: sum }, { metricName: `${this.name}_count`, labels, value: count })

@@ -5,7 +5,7 @@ import { BasicTracerProvider, InMemorySpanExporter, type ReadableSpan, SimpleSpa
 import Fastify from 'fastify'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { afterTest, started, temporaryFolder } from '../../test/support/apps.ts'
+import { afterTest, startForTest, temporaryFolder } from '../../test/support/apps.ts'
 import { headrace } from '../edge/index.ts'
 import { accept, command, defineApp } from '../index.ts'
 import { sqliteQueue } from '../queue/sqlite/engine.ts'
@@ -88,17 +88,17 @@ const traceparentOf = (span: ReadableSpan): string => `00-${span.spanContext().t
 describe('a command is in one trace, from the request to the commit,', () => {
   it.each([false, true])('which its client began, and which its events carry on (through a queue: %s)', async (queued) => {
     const { app, published } = shop({ queued })
-    await started(app)
+    await startForTest(app)
     const server = Fastify()
     afterTest(() => server.close())
     await server.register(headrace, { app })
-    const answer = await server.inject({
+    const response = await server.inject({
       method: 'POST',
       url: '/commands/order.buy',
       headers: { 'idempotency-key': 'one', traceparent },
       payload: { sku: 'pen' },
     })
-    expect(answer.statusCode).toBe(200)
+    expect(response.statusCode).toBe(200)
     const spans = await spansOf(whole.length)
     expect(new Set(spans.map((span) => span.spanContext().traceId))).toEqual(new Set([traceId]))
     expect(parentsOf(spans)).toEqual({
@@ -116,7 +116,7 @@ describe('a command is in one trace, from the request to the commit,', () => {
 
   it('below the span that is active where it is sent, also over a 202 and a retry', async () => {
     const { app, buy, published } = shop({ failures: 1 })
-    await started(app)
+    await startForTest(app)
     const parent = trace.getTracer('test').startSpan('checkout')
     const { outcome } = await context.with(trace.setSpan(context.active(), parent), () => app.enqueue(buy, { sku: 'pen' }))
     parent.end()
@@ -138,7 +138,7 @@ describe('a command is in one trace, from the request to the commit,', () => {
     exporter.reset()
 
     const { app, published } = shop({ dataDir: before.dataDir })
-    await started(app)
+    await startForTest(app)
     await app.deadLetters.redrive(position)
     const spans = await spansOf(whole.length - 1)
     expect(spanIn(spans, 'apply').parentSpanContext?.spanId).toBe(request.spanContext().spanId)
@@ -148,7 +148,7 @@ describe('a command is in one trace, from the request to the commit,', () => {
 
 it('a batch has links to all of its commands, and they have links to it', async () => {
   const { app, buy } = shop()
-  await started(app)
+  await startForTest(app)
   await Promise.all(['a', 'b', 'c'].map((sku) => app.submit(buy, { sku })))
   const spans = await spansOf(whole.length + 2 * 3)
   const requests = spans.filter(({ name }) => name === 'order.buy').map((span) => span.spanContext().spanId)
@@ -160,7 +160,7 @@ it('a batch has links to all of its commands, and they have links to it', async 
 
 it('a command whose trace is not sampled has no spans, and its events carry the trace on', async () => {
   const { app, published } = shop()
-  await started(app)
+  await startForTest(app)
   const message = { command: 'order.buy', tenant: 'default', caller: '', input: '{"sku":"pen"}', id: 'one' }
   const unsampled = traceparent.replace(/01$/, '00')
   await new Promise((resolve, reject) => {

@@ -43,8 +43,9 @@ function traceRequest(tracer: Tracer, request: DiagnosticEvents['headrace:reques
   const { message, caller } = request
   const { command, id, traceparent } = message
   // A span of the user's own server is nearer than what its client has sent.
-  const here = context.active()
-  const parent = traceparent === undefined || trace.getSpanContext(here) !== undefined ? here : under(contextOf(traceparent))
+  const active = context.active()
+  const parent =
+    traceparent === undefined || trace.getSpanContext(active) !== undefined ? active : withParent(parseTraceparent(traceparent))
   const span = tracer.startSpan(command, { attributes: { 'headrace.command': command, 'headrace.id': id } }, parent)
   const own = span.spanContext()
   if (!isSpanContextValid(own)) return
@@ -84,7 +85,7 @@ function endWith(span: Span, outcome: StoredOutcome['status'] | 'kept' | 'refuse
   span.end(at)
 }
 
-interface Traced {
+interface TracedCommand {
   readonly entry: Entry
   readonly status: StoredOutcome['status']
   /** The span of its request. */
@@ -92,21 +93,21 @@ interface Traced {
 }
 
 function traceBatch(tracer: Tracer, batch: DiagnosticEvents['headrace:batch']): void {
-  const commands = sampledOf(batch)
+  const commands = sampledCommands(batch)
   const [first] = commands
   if (first === undefined) return
   const end = Date.now()
   const begin = end - batch.ms
-  const spanOf = (name: string, parent: Context, from: number, to: number, attributes: Attributes = {}): void =>
+  const recordSpan = (name: string, parent: Context, from: number, to: number, attributes: Attributes = {}): void =>
     tracer.startSpan(name, { startTime: from, attributes }, parent).end(to)
-  const apply = ({ entry, request }: Traced, links: readonly SpanContext[]): Span => {
-    const parent = under(request)
-    spanOf('wait', parent, Math.min(entry.acceptedAt, begin), begin)
+  const startApplySpan = ({ entry, request }: TracedCommand, links: readonly SpanContext[]): Span => {
+    const parent = withParent(request)
+    recordSpan('wait', parent, Math.min(entry.acceptedAt, begin), begin)
     const attributes = { 'headrace.attempt': entry.attempts + 1 }
     return tracer.startSpan('apply', { startTime: begin, attributes, links: links.map((each) => ({ context: each })) }, parent)
   }
 
-  const applied = apply(first, [])
+  const firstApplySpan = startApplySpan(first, [])
   const span = tracer.startSpan(
     'batch',
     {
@@ -114,9 +115,9 @@ function traceBatch(tracer: Tracer, batch: DiagnosticEvents['headrace:batch']): 
       attributes: { 'headrace.app': batch.app, 'headrace.batch.commands': batch.commands },
       links: commands.map(({ request }) => ({ context: request })),
     },
-    under(applied.spanContext()),
+    withParent(firstApplySpan.spanContext()),
   )
-  const inBatch = under(span.spanContext())
+  const inBatch = withParent(span.spanContext())
   // Commands of several kinds take turns: their phases are told as sums, and stand here one after the other.
   let at = begin
   for (const [name, ms] of [
@@ -124,22 +125,22 @@ function traceBatch(tracer: Tracer, batch: DiagnosticEvents['headrace:batch']): 
     ['decide', batch.decideMs],
     ['save', batch.saveMs],
   ] as const) {
-    spanOf(name, inBatch, at, at + ms)
+    recordSpan(name, inBatch, at, at + ms)
     at += ms
   }
-  spanOf('commit', inBatch, end - batch.commitMs, end)
+  recordSpan('commit', inBatch, end - batch.commitMs, end)
   span.end(end)
-  endWith(applied, first.status, end)
-  for (const command of commands.slice(1)) endWith(apply(command, [span.spanContext()]), command.status, end)
+  endWith(firstApplySpan, first.status, end)
+  for (const command of commands.slice(1)) endWith(startApplySpan(command, [span.spanContext()]), command.status, end)
 }
 
 /** The commands of a batch that were applied in it, and whose traces are sampled. */
-function sampledOf({ outcomes, repeated }: DiagnosticEvents['headrace:batch']): Traced[] {
-  const sampled: Traced[] = []
+function sampledCommands({ outcomes, repeated }: DiagnosticEvents['headrace:batch']): TracedCommand[] {
+  const sampled: TracedCommand[] = []
   for (const [command, { status }] of outcomes) {
     const { entry } = command
     if (entry.traceparent === undefined || repeated.has(command)) continue
-    const request = contextOf(entry.traceparent)
+    const request = parseTraceparent(entry.traceparent)
     if (isSampled(request)) sampled.push({ entry, status, request })
   }
   return sampled
@@ -147,9 +148,9 @@ function sampledOf({ outcomes, repeated }: DiagnosticEvents['headrace:batch']): 
 
 const isSampled = ({ traceFlags }: SpanContext): boolean => (traceFlags & TraceFlags.SAMPLED) !== 0
 
-const under = (parent: SpanContext): Context => trace.setSpanContext(ROOT_CONTEXT, parent)
+const withParent = (parent: SpanContext): Context => trace.setSpanContext(ROOT_CONTEXT, parent)
 
-function contextOf(traceparent: string): SpanContext {
+function parseTraceparent(traceparent: string): SpanContext {
   const [, traceId = '', spanId = '', flags = ''] = traceparent.split('-')
   return { traceId, spanId, traceFlags: Number.parseInt(flags, 16), isRemote: true }
 }

@@ -1,6 +1,6 @@
 import { Registry } from 'prom-client'
 import { afterEach, describe, expect, test } from 'vitest'
-import { type DiagnosticEvents, tell } from '../std/diagnostics.ts'
+import { type DiagnosticEvents, publish } from '../std/diagnostics.ts'
 import { listenToTransactions } from './transaction-metrics.ts'
 
 const closers: (() => void)[] = []
@@ -32,11 +32,11 @@ const attempt: DiagnosticEvents['headrace:transaction'] = {
 describe('global transactions are counted', () => {
   test('by their databases, whatever the order they were used in, and by who ended them', async () => {
     const lines = listening()
-    tell('headrace:transaction', () => attempt)
-    tell('headrace:transaction', () => ({ ...attempt, databases: ['stock', 'wallet'], attempt: 1 }))
-    tell('headrace:transaction', () => ({ ...attempt, end: 'aborted', failures: [{ database: 'wallet', kind: 'prepare' }] }))
+    publish('headrace:transaction', () => attempt)
+    publish('headrace:transaction', () => ({ ...attempt, databases: ['stock', 'wallet'], attempt: 1 }))
+    publish('headrace:transaction', () => ({ ...attempt, end: 'aborted', failures: [{ database: 'wallet', kind: 'prepare' }] }))
     // Nobody is to blame: the caller gave up.
-    tell('headrace:transaction', () => ({ ...attempt, end: 'aborted', code: 'handler-failed' }))
+    publish('headrace:transaction', () => ({ ...attempt, end: 'aborted', code: 'handler-failed' }))
     const series = (end: string, which: string): string =>
       `headrace_transaction_attempts_total{databases="stock+wallet",protocol="last-resource",end="${end}",attempt="${which}"} 1`
     const text = await lines()
@@ -54,8 +54,8 @@ describe('global transactions are counted', () => {
   test('in doubt, with the age of the oldest in seconds, as the last pass of recovery saw them', async () => {
     const lines = listening()
     const pass = { deployment: 'shop', inDoubt: 3, oldestMs: 61_500, resolved: 0, heuristics: 1, unfinished: 2, away: ['wallet'], ms: 4 }
-    tell('headrace:recovery-pass', () => ({ ...pass, inDoubt: 7 }))
-    tell('headrace:recovery-pass', () => pass)
+    publish('headrace:recovery-pass', () => ({ ...pass, inDoubt: 7 }))
+    publish('headrace:recovery-pass', () => pass)
     expect(await lines()).toEqual(
       expect.arrayContaining([
         'headrace_transactions_in_doubt{deployment="shop"} 3',

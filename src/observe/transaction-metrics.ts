@@ -33,20 +33,20 @@ export function listenToTransactions(registry: Registry, durations: readonly num
     'headrace_unfinished_transactions',
     'Transactions of this process that are decided, and whose branches have not all ended.',
   )
-  const away = gauge('headrace_databases_away', 'Databases that did not respond in the last recovery pass.')
+  const unavailable = gauge('headrace_databases_away', 'Databases that did not respond in the last recovery pass.')
 
   return [
-    listen('headrace:transaction', ({ databases, protocol, end, attempt, failures: blamed, ms }) => {
-      const told = end === 'aborted' && blamed.length === 0 ? 'withdrawn' : end
-      attempts.add(1, [...databases].sort().join('+'), protocol, told, attempt === 0 ? 'first' : 'again')
-      for (const { database, kind } of blamed) failures.add(1, database, kind)
-      time.observe(ms / 1_000, protocol, told)
+    listen('headrace:transaction', ({ databases, protocol, end, attempt, failures: attemptFailures, ms }) => {
+      const endLabel = end === 'aborted' && attemptFailures.length === 0 ? 'withdrawn' : end
+      attempts.add(1, [...databases].sort().join('+'), protocol, endLabel, attempt === 0 ? 'first' : 'again')
+      for (const { database, kind } of attemptFailures) failures.add(1, database, kind)
+      time.observe(ms / 1_000, protocol, endLabel)
     }),
     listen('headrace:recovery-pass', ({ deployment, ...pass }) => {
       inDoubt.set({ deployment }, pass.inDoubt)
       oldest.set({ deployment }, pass.oldestMs / 1_000)
       unfinished.set({ deployment }, pass.unfinished)
-      away.set({ deployment }, pass.away.length)
+      unavailable.set({ deployment }, pass.away.length)
     }),
   ]
 }

@@ -1,13 +1,13 @@
 /** How busy a process is. A node is at its end where one of its processes always has something to do. */
 import { Counter, Gauge, type Registry } from 'prom-client'
 
-export function countBusyTime(registry: Registry, process: 'edge' | 'owner' | 'reader' | 'authenticator'): void {
-  const shared = { labelNames: ['process'], registers: [registry] }
-  new Gauge({ name: 'headrace_processes', help: 'Running processes.', ...shared }).set({ process }, 1)
+export function addUtilizationMetrics(registry: Registry, process: 'edge' | 'owner' | 'reader' | 'authenticator'): void {
+  const common = { labelNames: ['process'], registers: [registry] }
+  new Gauge({ name: 'headrace_processes', help: 'Running processes.', ...common }).set({ process }, 1)
   new Counter({
     name: 'headrace_busy_seconds_total',
     help: 'Time that a process was busy. A rate of one second per second means that the process is saturated.',
-    ...shared,
+    ...common,
     collect() {
       this.reset()
       this.inc({ process }, performance.eventLoopUtilization().active / 1_000)

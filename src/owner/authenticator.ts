@@ -2,7 +2,7 @@
 import type { Link, Sender } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 
-export class Identifier {
+export class Authenticator {
   readonly #identify: Link['identify']
   readonly #queriesMax: number
   #running = 0
@@ -14,7 +14,7 @@ export class Identifier {
   }
 
   /** Throws 'overloaded', and what the check of the app answers instead of a caller. */
-  async ask(headers: Readonly<Record<string, string>>, request?: unknown): Promise<Sender> {
+  async authenticate(headers: Readonly<Record<string, string>>, request?: unknown): Promise<Sender> {
     if (this.#running >= this.#queriesMax)
       throw new HeadraceError('overloaded', `${this.#running} callers are being identified; queriesMax is ${this.#queriesMax}.`, {
         retryAfterMs: 1_000,

@@ -1,7 +1,18 @@
 import { cpSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { awaited, codeOf, heard, next, notes, type Notes, started, stateOf, take, temporaryFolder } from '../../test/support/apps.ts'
+import {
+  waitForOutcome,
+  codeOf,
+  collectEvents,
+  nextEvent,
+  createNotesApp,
+  type Notes,
+  startForTest,
+  stateOf,
+  sendCommand,
+  temporaryFolder,
+} from '../../test/support/apps.ts'
 import { accept, command, defineApp } from '../index.ts'
 import { createRandom } from '../std/random.ts'
 
@@ -18,8 +29,8 @@ const upTo = (end: number): number[] => Array.from({ length: end }, (_, value) =
 
 describe('an enqueued command', () => {
   it('is in home when enqueue returns, and its outcome can be asked for late', async () => {
-    const n = notes({ ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value < 0 ? 'throw' : 'accept') })
-    await started(n.app)
+    const n = createNotesApp({ ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value < 0 ? 'throw' : 'accept') })
+    await startForTest(n.app)
     const { position } = await n.app.submit(n.run, { key: 'a', value: -1 })
     const receipt = await n.app.enqueue(n.run, { key: 'a', value: 1 }, { id: 'x' })
     expect((await n.app.status()).counts).toMatchObject({ waiting: 1, waitingBytes: 21 })
@@ -32,24 +43,24 @@ describe('an enqueued command', () => {
   })
 
   it('that is decided by the time it is asked to be kept is not written for it', async () => {
-    const n = notes()
-    await started(n.app)
-    const appends = heard('headrace:append')
-    const receipt = take(n.app, 'note.run', { key: 'a', value: 1 }, { id: 'x' })
+    const n = createNotesApp()
+    await startForTest(n.app)
+    const appends = collectEvents('headrace:append')
+    const receipt = sendCommand(n.app, 'note.run', { key: 'a', value: 1 }, { id: 'x' })
     await n.app.submit(n.run, { key: 'a', value: 2 })
-    await receipt.kept()
+    await receipt.persisted()
     expect(appends).toEqual([])
     expect(await receipt.outcome).toMatchObject({ status: 'committed' })
   })
 
   it('goes to home in appends of at most batchBytesMax, in the order of its key', async () => {
-    const n = notes({ ...tiny, batchBytesMax: 1_024 })
-    await started(n.app)
+    const n = createNotesApp({ ...tiny, batchBytesMax: 1_024 })
+    await startForTest(n.app)
     const key = 'k'.repeat(100)
-    const appends = heard('headrace:append')
-    const receipts = upTo(30).map((value) => take(n.app, 'note.run', { key, value }))
+    const appends = collectEvents('headrace:append')
+    const receipts = upTo(30).map((value) => sendCommand(n.app, 'note.run', { key, value }))
     // The later commands ask first.
-    await Promise.all(receipts.toReversed().map((receipt) => receipt.kept()))
+    await Promise.all(receipts.toReversed().map((receipt) => receipt.persisted()))
     await Promise.all(receipts.map(({ outcome }) => outcome))
     expect(appends.reduce((sum, { commands }) => sum + commands, 0)).toBe(30)
     expect(Math.max(...appends.map(({ commands }) => commands))).toBeLessThanOrEqual(8)
@@ -58,41 +69,46 @@ describe('an enqueued command', () => {
   })
 
   it('goes to home with all that wait, in one append', async () => {
-    const n = notes()
-    await started(n.app)
+    const n = createNotesApp()
+    await startForTest(n.app)
     const release = await n.hold()
-    const appends = heard('headrace:append')
-    const kept = upTo(50).map((value) => n.app.enqueue(n.run, { key: 'a', value }))
+    const appends = collectEvents('headrace:append')
+    const receipts = upTo(50).map((value) => n.app.enqueue(n.run, { key: 'a', value }))
     await release()
-    await Promise.all(kept)
+    await Promise.all(receipts)
     expect(appends.map(({ commands }) => commands)).toEqual([50])
   })
 
   it('can be waited for by its id, by as many as like, before and after', async () => {
-    const n = notes()
-    await started(n.app)
+    const n = createNotesApp()
+    await startForTest(n.app)
     const release = await n.hold()
-    const wait = (): Promise<unknown> => awaited(n.app, 'note.run', 'x', AbortSignal.timeout(10_000))
-    const kept = n.app.enqueue(n.run, { key: 'a', value: 1 }, { id: 'x' })
+    const wait = (): Promise<unknown> => waitForOutcome(n.app, 'note.run', 'x', AbortSignal.timeout(10_000))
+    const receipt = n.app.enqueue(n.run, { key: 'a', value: 1 }, { id: 'x' })
     const early = [wait(), wait()]
     await release()
-    await kept
-    const answers = await Promise.all([...early, wait()])
-    expect(new Set(answers.map((answer) => JSON.stringify(answer))).size).toBe(1)
-    expect(answers[0]).toMatchObject({ status: 'committed' })
-    expect(await codeOf(awaited(n.app, 'note.run', 'never', AbortSignal.timeout(10_000)))).toBe('outcome-missing')
+    await receipt
+    const results = await Promise.all([...early, wait()])
+    expect(new Set(results.map((result) => JSON.stringify(result))).size).toBe(1)
+    expect(results[0]).toMatchObject({ status: 'committed' })
+    expect(await codeOf(waitForOutcome(n.app, 'note.run', 'never', AbortSignal.timeout(10_000)))).toBe('outcome-missing')
   })
 
   it('that is parked behind its key can be waited for by its id, and a waiter who leaves takes nothing with him', async () => {
     let poisoned = true
-    const n = notes({ ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value === 0 && poisoned ? 'throw' : 'accept') })
-    await started(n.app)
+    const n = createNotesApp({
+      ...fast,
+      retries: 0,
+      onDeadLetter: 'block',
+      does: ({ value }) => (value === 0 && poisoned ? 'throw' : 'accept'),
+    })
+    await startForTest(n.app)
     const { position } = await n.app.submit(n.run, { key: 'a', value: 0 })
     await n.app.enqueue(n.run, { key: 'a', value: 1 }, { id: 'x' })
     await n.app.submit(n.run, { key: 'b', value: 9 })
     const gone = new AbortController()
-    const leaving = codeOf(awaited(n.app, 'note.run', 'x', gone.signal))
-    const staying = awaited(n.app, 'note.run', 'x', AbortSignal.timeout(10_000))
+    const leaving = codeOf(waitForOutcome(n.app, 'note.run', 'x', gone.signal))
+    const staying = waitForOutcome(n.app, 'note.run', 'x', AbortSignal.timeout(10_000))
     await n.app.submit(n.run, { key: 'b', value: 10 })
     gone.abort()
     expect(await leaving).toBe('wait-aborted')
@@ -105,15 +121,15 @@ describe('an enqueued command', () => {
 
 describe('a backlog that does not fit in memory', () => {
   it('is kept in home and applied in order per key, each once, whoever waits', async () => {
-    const n = notes(tiny)
-    await started(n.app)
+    const n = createNotesApp(tiny)
+    await startForTest(n.app)
     const release = await n.hold()
     const waiting = upTo(400).map(async (value) => {
       const input = { key: `k${value % 3}`, value }
       if (value % 2 === 0) return (await n.app.submit(value % 5 === 0 ? n.run : n.batch, input)).status
       return (await (await n.app.enqueue(n.run, input)).outcome()).status
     })
-    const appended = next('headrace:append')
+    const appended = nextEvent('headrace:append')
     await release()
     expect((await appended).commands).toBeGreaterThan(300)
     expect(new Set(await Promise.all(waiting))).toEqual(new Set(['committed']))
@@ -128,7 +144,7 @@ describe('a backlog that does not fit in memory', () => {
       [50, 1],
       [120, 3],
     ])
-    const n = notes({
+    const n = createNotesApp({
       ...tiny,
       ...fast,
       does: ({ value }) => {
@@ -137,7 +153,7 @@ describe('a backlog that does not fit in memory', () => {
         return left > 0 ? 'throw' : 'accept'
       },
     })
-    await started(n.app)
+    await startForTest(n.app)
     const random = createRandom(7)
     const outcomes: Promise<unknown>[] = []
     for (const value of upTo(200)) {
@@ -153,30 +169,30 @@ describe('a backlog that does not fit in memory', () => {
     ['memory was full', tiny, 40],
     ['one of them was answered 202', {}, 5],
   ])('keeps the order of a key when the owner dies after %s, and the callers come again', async (_, limits, count) => {
-    const n = notes(limits)
-    await started(n.app)
+    const n = createNotesApp(limits)
+    await startForTest(n.app)
     const release = await n.hold()
-    for (const value of upTo(count)) take(n.app, 'note.run', { key: 'a', value }, { id: `${value}` })
-    const kept = n.app.enqueue(n.run, { key: 'a', value: count }, { id: `${count}` })
+    for (const value of upTo(count)) sendCommand(n.app, 'note.run', { key: 'a', value }, { id: `${value}` })
+    const receipt = n.app.enqueue(n.run, { key: 'a', value: count }, { id: `${count}` })
     const dataDir = temporaryFolder()
-    const left = next('headrace:append', () => {
+    const left = nextEvent('headrace:append', () => {
       cpSync(n.dataDir, dataDir, { recursive: true })
       return true
     })
     await release()
     await left
-    await kept
-    const again = notes({ ...limits, dataDir })
-    await started(again.app)
-    await Promise.all(upTo(count + 1).map((value) => take(again.app, 'note.run', { key: 'a', value }, { id: `${value}` }).outcome))
+    await receipt
+    const again = createNotesApp({ ...limits, dataDir })
+    await startForTest(again.app)
+    await Promise.all(upTo(count + 1).map((value) => sendCommand(again.app, 'note.run', { key: 'a', value }, { id: `${value}` }).outcome))
     expect(valuesOf(again, 'a')).toEqual(upTo(count + 1))
   })
 
   it('counts bytes as well as commands', async () => {
-    const n = notes({ memoryBytesMax: 1024 })
-    await started(n.app)
+    const n = createNotesApp({ memoryBytesMax: 1024 })
+    await startForTest(n.app)
     const release = await n.hold()
-    const appends = heard('headrace:append')
+    const appends = collectEvents('headrace:append')
     const outcomes = upTo(20).map((value) => n.app.submit(n.run, { key: 'x'.repeat(200), value }))
     await release()
     await Promise.all(outcomes)
@@ -188,8 +204,8 @@ describe('a backlog that does not fit in memory', () => {
 describe('a stop', () => {
   it('finishes what only memory has, and what was promised is there after the next start', async () => {
     const dataDir = temporaryFolder()
-    const n = notes({ dataDir, ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value < 0 ? 'throw' : 'accept') })
-    await started(n.app)
+    const n = createNotesApp({ dataDir, ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value < 0 ? 'throw' : 'accept') })
+    await startForTest(n.app)
     const { position } = await n.app.submit(n.run, { key: 'b', value: -1 })
     const promised = await Promise.all(upTo(60).map((value) => n.app.enqueue(n.run, { key: 'b', value }, { id: `q${value}` })))
     const release = await n.hold()
@@ -204,17 +220,17 @@ describe('a stop', () => {
     expect(new Set(await Promise.all(late))).toEqual(new Set(['stopping']))
     expect(n.effects()).toHaveLength(5)
 
-    const again = notes({ dataDir })
-    await started(again.app)
+    const again = createNotesApp({ dataDir })
+    await startForTest(again.app)
     await again.app.deadLetters.drop(position)
-    expect(await awaited(again.app, 'note.run', 'q59', AbortSignal.timeout(10_000))).toMatchObject({ status: 'committed' })
+    expect(await waitForOutcome(again.app, 'note.run', 'q59', AbortSignal.timeout(10_000))).toMatchObject({ status: 'committed' })
     expect(valuesOf(again, 'b')).toEqual(upTo(60))
     expect((await again.app.status()).counts).toMatchObject({ waiting: 0 })
   })
 
   it('ends within its bound when a handler does not, and tells those who wait', async () => {
-    const n = notes({ stopTimeoutMs: 50 })
-    await started(n.app)
+    const n = createNotesApp({ stopTimeoutMs: 50 })
+    await startForTest(n.app)
     const held = codeOf(n.app.submit(n.pass, { gate: 'never' }))
     await n.gates.reached('never')
     await n.app.stop()
@@ -223,38 +239,44 @@ describe('a stop', () => {
   })
 
   it('twice is one stop, and before the start is none', async () => {
-    const n = notes()
+    const n = createNotesApp()
     await n.app.stop()
-    const m = notes()
-    await started(m.app)
+    const m = createNotesApp()
+    await startForTest(m.app)
     await Promise.all([m.app.stop(), m.app.stop()])
     expect((await m.app.status()).state).toBe('stopped')
     expect(await codeOf(m.app.submit(m.run, { key: 'a', value: 1 }))).toBe('stopping')
   })
 
   it('while the app starts leaves nothing open', async () => {
-    const n = notes()
+    const n = createNotesApp()
     const starting = codeOf(n.app.start())
     await n.app.stop()
     expect(['nothing', 'stopping']).toContain(await starting)
     // The directory is free again.
-    const other = notes({ dataDir: n.dataDir })
-    await started(other.app)
+    const other = createNotesApp({ dataDir: n.dataDir })
+    await startForTest(other.app)
   })
 })
 
 describe('a restart', () => {
   it('keeps a blocked key blocked, with those it holds, in order, and a redrive then lets them go', async () => {
     const dataDir = temporaryFolder()
-    const n = notes({ dataDir, ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value === 0 ? 'throw' : 'accept') })
-    await started(n.app)
+    const n = createNotesApp({
+      dataDir,
+      ...fast,
+      retries: 0,
+      onDeadLetter: 'block',
+      does: ({ value }) => (value === 0 ? 'throw' : 'accept'),
+    })
+    await startForTest(n.app)
     const { position } = await n.app.submit(n.run, { key: 'a', value: 0 })
     for (let value = 1; value <= 5; value++) await n.app.enqueue(n.run, { key: 'a', value })
     await n.app.submit(n.run, { key: 'b', value: 100 })
     await n.app.stop()
 
-    const again = notes({ dataDir, ...fast, onDeadLetter: 'block' })
-    await started(again.app)
+    const again = createNotesApp({ dataDir, ...fast, onDeadLetter: 'block' })
+    await startForTest(again.app)
     expect(await again.app.deadLetters.blockedKeys()).toMatchObject([{ key: 'a', retryAt: null, parked: 5 }])
     const newer = again.app.submit(again.run, { key: 'a', value: 6 })
     await again.app.submit(again.run, { key: 'b', value: 101 })
@@ -266,8 +288,13 @@ describe('a restart', () => {
 
   it('goes on with a retry that was waiting', async () => {
     const dataDir = temporaryFolder()
-    const n = notes({ dataDir, retryBaseMs: 60_000, retryMaxMs: 3_600_000, does: ({ value }) => (value === 0 ? 'throw' : 'accept') })
-    await started(n.app)
+    const n = createNotesApp({
+      dataDir,
+      retryBaseMs: 60_000,
+      retryMaxMs: 3_600_000,
+      does: ({ value }) => (value === 0 ? 'throw' : 'accept'),
+    })
+    await startForTest(n.app)
     const callers = [0, 1].map((value) => codeOf(n.app.submit(n.run, { key: 'a', value })))
     await n.app.submit(n.run, { key: 'b', value: 100 })
     const [blocked] = await n.app.deadLetters.blockedKeys()
@@ -277,8 +304,8 @@ describe('a restart', () => {
     // Home has both: under new ids they would count twice.
     expect(await Promise.all(callers)).toEqual(['outcome-unknown', 'outcome-unknown'])
 
-    const again = notes({ dataDir, retryBaseMs: 60_000, retryMaxMs: 3_600_000 })
-    await started(again.app)
+    const again = createNotesApp({ dataDir, retryBaseMs: 60_000, retryMaxMs: 3_600_000 })
+    await startForTest(again.app)
     expect(await again.app.deadLetters.blockedKeys()).toEqual([blocked])
     // Newer ones of the key still do not pass.
     void again.app.submit(again.run, { key: 'a', value: 2 }).catch(() => undefined)
@@ -289,7 +316,7 @@ describe('a restart', () => {
   it('between two batches of a parked key keeps their order', async () => {
     const dataDir = temporaryFolder()
     let closed = true
-    const n = notes({
+    const n = createNotesApp({
       dataDir,
       ...fast,
       stopTimeoutMs: 30,
@@ -299,20 +326,20 @@ describe('a restart', () => {
       memoryCommandsMax: 16,
       does: ({ value }) => (value === 0 && closed ? 'throw' : 'accept'),
     })
-    await started(n.app)
+    await startForTest(n.app)
     const { position } = await n.app.submit(n.run, { key: 'a', value: 0 })
     for (let value = 1; value <= 6; value++) await n.app.enqueue(n.run, { key: 'a', value })
     await n.app.submit(n.run, { key: 'b', value: 100 })
     closed = false
-    const firstBatch = next('headrace:batch')
+    const firstBatch = nextEvent('headrace:batch')
     await n.app.deadLetters.redrive(position)
     await firstBatch
     // The stop cuts in before the rest.
     await n.app.stop()
     expect(valuesOf(n, 'a').length).toBeLessThan(7)
 
-    const again = notes({ dataDir, ...fast, batchCommandsMax: 2, memoryCommandsMax: 16 })
-    await started(again.app)
+    const again = createNotesApp({ dataDir, ...fast, batchCommandsMax: 2, memoryCommandsMax: 16 })
+    await startForTest(again.app)
     expect(await again.app.submit(again.run, { key: 'a', value: 7 })).toMatchObject({ status: 'committed' })
     expect(valuesOf(again, 'a')).toEqual(upTo(8))
   })
@@ -327,7 +354,7 @@ describe('a command that waits for another version of the app', () => {
     const dataDir = temporaryFolder()
     const options = { input: old, key: () => 'k', retries: 0, onDeadLetter: 'block' as const }
     const put = command(name, { ...options, run: ({ input }) => (input.cents < 0 ? Promise.reject(new Error('no')) : accept()) })
-    const first = await started(defineApp({ name: 'shop', commands: [put], dataDir }))
+    const first = await startForTest(defineApp({ name: 'shop', commands: [put], dataDir }))
     const { position } = await first.submit(put, { cents: -1 })
     await first.enqueue(put, { cents: 7 }, { id: 'left' })
     await first.stop()
@@ -338,18 +365,18 @@ describe('a command that waits for another version of the app', () => {
     const { dataDir, position } = await left()
     const both = later.or(old.transform(({ cents }) => ({ amount: { cents, currency: 'EUR' } })))
     const put = command(name, { input: both, key: () => 'k', run: ({ input }) => accept(input.amount) })
-    const newer = await started(defineApp({ name: 'shop', commands: [put], dataDir }))
+    const newer = await startForTest(defineApp({ name: 'shop', commands: [put], dataDir }))
     await newer.deadLetters.drop(position)
-    const { body } = await awaited(newer, name, 'left', AbortSignal.timeout(10_000))
+    const { body } = await waitForOutcome(newer, name, 'left', AbortSignal.timeout(10_000))
     expect(JSON.parse(body)).toMatchObject({ status: 'committed', result: { cents: 7, currency: 'EUR' } })
   })
 
   it('is a dead letter where that schema refuses it, and can be redriven by a version that does not', async () => {
     const { dataDir, position } = await left()
     const put = command(name, { input: later, key: () => 'k', run: () => accept() })
-    const newer = await started(defineApp({ name: 'shop', commands: [put], dataDir }))
+    const newer = await startForTest(defineApp({ name: 'shop', commands: [put], dataDir }))
     await newer.deadLetters.drop(position)
-    const { body } = await awaited(newer, name, 'left', AbortSignal.timeout(10_000))
+    const { body } = await waitForOutcome(newer, name, 'left', AbortSignal.timeout(10_000))
     expect(JSON.parse(body)).toMatchObject({ status: 'failed', code: 'input-invalid' })
     expect(await newer.deadLetters.list()).toMatchObject([{ input: '{"cents":7}' }])
   })

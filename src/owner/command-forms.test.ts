@@ -1,15 +1,15 @@
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { heard, notes, rowsOf, started, temporaryFolder } from '../../test/support/apps.ts'
+import { collectEvents, createNotesApp, rowsOf, startForTest, temporaryFolder } from '../../test/support/apps.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { accept, command, defineApp, reject } from '../index.ts'
 
 for (const form of ['batch', 'run'] as const) {
   describe(`a command in the ${form === 'batch' ? 'load / decide / save' : 'run'} form`, () => {
     it('changes all of its databases and answers with its result', async () => {
-      const n = notes()
-      await started(n.app)
+      const n = createNotesApp()
+      await startForTest(n.app)
       const first = await n.app.submit(n[form], { key: 'a', value: 2 }, { id: 'one' })
       const second = await n.app.submit(n[form], { key: 'a', value: 3 }, { id: 'two' })
       expect(first).toEqual({ id: 'one', command: `note.${form}`, status: 'committed', position: expect.any(Number), result: { total: 2 } })
@@ -22,8 +22,8 @@ for (const form of ['batch', 'run'] as const) {
     })
 
     it('leaves nothing but its outcome when it is rejected', async () => {
-      const n = notes({ does: ({ value }) => (value < 0 ? 'reject' : 'accept') })
-      await started(n.app)
+      const n = createNotesApp({ does: ({ value }) => (value < 0 ? 'reject' : 'accept') })
+      await startForTest(n.app)
       const rejected = await n.app.submit(n[form], { key: 'a', value: -1 }, { id: 'no' })
       expect(rejected).toEqual({
         id: 'no',
@@ -40,10 +40,10 @@ for (const form of ['batch', 'run'] as const) {
     })
 
     it('sees within a batch what the commands before it did, and its rejected neighbours leave nothing', async () => {
-      const n = notes({ does: ({ value }) => (value < 0 ? 'reject' : 'accept') })
-      await started(n.app)
+      const n = createNotesApp({ does: ({ value }) => (value < 0 ? 'reject' : 'accept') })
+      await startForTest(n.app)
       const release = await n.hold()
-      const batches = heard('headrace:batch')
+      const batches = collectEvents('headrace:batch')
       const outcomes = [5, -1, 7, -2, 11].map((value) => n.app.submit(n[form], { key: 'a', value }))
       await release()
       expect(
@@ -57,10 +57,10 @@ for (const form of ['batch', 'run'] as const) {
 
 describe('a run command', () => {
   it('that writes and then rejects is undone alone; the rest of its batch stays', async () => {
-    const n = notes({ does: ({ value }) => (value < 0 ? 'write and reject' : 'accept') })
-    await started(n.app)
+    const n = createNotesApp({ does: ({ value }) => (value < 0 ? 'write and reject' : 'accept') })
+    await startForTest(n.app)
     const release = await n.hold()
-    const batches = heard('headrace:batch')
+    const batches = collectEvents('headrace:batch')
     const outcomes = [1, -5, 2, -6, 3].map((value) => n.app.submit(n.run, { key: `k${value % 2}`, value }))
     await release()
     expect((await Promise.all(outcomes)).map(({ status }) => status)).toEqual([
@@ -76,11 +76,11 @@ describe('a run command', () => {
   })
 
   it('that writes and then throws is undone alone, without a second try of the batch', async () => {
-    const n = notes({ retries: 0, does: ({ value }) => (value < 0 ? 'write and throw' : 'accept') })
-    await started(n.app)
+    const n = createNotesApp({ retries: 0, does: ({ value }) => (value < 0 ? 'write and throw' : 'accept') })
+    await startForTest(n.app)
     const release = await n.hold()
-    const batches = heard('headrace:batch')
-    const retries = heard('headrace:retry')
+    const batches = collectEvents('headrace:batch')
+    const retries = collectEvents('headrace:retry')
     const outcomes = [1, -5, 2].map((value) => n.app.submit(n.run, { key: `k${value}`, value }))
     await release()
     expect(await Promise.all(outcomes)).toMatchObject([
@@ -96,7 +96,7 @@ describe('a run command', () => {
 
   it('gets its id, tenant, caller, key, position and time', async () => {
     let got: unknown
-    const given = command('thing.look', {
+    const inspecting = command('thing.look', {
       input: z.object({ at: z.number() }),
       key: ({ at }) => at,
       run: ({ id, tenant, caller, key, position, acceptedAt, input, signal }) => {
@@ -104,9 +104,9 @@ describe('a run command', () => {
         return accept()
       },
     })
-    const app = await started(defineApp({ name: 'looking', commands: [given], dataDir: temporaryFolder() }))
+    const app = await startForTest(defineApp({ name: 'looking', commands: [inspecting], dataDir: temporaryFolder() }))
     const before = Date.now()
-    const outcome = await app.submit(given, { at: 7 }, { id: 'look', tenant: 'acme', caller: { name: 'ann' } })
+    const outcome = await app.submit(inspecting, { at: 7 }, { id: 'look', tenant: 'acme', caller: { name: 'ann' } })
     expect(got).toEqual({
       id: 'look',
       tenant: 'acme',
@@ -130,17 +130,17 @@ it('save gets what load has noted on a command, beside its result', async () => 
     decide: () => accept('decided'),
     save: async (_state, accepted) => void saved.push(...accepted),
   })
-  const app = await started(defineApp({ name: 'priced', commands: [priced], dataDir: temporaryFolder() }))
+  const app = await startForTest(defineApp({ name: 'priced', commands: [priced], dataDir: temporaryFolder() }))
   await app.submit(priced, {}, { id: 'one' })
   expect(saved).toMatchObject([{ id: 'one', price: 7, result: 'decided' }])
 })
 
 describe('commands of both forms', () => {
   it('on one key in one batch take effect in the order they came, in one commit', async () => {
-    const n = notes()
-    await started(n.app)
+    const n = createNotesApp()
+    await startForTest(n.app)
     const release = await n.hold()
-    const batches = heard('headrace:batch')
+    const batches = collectEvents('headrace:batch')
     const outcomes = Array.from({ length: 12 }, (_, index) =>
       n.app.submit(index % 3 === 0 ? n.run : n.batch, { key: 'a', value: index + 1 }),
     )
@@ -168,7 +168,7 @@ describe('commands of both forms', () => {
       run: async ({ input, databases }) => accept(await databases.mine.insertMany('t', [input])),
     })
     const dataDir = temporaryFolder()
-    const app = await started(defineApp({ name: 'two-sides', commands: [putLeft, putRight], home: left, dataDir }))
+    const app = await startForTest(defineApp({ name: 'two-sides', commands: [putLeft, putRight], home: left, dataDir }))
     await Promise.all([app.submit(putLeft, { id: 'l' }), app.submit(putRight, { id: 'r' })])
     expect(rowsOf(join(dataDir, 'left.sqlite'), 'select * from t')).toEqual([{ id: 'l' }])
     expect(rowsOf(join(dataDir, 'right.sqlite'), 'select * from t')).toEqual([{ id: 'r' }])
@@ -190,7 +190,7 @@ describe('an app without databases', () => {
       },
       save: () => undefined,
     })
-    const app = await started(defineApp({ name: 'counting', commands: [count], dataDir: temporaryFolder() }))
+    const app = await startForTest(defineApp({ name: 'counting', commands: [count], dataDir: temporaryFolder() }))
     expect(await app.submit(count, { by: 2 }, { id: 'a' })).toMatchObject({ status: 'committed', result: 2 })
     expect(await app.submit(count, { by: 2 }, { id: 'a' })).toMatchObject({ status: 'committed', result: 2 })
     expect(await app.submit(count, { by: -2 }, { id: 'b' })).toMatchObject({ status: 'rejected', code: 'too-small' })

@@ -6,21 +6,21 @@ import type { AnyCommand } from '../app/command.ts'
 import { databasesIn } from '../app/table.ts'
 import type { Entry } from '../home/contract.ts'
 import type { Caller, CommandMessage, Taken } from '../link/contract.ts'
-import type { Accepted, Given } from './admission/validate.ts'
-import { Awaiting } from './backlog/callers.ts'
+import type { AcceptedCommand, ValidatedInput } from './admission/validate.ts'
+import { OutcomeWaiter } from './backlog/callers.ts'
 
 export interface Command {
   readonly entry: Entry
   /** Null when the app has no such command any more. */
   readonly definition: AnyCommand | null
   /** Null for a command that was accepted by another owner, which is checked again. */
-  readonly checked: Given | null
+  readonly validated: ValidatedInput | null
   /** When it came to this process, on the monotonic clock. */
   readonly takenAt: number
   /** Whether home keeps it. */
   readonly inHome: boolean
   /** Whether a crash could not lose it: then it must not be refused for a reason that passes. */
-  readonly safe: boolean
+  readonly isDurable: boolean
   /** Whether home keeps it as parked. */
   readonly parked: boolean
   /** Who waits for it, and was not told yet; null for a command that was read from home, whose callers are found by its id. */
@@ -36,10 +36,10 @@ export interface Command {
  */
 export type Stage = 'gate' | 'ready' | 'batch' | 'home' | 'over'
 
-export class CommandState extends Awaiting implements Command, Taken {
+export class CommandState extends OutcomeWaiter implements Command, Taken {
   entry: Entry
   readonly definition: AnyCommand | null
-  readonly checked: Given | null
+  readonly validated: ValidatedInput | null
   readonly takenAt = performance.now()
   stage: Stage
   inHome: boolean
@@ -47,34 +47,34 @@ export class CommandState extends Awaiting implements Command, Taken {
   /** The queue in front of the path has delivered it, and keeps it until its caller hears of it. */
   delivered = false
   /** The caller does not wait for the outcome: it wants to know the command in home. */
-  keepAsked = false
-  readonly #onKeep: (command: CommandState) => void
+  persistRequested = false
+  readonly #onPersistRequest: (command: CommandState) => void
 
   constructor(
     entry: Entry,
     definition: AnyCommand | null,
-    checked: Given | null,
+    checked: ValidatedInput | null,
     caller: Caller | null,
     stage: Stage,
-    onKeep: (command: CommandState) => void,
+    onPersistRequest: (command: CommandState) => void,
   ) {
     super(caller)
     this.entry = entry
     this.definition = definition
-    this.checked = checked
+    this.validated = checked
     this.stage = stage
     this.inHome = checked === null
-    this.#onKeep = onKeep
+    this.#onPersistRequest = onPersistRequest
   }
 
-  get safe(): boolean {
+  get isDurable(): boolean {
     return this.inHome || this.delivered
   }
 
   keep(): void {
-    if (this.keepAsked) return
-    this.keepAsked = true
-    this.#onKeep(this)
+    if (this.persistRequested) return
+    this.persistRequested = true
+    this.#onPersistRequest(this)
   }
 }
 
@@ -83,7 +83,7 @@ export function usesDatabase(definition: AnyCommand | null, name: string): boole
 }
 
 /** A command that has just come, in its place in the order. */
-export function entryOf(checked: Omit<Accepted, 'command'>, message: CommandMessage, position: number): Entry {
+export function entryOf(checked: Omit<AcceptedCommand, 'command'>, message: CommandMessage, position: number): Entry {
   return {
     position,
     key: checked.key,

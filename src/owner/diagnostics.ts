@@ -1,13 +1,13 @@
 /** Tells the diagnostics channels of a batch, its outcomes and its dead letters, and of retries and refusals. */
 import type { StoredOutcome } from '../home/contract.ts'
 import type { CommandAddress } from '../link/contract.ts'
-import { tell } from '../std/diagnostics.ts'
+import { publish } from '../std/diagnostics.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 import type { BatchResult } from './batch/batch.ts'
 
 export function reportBatch(app: string, { outcomes, repeated, dead, times }: BatchResult, ms: number): void {
   const now = performance.now()
-  tell('headrace:batch', () => ({
+  publish('headrace:batch', () => ({
     app,
     commands: outcomes.size,
     ms,
@@ -17,7 +17,7 @@ export function reportBatch(app: string, { outcomes, repeated, dead, times }: Ba
     waitMs: Math.max(0, ...[...outcomes.keys()].map(({ takenAt }) => now - ms - takenAt)),
   }))
   for (const [command, outcome] of outcomes)
-    tell('headrace:outcome', () => ({
+    publish('headrace:outcome', () => ({
       app,
       command: command.entry.command,
       status: outcome.status,
@@ -26,15 +26,15 @@ export function reportBatch(app: string, { outcomes, repeated, dead, times }: Ba
       repeated: repeated.has(command),
     }))
   for (const { command, key, id, position, code, message } of dead)
-    tell('headrace:dead-letter', () => ({ app, command, key, id, position, code, message }))
+    publish('headrace:dead-letter', () => ({ app, command, key, id, position, code, message }))
 }
 
-export function reportRetry(app: string, commands: number, way: 'whole' | 'split' | 'alone', error: unknown): void {
-  tell('headrace:retry', () => ({ app, commands, way, error }))
+export function reportRetry(app: string, commands: number, strategy: 'whole' | 'split' | 'alone', error: unknown): void {
+  publish('headrace:retry', () => ({ app, commands, way: strategy, error }))
 }
 
 export function reportRefusal(app: string, { command, tenant, id }: CommandAddress, { code, message }: HeadraceError): void {
-  tell('headrace:admission', () => ({ app, command, answer: code, refused: { tenant, id, reason: message } }))
+  publish('headrace:admission', () => ({ app, command, answer: code, refused: { tenant, id, reason: message } }))
 }
 
 function codeOf({ status, body }: StoredOutcome): string | null {

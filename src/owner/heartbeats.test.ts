@@ -2,35 +2,35 @@
 import { join } from 'node:path'
 import { expect, it, vi } from 'vitest'
 import { z } from 'zod'
-import { afterTest, next, take, temporaryFolder } from '../../test/support/apps.ts'
+import { afterTest, nextEvent, sendCommand, temporaryFolder } from '../../test/support/apps.ts'
 import { openDatabase } from '../connections/sqlite/file.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { type AnyCommand, type App, accept, command, defineApp } from '../index.ts'
 import type { QueryLoader } from '../link/contract.ts'
-import { newLife } from '../cluster/node-identity.ts'
+import { newNodeIdentity } from '../cluster/node-identity.ts'
 import { openApp } from '../cluster/open.ts'
 
 const limits = { handlerTimeoutMs: 400, retryBaseMs: 1, retryMaxMs: 1 }
 const main = sqlite('main', { schema: 'create table if not exists t (id text primary key not null)' })
 const common = { input: z.object({}), databases: { main } }
 
-/** An owner under watch. `signs` has each sign, and what the handlers say in between. */
-async function watched(dataDir: string, signs: string[], commands: readonly AnyCommand[]): Promise<App> {
+/** An owner under watch. `heartbeats` has each sign, and what the handlers say in between. */
+async function watched(dataDir: string, heartbeats: string[], commands: readonly AnyCommand[]): Promise<App> {
   const owner = await openApp({
     definition: defineApp({ name: 'watched', commands, dataDir, ...limits }).definition,
     dataDir,
     leaveQueue: false,
-    past: null,
-    life: newLife(),
+    previousOwner: null,
+    nodeIdentity: newNodeIdentity(),
     version: '0',
     services: {},
     identify: async () => ({ tenant: 'default', caller: '' }),
     openLoader: async () => ({}) as QueryLoader,
     watch: {
-      begins: (_callers, _positions, ms) => signs.push(`busy ${ms}`),
-      alive: (ms) => signs.push(`busy ${ms}`),
-      commits: () => signs.push('commits'),
-      ended: () => signs.push('idle'),
+      batchStarted: (_callers, _positions, ms) => heartbeats.push(`busy ${ms}`),
+      heartbeat: (ms) => heartbeats.push(`busy ${ms}`),
+      commitStarted: () => heartbeats.push('commits'),
+      batchEnded: () => heartbeats.push('idle'),
     },
   })
   afterTest(() => owner.stop())
@@ -38,46 +38,51 @@ async function watched(dataDir: string, signs: string[], commands: readonly AnyC
 }
 
 it('names the time of each handler before it is called, also after a part of the batch was committed', async () => {
-  const signs: string[] = []
-  const says = (name: string, timeoutMs?: number): AnyCommand =>
+  const heartbeats: string[] = []
+  const recordingCommand = (name: string, timeoutMs?: number): AnyCommand =>
     command(name, {
       ...common,
       key: () => name,
       ...(timeoutMs === undefined ? {} : { timeoutMs }),
-      load: () => void signs.push(name),
+      load: () => void heartbeats.push(name),
       decide: () => accept(),
       save: () => {
         if (name === 'fails') throw new Error('no')
       },
     })
-  const app = await watched(temporaryFolder(), signs, [says('long', 60_000), says('short'), says('fails')])
-  await Promise.all(['long', 'short', 'fails', 'short'].map((name) => take(app, name, {}).outcome))
-  const last = (place: number): string | undefined => signs.slice(0, place).findLast((sign) => /busy|commits|idle/.test(sign))
-  const calls = signs.flatMap((sign, place) => (/long|short|fails/.test(sign) ? [`${last(place)}: ${sign}`] : []))
+  const app = await watched(temporaryFolder(), heartbeats, [
+    recordingCommand('long', 60_000),
+    recordingCommand('short'),
+    recordingCommand('fails'),
+  ])
+  await Promise.all(['long', 'short', 'fails', 'short'].map((name) => sendCommand(app, name, {}).outcome))
+  const last = (place: number): string | undefined =>
+    heartbeats.slice(0, place).findLast((heartbeat) => /busy|commits|idle/.test(heartbeat))
+  const calls = heartbeats.flatMap((heartbeat, place) => (/long|short|fails/.test(heartbeat) ? [`${last(place)}: ${heartbeat}`] : []))
   expect(new Set(calls)).toEqual(new Set(['busy 60000: long', 'busy 400: short', 'busy 400: fails']))
-  expect(signs.filter((sign) => sign === 'commits').length).toBeGreaterThan(1)
+  expect(heartbeats.filter((heartbeat) => heartbeat === 'commits').length).toBeGreaterThan(1)
 })
 
 it('goes on while a handler waits, for as long as that takes', async () => {
-  const signs: string[] = []
+  const heartbeats: string[] = []
   const run = async () => {
-    const seen = signs.length
-    await vi.waitUntil(() => signs.length - seen > 1, { timeout: 20_000 })
-    return accept([...new Set(signs.slice(seen))])
+    const seen = heartbeats.length
+    await vi.waitUntil(() => heartbeats.length - seen > 1, { timeout: 20_000 })
+    return accept([...new Set(heartbeats.slice(seen))])
   }
-  const app = await watched(temporaryFolder(), signs, [command('add', { ...common, key: () => 'k', timeoutMs: 30_000, run })])
-  expect(JSON.parse((await take(app, 'add', {}).outcome).body)).toMatchObject({ result: ['busy 30000'] })
+  const app = await watched(temporaryFolder(), heartbeats, [command('add', { ...common, key: () => 'k', timeoutMs: 30_000, run })])
+  expect(JSON.parse((await sendCommand(app, 'add', {}).outcome).body)).toMatchObject({ result: ['busy 30000'] })
 })
 
 it('owes no sign while a batch begins on a file, which takes as long as the disk needs', async () => {
-  const signs: string[] = []
+  const heartbeats: string[] = []
   const dataDir = temporaryFolder()
-  const app = await watched(dataDir, signs, [command('add', { ...common, key: () => 'k', run: () => accept() })])
+  const app = await watched(dataDir, heartbeats, [command('add', { ...common, key: () => 'k', run: () => accept() })])
   const other = openDatabase('main', join(dataDir, 'main.sqlite'), { synchronous: 'normal', busyTimeoutMs: 0 })
   other.exec('begin immediate')
-  const { outcome } = take(app, 'add', {})
-  await next('headrace:retry')
-  expect(signs.at(-1)).toBe('commits')
+  const { outcome } = sendCommand(app, 'add', {})
+  await nextEvent('headrace:retry')
+  expect(heartbeats.at(-1)).toBe('commits')
   other.exec('rollback')
   other.close()
   expect(await outcome).toMatchObject({ status: 'committed' })

@@ -4,13 +4,13 @@ import { expect, it } from 'vitest'
 import { z } from 'zod'
 import { accept, type App, command, defineApp } from '../index.ts'
 import { sqliteQueue } from '../queue/sqlite/engine.ts'
-import { afterTest, started, temporaryFolder } from '../../test/support/apps.ts'
+import { afterTest, startForTest, temporaryFolder } from '../../test/support/apps.ts'
 
 const anyone = z.object({ name: z.string() })
 
 /** Writes down who sent what it applies; `fails` makes it fail instead. */
 function sayings({ dataDir = temporaryFolder(), fails = false, caller = anyone as z.ZodType<{ name: string }> } = {}) {
-  const heard: string[] = []
+  const received: string[] = []
   const say = command('thing.say', {
     input: z.object({ text: z.string() }),
     caller,
@@ -19,12 +19,12 @@ function sayings({ dataDir = temporaryFolder(), fails = false, caller = anyone a
     onDeadLetter: 'block',
     run: ({ input, tenant, caller }) => {
       if (fails) throw new Error('not today')
-      heard.push(`${tenant}/${caller.name}: ${input.text}`)
+      received.push(`${tenant}/${caller.name}: ${input.text}`)
       return accept()
     },
   })
   const app: App = defineApp({ name: 'sayings', commands: [say], dataDir })
-  return { app, say, heard, dataDir }
+  return { app, say, heard: received, dataDir }
 }
 
 it('after it failed, waited behind another one over a restart, and was redriven', async () => {
@@ -36,11 +36,11 @@ it('after it failed, waited behind another one over a restart, and was redriven'
   expect(await before.app.deadLetters.get(position)).toMatchObject({ tenant: 'acme', caller: '{"name":"ann"}' })
   await before.app.stop()
 
-  const { app, heard } = sayings({ dataDir: before.dataDir })
-  await started(app)
+  const { app, heard: received } = sayings({ dataDir: before.dataDir })
+  await startForTest(app)
   await app.deadLetters.redrive(position)
   await app.link.awaitOutcome({ command: 'thing.say', tenant: 'acme', id: 'second' }, new AbortController().signal)
-  expect(heard).toEqual(['acme/ann: first', 'acme/bob: second'])
+  expect(received).toEqual(['acme/ann: first', 'acme/bob: second'])
 })
 
 it('and is refused by a later version of the app that does not let its caller in any more', async () => {
@@ -49,11 +49,11 @@ it('and is refused by a later version of the app that does not let its caller in
   const { position } = await before.app.submit(before.say, { text: 'first' }, { caller: { name: 'ann' } })
   await before.app.stop()
 
-  const { app, heard } = sayings({ dataDir: before.dataDir, caller: z.object({ name: z.literal('bob') }) })
-  await started(app)
+  const { app, heard: received } = sayings({ dataDir: before.dataDir, caller: z.object({ name: z.literal('bob') }) })
+  await startForTest(app)
   await app.deadLetters.redrive(position)
   await expect.poll(async () => (await app.deadLetters.list()).map(({ code }) => code)).toEqual(['caller-refused'])
-  expect(heard).toEqual([])
+  expect(received).toEqual([])
 })
 
 it('and hears of it when it is sent again to an owner that would not take it any more', async () => {
@@ -65,26 +65,26 @@ it('and hears of it when it is sent again to an owner that would not take it any
   await before.app.stop()
 
   const { app } = sayings({ dataDir: before.dataDir, caller: z.object({ name: z.literal('bob') }) })
-  await started(app)
+  await startForTest(app)
   const sent = { command: 'thing.say', tenant: 'default', caller: JSON.stringify(caller), input: '{"text":"second"}' }
-  const answer = (id: string): Promise<string> =>
+  const resultOf = (id: string): Promise<string> =>
     new Promise((resolve) => {
       app.link.take(
         { ...sent, id, patient: false, prompt: false, again: true, suspect: false },
         { settled: ({ status }) => resolve(status), kept: () => resolve('kept'), refused: ({ code }) => resolve(code) },
       )
     })
-  expect(await answer('never sent before')).toBe('id-invalid')
-  expect(await answer('new')).toBe('caller-refused')
-  const second = answer('second')
+  expect(await resultOf('never sent before')).toBe('id-invalid')
+  expect(await resultOf('new')).toBe('caller-refused')
+  const second = resultOf('second')
   await app.deadLetters.drop(position)
   expect(await second).toBe('failed')
 })
 
 it('when it came through a queue', async () => {
-  const { app, say, heard } = sayings()
+  const { app, say, heard: received } = sayings()
   afterTest(() => app.stop())
   await app.start({ queue: sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') }) })
   await app.submit(say, { text: 'hello' }, { tenant: 'ann@acme', caller: { name: 'Änn\u0000\ud800' } })
-  expect(heard).toEqual(['ann@acme/Änn\u0000\ud800: hello'])
+  expect(received).toEqual(['ann@acme/Änn\u0000\ud800: hello'])
 })

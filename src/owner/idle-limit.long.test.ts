@@ -16,14 +16,14 @@ it.skipIf(missing !== null)(
     const participant = await shop.connect()
     await participant.migrate()
     await participant.close()
-    let tries = 0
+    let attempts = 0
     const report = command('report', {
       input: z.object({}),
       key: () => 'report',
       databases: { shop },
       timeoutMs: 20_000,
       async run() {
-        tries += 1
+        attempts += 1
         await pause(400)
         return accept()
       },
@@ -32,6 +32,6 @@ it.skipIf(missing !== null)(
     onTestFinished(() => app.stop())
     await app.start()
     expect(await app.submit(report, {})).toMatchObject({ status: 'committed' })
-    expect(tries).toBe(1)
+    expect(attempts).toBe(1)
   },
 )

@@ -1,7 +1,16 @@
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { z } from 'zod'
-import { awaited, codeOf, heard, notes, started, stateOf, take, temporaryFolder } from '../../test/support/apps.ts'
+import {
+  waitForOutcome,
+  codeOf,
+  collectEvents,
+  createNotesApp,
+  startForTest,
+  stateOf,
+  sendCommand,
+  temporaryFolder,
+} from '../../test/support/apps.ts'
 import { openDatabase } from '../connections/sqlite/file.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { accept, command, defineApp } from '../index.ts'
@@ -11,24 +20,24 @@ const fast = { retryBaseMs: 1, retryMaxMs: 1 }
 describe('a repeated id', () => {
   for (const form of ['batch', 'run'] as const) {
     it(`of a command in flight gets its outcome, and the command takes effect once (${form})`, async () => {
-      const n = notes()
-      await started(n.app)
+      const n = createNotesApp()
+      await startForTest(n.app)
       const release = await n.hold()
-      const answers = heard('headrace:admission')
+      const admissions = collectEvents('headrace:admission')
       const all = Array.from({ length: 10 }, () => n.app.submit(n[form], { key: 'a', value: 1 }, { id: 'same' }))
       await new Promise(setImmediate)
       await release()
       const outcomes = await Promise.all(all)
       expect(new Set(outcomes.map((outcome) => JSON.stringify(outcome))).size).toBe(1)
       expect(n.effects()).toHaveLength(1)
-      expect(answers.map(({ answer }) => answer)).toEqual(new Array<string>(10).fill('taken'))
+      expect(admissions.map(({ answer }) => answer)).toEqual(new Array<string>(10).fill('taken'))
     })
 
     it(`of a command that fails gets its outcome, and there is one dead letter (${form})`, async () => {
-      const n = notes({ ...fast, retries: 0, does: () => 'throw' })
-      await started(n.app)
+      const n = createNotesApp({ ...fast, retries: 0, does: () => 'throw' })
+      await startForTest(n.app)
       const release = await n.hold()
-      const all = Array.from({ length: 4 }, () => take(n.app, `note.${form}`, { key: 'a', value: 1 }, { id: 'same' }).outcome)
+      const all = Array.from({ length: 4 }, () => sendCommand(n.app, `note.${form}`, { key: 'a', value: 1 }, { id: 'same' }).outcome)
       await release()
       expect(new Set((await Promise.all(all)).map(({ body }) => body)).size).toBe(1)
       expect(await n.app.deadLetters.list()).toHaveLength(1)
@@ -36,18 +45,18 @@ describe('a repeated id', () => {
 
     it(`gets the stored outcome byte for byte afterwards, and nothing happens again (${form})`, async () => {
       let decided = 0
-      const n = notes({
+      const n = createNotesApp({
         does: ({ value }) => {
           decided += 1
           return value < 0 ? 'reject' : 'accept'
         },
       })
-      await started(n.app)
+      await startForTest(n.app)
       for (const value of [1, -1]) {
         const input = { key: 'a', value }
         const id = `id ${value}`.replace(' ', '')
-        const first = await take(n.app, `note.${form}`, input, { id }).outcome
-        const again = await take(n.app, `note.${form}`, input, { id }).outcome
+        const first = await sendCommand(n.app, `note.${form}`, input, { id }).outcome
+        const again = await sendCommand(n.app, `note.${form}`, input, { id }).outcome
         expect(again).toEqual(first)
         expect(await stateOf(n.app, `note.${form}`, id)).toEqual({
           state: 'done',
@@ -61,21 +70,21 @@ describe('a repeated id', () => {
 
     it(`gets the stored outcome byte for byte after a restart (${form})`, async () => {
       const dataDir = temporaryFolder()
-      const before = notes({ dataDir })
-      await started(before.app)
-      const first = await take(before.app, `note.${form}`, { key: 'a', value: 1 }, { id: 'same' }).outcome
+      const before = createNotesApp({ dataDir })
+      await startForTest(before.app)
+      const first = await sendCommand(before.app, `note.${form}`, { key: 'a', value: 1 }, { id: 'same' }).outcome
       await before.app.stop()
-      const after = notes({ dataDir })
-      await started(after.app)
-      const again = await take(after.app, `note.${form}`, { key: 'a', value: 1 }, { id: 'same' }).outcome
+      const after = createNotesApp({ dataDir })
+      await startForTest(after.app)
+      const again = await sendCommand(after.app, `note.${form}`, { key: 'a', value: 1 }, { id: 'same' }).outcome
       expect(again.body).toBe(first.body)
       expect(after.effects()).toHaveLength(1)
     })
   }
 
   it('is another command for another tenant, and for another kind of command', async () => {
-    const n = notes()
-    await started(n.app)
+    const n = createNotesApp()
+    await startForTest(n.app)
     const input = { key: 'a', value: 1 }
     await n.app.submit(n.run, input, { id: 'x', tenant: 'one' })
     await n.app.submit(n.run, input, { id: 'x', tenant: 'two' })
@@ -93,8 +102,8 @@ describe('an id with another input', () => {
   ]
 
   it.each(others)('is refused while the first is in flight (%j)', async (other) => {
-    const n = notes()
-    await started(n.app)
+    const n = createNotesApp()
+    await startForTest(n.app)
     const release = await n.hold()
     const first = n.app.submit(n.run, one, { id: 'x' })
     const refused = codeOf(n.app.submit(n.run, other, { id: 'x' }))
@@ -105,8 +114,8 @@ describe('an id with another input', () => {
   })
 
   it.each(others)('is refused afterwards (%j)', async (other) => {
-    const n = notes({})
-    await started(n.app)
+    const n = createNotesApp({})
+    await startForTest(n.app)
     await n.app.submit(n.run, one, { id: 'x' })
     expect(await codeOf(n.app.submit(n.run, other, { id: 'x' }))).toBe('id-reused')
     expect(await codeOf(n.app.enqueue(n.run, other, { id: 'x' }))).toBe('id-reused')
@@ -116,8 +125,13 @@ describe('an id with another input', () => {
 
   it.each(others)('is refused while the first is parked behind its key on disk, and the first still takes effect (%j)', async (other) => {
     let poisoned = true
-    const n = notes({ ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value === 0 && poisoned ? 'throw' : 'accept') })
-    await started(n.app)
+    const n = createNotesApp({
+      ...fast,
+      retries: 0,
+      onDeadLetter: 'block',
+      does: ({ value }) => (value === 0 && poisoned ? 'throw' : 'accept'),
+    })
+    await startForTest(n.app)
     const { position } = await n.app.submit(n.run, { key: 'a', value: 0 })
     const receipt = await n.app.enqueue(n.run, one, { id: 'x' })
     // Another key's batch after it: the first is parked now, and nobody in memory knows it.
@@ -137,8 +151,8 @@ describe('an id with another input', () => {
   })
 
   it.each(others)('is refused while the first waits in the backlog on disk (%j)', async (other) => {
-    const n = notes({ memoryCommandsMax: 16, batchCommandsMax: 16 })
-    await started(n.app)
+    const n = createNotesApp({ memoryCommandsMax: 16, batchCommandsMax: 16 })
+    await startForTest(n.app)
     const release = await n.hold()
     const filling = Array.from({ length: 40 }, (_, value) => n.app.enqueue(n.run, { key: 'a', value: value + 100 }))
     const enqueued = n.app.enqueue(n.run, one, { id: 'x' })
@@ -152,8 +166,8 @@ describe('an id with another input', () => {
   })
 
   it('does not harm the first one, which is asked for again while the other is in flight', async () => {
-    const n = notes()
-    await started(n.app)
+    const n = createNotesApp()
+    await startForTest(n.app)
     const first = await n.app.submit(n.run, one, { id: 'decided' })
     const release = await n.hold()
     const promised = n.app.enqueue(n.run, { key: 'q', value: 5 }, { id: 'queued' })
@@ -161,12 +175,12 @@ describe('an id with another input', () => {
       codeOf(n.app.submit(n.run, { key: 'z', value: 2 }, { id: 'decided' })),
       codeOf(n.app.submit(n.run, { key: 'z', value: 2 }, { id: 'queued' })),
     ]
-    const again = take(n.app, 'note.run', one, { id: 'decided' })
-    const waiting = awaited(n.app, 'note.run', 'decided', AbortSignal.timeout(10_000))
+    const again = sendCommand(n.app, 'note.run', one, { id: 'decided' })
+    const waiting = waitForOutcome(n.app, 'note.run', 'decided', AbortSignal.timeout(10_000))
     const queuedAgain = n.app.submit(n.run, { key: 'q', value: 5 }, { id: 'queued' })
     await release()
     expect(JSON.parse((await again.outcome).body)).toEqual(first)
-    await again.kept()
+    await again.persisted()
     expect(await Promise.all(misused)).toEqual(['id-reused', 'id-reused'])
     expect(await waiting).toMatchObject({ status: 'committed' })
     expect(await queuedAgain).toEqual(await (await promised).outcome())
@@ -175,8 +189,8 @@ describe('an id with another input', () => {
   })
 
   it('does not keep a stop waiting when it was refused on its way to disk', async () => {
-    const n = notes({ stopTimeoutMs: 60_000 })
-    await started(n.app)
+    const n = createNotesApp({ stopTimeoutMs: 60_000 })
+    await startForTest(n.app)
     await n.app.submit(n.run, one, { id: 'x' })
     const release = await n.hold()
     const refused = codeOf(n.app.enqueue(n.run, { key: 'a', value: 2 }, { id: 'x' }))
@@ -194,7 +208,7 @@ it.each(['skip', 'block'] as const)(
     const pay = command('pay', { ...common, databases: { bank: sqlite('bank'), audit: sqlite('audit') }, onDeadLetter })
     const greet = command('greet', common)
     const dataDir = temporaryFolder()
-    const app = await started(defineApp({ name: 'bank', commands: [pay, greet], dataDir, ...fast }))
+    const app = await startForTest(defineApp({ name: 'bank', commands: [pay, greet], dataDir, ...fast }))
     const first = await app.submit(pay, {}, { id: 'same' })
     const other = openDatabase('bank', join(dataDir, 'bank.sqlite'), { synchronous: 'normal', busyTimeoutMs: 0 })
     onTestFinished(() => other.close())

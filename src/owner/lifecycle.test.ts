@@ -2,7 +2,17 @@ import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
-import { afterTest, codeOf, errorOf, heard, next, notes, started, stateOf, temporaryFolder } from '../../test/support/apps.ts'
+import {
+  afterTest,
+  codeOf,
+  errorOf,
+  collectEvents,
+  nextEvent,
+  createNotesApp,
+  startForTest,
+  stateOf,
+  temporaryFolder,
+} from '../../test/support/apps.ts'
 import { memory } from '../entries/memory.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { accept, command, defineApp, HeadraceError, query } from '../index.ts'
@@ -30,13 +40,13 @@ describe('an app that is defined wrongly', () => {
 
   it('is refused for what is missing, or is something else', () => {
     const wrong = [{ commands: [put] }, { name: 'a' }, { name: 'a', commands: put }, { name: 'a', commands: [undefined] }]
-    for (const given of wrong) expect(refusal(() => defineApp(given as never)).code).toBe('app-invalid')
+    for (const options of wrong) expect(refusal(() => defineApp(options as never)).code).toBe('app-invalid')
   })
 
   it('is refused for two commands or two queries of one name', () => {
     expect(refusal(() => defineApp({ name: 'a', commands: [put, { ...put }] })).code).toBe('app-invalid')
-    const ask = query('thing.get', { input: z.object({}), load: () => 1 })
-    expect(refusal(() => defineApp({ name: 'a', commands: [], queries: [ask, { ...ask }] })).message).toContain(
+    const getThing = query('thing.get', { input: z.object({}), load: () => 1 })
+    expect(refusal(() => defineApp({ name: 'a', commands: [], queries: [getThing, { ...getThing }] })).message).toContain(
       "Two queries are named 'thing.get'",
     )
   })
@@ -74,29 +84,29 @@ describe('an app that is defined wrongly', () => {
 
 describe('a data directory', () => {
   it('is owned by one app at a time; the other is told who has it, and can have it afterwards', async () => {
-    const n = notes()
-    await started(n.app)
-    const other = notes({ dataDir: n.dataDir })
+    const n = createNotesApp()
+    await startForTest(n.app)
+    const other = createNotesApp({ dataDir: n.dataDir })
     const refused = await errorOf(other.app.start())
     expect(refused.code).toBe('data-in-use')
     expect(refused.message).toContain(`process ${process.pid}`)
     expect(await other.app.status()).toMatchObject({ state: 'failed', reason: refused.message })
     await n.app.stop()
-    const third = notes({ dataDir: n.dataDir })
-    await started(third.app)
+    const third = createNotesApp({ dataDir: n.dataDir })
+    await startForTest(third.app)
   })
 
   it('that is a file, or cannot be made, is refused by name', async () => {
     const folder = temporaryFolder()
     writeFileSync(join(folder, 'file'), '', { mode: 0o600 })
-    expect(await codeOf(notes({ dataDir: join(folder, 'file') }).app.start())).toBe('data-unreadable')
-    expect(await codeOf(notes({ dataDir: join(folder, 'file', 'below') }).app.start())).toBe('data-unreadable')
+    expect(await codeOf(createNotesApp({ dataDir: join(folder, 'file') }).app.start())).toBe('data-unreadable')
+    expect(await codeOf(createNotesApp({ dataDir: join(folder, 'file', 'below') }).app.start())).toBe('data-unreadable')
   })
 
   it('is made when it is not there', async () => {
     const dataDir = join(temporaryFolder(), 'deep', 'below')
-    const n = notes({ dataDir })
-    await started(n.app)
+    const n = createNotesApp({ dataDir })
+    await startForTest(n.app)
     await n.app.submit(n.run, { key: 'a', value: 1 })
     expect(n.effects()).toHaveLength(1)
   })
@@ -121,13 +131,13 @@ describe('a database', () => {
     expect(refused.code).toBe(code)
     expect(refused.message).toContain("'store'")
     // What was refused let go of the directory.
-    await started(defineApp({ name: 'a', commands: [put], dataDir }))
+    await startForTest(defineApp({ name: 'a', commands: [put], dataDir }))
   })
 
   it('may have a file of its own, and a folder that is not there yet', async () => {
     const dataDir = temporaryFolder()
     const file = join(dataDir, 'elsewhere', 'own.sqlite')
-    const app = await started(
+    const app = await startForTest(
       defineApp({
         name: 'a',
         commands: [using(sqlite('store', { file, schema: 'create table if not exists t (id integer primary key)' }))],
@@ -152,33 +162,33 @@ describe('a database', () => {
 
 describe('the life of an app', () => {
   it('takes nothing before its start, and starts once', async () => {
-    const n = notes()
+    const n = createNotesApp()
     expect(await codeOf(n.app.submit(n.run, { key: 'a', value: 1 }))).toBe('app-not-started')
     expect(await n.app.status()).toMatchObject({ state: 'starting', counts: { waiting: 0 } })
-    await started(n.app)
+    await startForTest(n.app)
     expect(await n.app.status()).toMatchObject({ state: 'ready', reason: null })
     expect(await codeOf(n.app.start())).toBe('app-invalid')
   })
 
   it('cannot begin after its stop', async () => {
-    const { app } = notes()
+    const { app } = createNotesApp()
     await app.stop()
     expect((await errorOf(app.start())).message).toContain('was already stopped')
     expect((await app.status()).state).not.toBe('ready')
   })
 
   it('says that it is stopped, also when it never ran', async () => {
-    const { app } = notes()
+    const { app } = createNotesApp()
     await app.stop()
     expect((await app.status()).state).toBe('stopped')
   })
 
   it('answers nothing after its stop, and says why', async () => {
-    const ask = query('thing.get', { input: z.object({}), load: () => 1 })
-    const app = await started(defineApp({ name: 'a', commands: [put], queries: [ask], dataDir: temporaryFolder() }))
+    const getThing = query('thing.get', { input: z.object({}), load: () => 1 })
+    const app = await startForTest(defineApp({ name: 'a', commands: [put], queries: [getThing], dataDir: temporaryFolder() }))
     await app.stop()
     expect(await codeOf(app.submit(put, { id: 'x' }))).toBe('stopping')
-    expect(await codeOf(app.query(ask, {}))).toBe('stopping')
+    expect(await codeOf(app.query(getThing, {}))).toBe('stopping')
     expect(await codeOf(app.deadLetters.list())).toBe('stopping')
     expect(await codeOf(stateOf(app, 'thing.put', 'x'))).toBe('stopping')
     expect(await app.status()).toMatchObject({ state: 'stopped' })
@@ -187,12 +197,12 @@ describe('the life of an app', () => {
   it('stops even when home cannot be closed cleanly, and says why', async () => {
     vi.useFakeTimers({ toFake: ['performance'] })
     afterTest(() => vi.useRealTimers())
-    const n = notes()
-    await started(n.app)
+    const n = createNotesApp()
+    await startForTest(n.app)
     await n.app.submit(n.run, { key: 'a', value: 1 })
     vi.advanceTimersByTime(1_000)
     rmSync(join(n.dataDir, 'book.sqlite'))
-    const notices = heard('headrace:notice')
+    const notices = collectEvents('headrace:notice')
     await n.app.stop()
     expect(await n.app.status()).toMatchObject({ state: 'stopped' })
     expect(notices).toMatchObject([{ message: expect.stringContaining('deleted or replaced') }])
@@ -200,29 +210,29 @@ describe('the life of an app', () => {
 
   it('refuses what a schema is still checking when it stops, and does not apply it afterwards', async () => {
     const checked = deferred<boolean>()
-    const asked = deferred<void>()
+    const requested = deferred<void>()
     const isKnown = (): Promise<boolean> => {
-      asked.resolve()
+      requested.resolve()
       return checked.promise
     }
     const slow = command('thing.check', { input: z.object({ id: z.string().refine(isKnown) }), key: ({ id }) => id, run: () => accept() })
-    const app = await started(defineApp({ name: 'a', commands: [slow], dataDir: temporaryFolder() }))
-    const answer = codeOf(app.submit(slow, { id: 'x' }))
-    await asked.promise
+    const app = await startForTest(defineApp({ name: 'a', commands: [slow], dataDir: temporaryFolder() }))
+    const result = codeOf(app.submit(slow, { id: 'x' }))
+    await requested.promise
     await app.stop()
-    expect(await answer).toBe('stopping')
-    const taken = heard('headrace:admission')
+    expect(await result).toBe('stopping')
+    const taken = collectEvents('headrace:admission')
     checked.resolve(true)
     for (let turn = 0; turn < 20; turn++) await new Promise(setImmediate)
     expect(taken).toEqual([])
   })
 
   it('tells at its stop what is decided, once every database shows it', async () => {
-    let away = true
+    let isUnavailable = true
     const main = sqlite('main')
     const stock = memory('stock', {
       tables: { item: { key: 'id' } },
-      fault: (call) => (away && call === 'commitPrepared' ? 'lost-before' : null),
+      fault: (call) => (isUnavailable && call === 'commitPrepared' ? 'lost-before' : null),
     })
     const buy = command('item.buy', {
       input: z.object({}),
@@ -233,25 +243,25 @@ describe('the life of an app', () => {
         return accept()
       },
     })
-    const app = await started(defineApp({ name: 'a', home: main, commands: [buy], dataDir: temporaryFolder() }))
-    const decided = next('headrace:batch')
-    const answer = app.submit(buy, {}).then(({ status }) => [status, stock.store.rows('item').length])
+    const app = await startForTest(defineApp({ name: 'a', home: main, commands: [buy], dataDir: temporaryFolder() }))
+    const decided = nextEvent('headrace:batch')
+    const result = app.submit(buy, {}).then(({ status }) => [status, stock.store.rows('item').length])
     await decided
     const stopped = app.stop()
     for (let turn = 0; turn < 20; turn++) await new Promise(setImmediate)
-    away = false
-    expect(await answer).toEqual(['committed', 1])
+    isUnavailable = false
+    expect(await result).toEqual(['committed', 1])
     await stopped
   })
 
   it('stays stopped when a handler that outlived the stop comes to its end', async () => {
-    const n = notes({ stopTimeoutMs: 20 })
-    await started(n.app)
+    const n = createNotesApp({ stopTimeoutMs: 20 })
+    await startForTest(n.app)
     const held = codeOf(n.app.submit(n.pass, { gate: 'late' }))
     await n.gates.reached('late')
     await n.app.stop()
     expect(await held).toBe('stopping')
-    const notices = heard('headrace:notice')
+    const notices = collectEvents('headrace:notice')
     n.gates.open('late')
     for (let turn = 0; turn < 20; turn++) await new Promise(setImmediate)
     expect((await n.app.status()).state).toBe('stopped')
@@ -259,11 +269,11 @@ describe('the life of an app', () => {
   })
 
   it('tells what recovery found, what was applied and what came of each command', async () => {
-    const recoveries = heard('headrace:recovery')
-    const batches = heard('headrace:batch')
-    const outcomes = heard('headrace:outcome')
-    const n = notes({ does: ({ value }) => (value < 0 ? 'reject' : 'accept') })
-    await started(n.app)
+    const recoveries = collectEvents('headrace:recovery')
+    const batches = collectEvents('headrace:batch')
+    const outcomes = collectEvents('headrace:outcome')
+    const n = createNotesApp({ does: ({ value }) => (value < 0 ? 'reject' : 'accept') })
+    await startForTest(n.app)
     await n.app.submit(n.run, { key: 'a', value: 1 }, { id: 'x' })
     await n.app.submit(n.run, { key: 'a', value: 1 }, { id: 'x' })
     await n.app.submit(n.run, { key: 'a', value: -1 })

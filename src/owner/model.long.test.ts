@@ -8,15 +8,15 @@
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { afterTest, awaited, rowsOf, take, temporaryFolder } from '../../test/support/apps.ts'
-import { rounds } from '../../test/support/sample.ts'
+import { afterTest, waitForOutcome, rowsOf, sendCommand, temporaryFolder } from '../../test/support/apps.ts'
+import { repeatCount } from '../../test/support/sample.ts'
 import { listen } from '../std/diagnostics.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { accept, type App, command, defineApp, HeadraceError, reject } from '../index.ts'
 import { createRandom, type Random } from '../std/random.ts'
 import { testSeed as seed } from '../testing/seed.ts'
 
-const commandsPerRun = Number(process.env['HEADRACE_MODEL_COMMANDS'] ?? rounds({ some: 8_000, all: 20_000 }))
+const commandsPerRun = Number(process.env['HEADRACE_MODEL_COMMANDS'] ?? repeatCount({ some: 8_000, all: 20_000 }))
 const inFlightAtMost = 800
 const retries = 2
 
@@ -57,7 +57,7 @@ class World {
   readonly #sent: Sent[] = []
   readonly #fates = new Map<string, Fate>()
   /** Every answer that a caller got, by id. */
-  readonly #answers = new Map<string, Set<string>>()
+  readonly #responses = new Map<string, Set<string>>()
   readonly #reused: string[] = []
   readonly #raised: Promise<void>[] = []
   #app: App
@@ -98,7 +98,7 @@ class World {
         ? this.#sent[Math.max(0, this.#sent.length - 1 - random.int(random.pick([3, 3_000])))]
         : undefined
     // Misused only once it is decided: a restart may give the place of an undecided one away.
-    if (old !== undefined && (random.chance(0.85) || !this.#answers.has(`${old.form}/${old.id}`))) return old
+    if (old !== undefined && (random.chance(0.85) || !this.#responses.has(`${old.form}/${old.id}`))) return old
     const fate = random.chance(0.97)
       ? 'plain'
       : random.pick<Fate>(['fails once', 'fails twice', 'fails in save', 'dies', 'can be healed', 'is impure'])
@@ -121,11 +121,11 @@ class World {
     const durableFirst = this.#random.chance(0.3)
     for (;;) {
       try {
-        const receipt = take(this.#app, form, input, { id })
-        if (durableFirst) await receipt.kept()
+        const receipt = sendCommand(this.#app, form, input, { id })
+        if (durableFirst) await receipt.persisted()
         const { body } = await receipt.outcome
         const name = `${form}/${id}`
-        this.#answers.set(name, (this.#answers.get(name) ?? new Set()).add(body))
+        this.#responses.set(name, (this.#responses.get(name) ?? new Set()).add(body))
         if (input.amount > 900) this.#reused.push(`${name} was answered: ${body}`)
         return
       } catch (error) {
@@ -234,7 +234,7 @@ class World {
   async #check(): Promise<void> {
     const bodies = new Map<string, string>()
     for (const { id, form } of this.#sent) {
-      const state = await awaited(this.#app, form, id, AbortSignal.timeout(60_000))
+      const state = await waitForOutcome(this.#app, form, id, AbortSignal.timeout(60_000))
       bodies.set(`${form}/${id}`, state.body)
     }
     const inOrder = this.#sent
@@ -272,7 +272,7 @@ class World {
         ),
       ),
     ).toEqual(accounts)
-    this.#checkAnswers(bodies)
+    this.#checkResponses(bodies)
     const { counts, inFlight } = await this.#app.status()
     const dead = (await this.#app.deadLetters.list({ limit: 100_000 })).length
     expect({ ...counts, inFlight }).toEqual({
@@ -297,14 +297,15 @@ class World {
   }
 
   /** Everybody who asked for an id got the one outcome of it, but for those who asked before a redrive. */
-  #checkAnswers(bodies: ReadonlyMap<string, string>): void {
+  #checkResponses(bodies: ReadonlyMap<string, string>): void {
     expect(this.#reused).toEqual([])
     const others: string[] = []
     for (const [name, body] of bodies) {
       const [form, id] = name.split('/')
       const healed = this.#healed.has(`${form}/default/${id}`)
-      for (const answer of this.#answers.get(name) ?? []) {
-        if (answer !== body && !(healed && (JSON.parse(answer) as Body).status === 'failed')) others.push(`${answer} instead of ${body}`)
+      for (const response of this.#responses.get(name) ?? []) {
+        if (response !== body && !(healed && (JSON.parse(response) as Body).status === 'failed'))
+          others.push(`${response} instead of ${body}`)
       }
     }
     expect(others).toEqual([])

@@ -1,8 +1,8 @@
 /** An operator acts on a dead letter that home has committed, while phase 2 of its batch is still under way on a server. */
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { awaited, next, started, temporaryFolder } from '../../test/support/apps.ts'
-import { Remote } from '../../test/support/server-homes.ts'
+import { waitForOutcome, nextEvent, startForTest, temporaryFolder } from '../../test/support/apps.ts'
+import { RemoteDatabase } from '../../test/support/server-homes.ts'
 import { useSteppedClock } from '../../test/support/stepped-clock.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { type App, accept, command, defineApp } from '../index.ts'
@@ -10,7 +10,7 @@ import { type App, accept, command, defineApp } from '../index.ts'
 /** Resolves as soon as home shows the dead letter of the key 'a'. Phase 2 fails until `finish` is called. */
 async function inPhaseTwo() {
   useSteppedClock(20)
-  const remote = new Remote('stock')
+  const remote = new RemoteDatabase('stock')
   const store = sqlite('store', { schema: 'create table if not exists t (n integer)' })
   let fails = true
   const write = command('write', {
@@ -30,11 +30,11 @@ async function inPhaseTwo() {
       return accept()
     },
   })
-  const app = await started(defineApp({ name: 'operated', commands: [write, note], home: store, dataDir: temporaryFolder() }))
+  const app = await startForTest(defineApp({ name: 'operated', commands: [write, note], home: store, dataDir: temporaryFolder() }))
   const finish = (): void => {
     remote.fault = () => null
   }
-  const committed = next('headrace:batch')
+  const committed = nextEvent('headrace:batch')
   const written = app.submit(write, null)
   const failed = app.submit(note, null, { id: 'bad' })
   await new Promise<void>((resolve) => {
@@ -45,23 +45,23 @@ async function inPhaseTwo() {
     }
   })
   fails = false
-  const letters = await app.deadLetters.list()
-  expect(letters).toHaveLength(1)
-  return { app, note, letters, committed, finish, ended: Promise.all([written, failed]) }
+  const deadLetters = await app.deadLetters.list()
+  expect(deadLetters).toHaveLength(1)
+  return { app, note, letters: deadLetters, committed, finish, ended: Promise.all([written, failed]) }
 }
 
-type Letters = Awaited<ReturnType<App['deadLetters']['list']>>
+type DeadLetters = Awaited<ReturnType<App['deadLetters']['list']>>
 
-const actions: Record<string, (app: App, letters: Letters) => Promise<unknown> | undefined> = {
-  'a drop': (app, [letter]) => app.deadLetters.drop(letter?.position ?? 0),
-  'a redrive': (app, [letter]) => app.deadLetters.redrive(letter?.position ?? 0),
-  'a step of a redrive': (app, letters) => app.link.operations.redriveMany?.(letters),
+const actions: Record<string, (app: App, deadLetters: DeadLetters) => Promise<unknown> | undefined> = {
+  'a drop': (app, [deadLetter]) => app.deadLetters.drop(deadLetter?.position ?? 0),
+  'a redrive': (app, [deadLetter]) => app.deadLetters.redrive(deadLetter?.position ?? 0),
+  'a step of a redrive': (app, deadLetters) => app.link.operations.redriveMany?.(deadLetters),
 }
 
 describe('during phase 2 of the batch that made a dead letter,', () => {
   it.each(Object.entries(actions))('%s unblocks the key', async (_, act) => {
-    const { app, note, letters, finish, ended } = await inPhaseTwo()
-    await act(app, letters)
+    const { app, note, letters: deadLetters, finish, ended } = await inPhaseTwo()
+    await act(app, deadLetters)
     finish()
     await ended
     await expect.poll(() => app.deadLetters.blockedKeys(), { interval: 2 }).toEqual([])
@@ -69,11 +69,11 @@ describe('during phase 2 of the batch that made a dead letter,', () => {
   })
 
   it('a caller who waits after a redrive gets the new outcome', async () => {
-    const { app, letters, committed, finish, ended } = await inPhaseTwo()
+    const { app, letters: deadLetters, committed, finish, ended } = await inPhaseTwo()
     await committed
-    const applied = next('headrace:outcome', ({ command: name, status }) => name === 'note' && status === 'committed')
-    await app.deadLetters.redrive(letters[0]?.position ?? 0)
-    const outcome = awaited(app, 'note', 'bad', new AbortController().signal)
+    const applied = nextEvent('headrace:outcome', ({ command: name, status }) => name === 'note' && status === 'committed')
+    await app.deadLetters.redrive(deadLetters[0]?.position ?? 0)
+    const outcome = waitForOutcome(app, 'note', 'bad', new AbortController().signal)
     await applied
     finish()
     await ended

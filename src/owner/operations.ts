@@ -2,13 +2,13 @@
 import type { Home } from '../home/contract.ts'
 import type { Operations, OwnerOperationName } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { shared } from '../std/async/single-flight.ts'
-import { listOf } from './backlog/blocked-keys.ts'
+import { singleFlight } from '../std/async/single-flight.ts'
+import { listBlockedKeys } from './backlog/blocked-keys.ts'
 import type { Loop } from './loop.ts'
 import type { EventRelay } from './command-queue/event-relay.ts'
 import type { Redrives } from './backlog/redrives.ts'
-import type { Troubles } from './health/health-checks.ts'
-import type { Waiting } from './backlog/backlog.ts'
+import type { HealthChecks } from './health/health-checks.ts'
+import type { Backlog } from './backlog/backlog.ts'
 
 /** What only the node around an owner can tell. */
 export type Services = Omit<Required<Operations>, OwnerOperationName | 'status' | 'readiness' | 'vitals'>
@@ -23,49 +23,49 @@ export const noServices: Services = {
   reached: async () => {},
 }
 
-interface Operated {
+interface OperationsDependencies {
   readonly home: Home
-  readonly waiting: Waiting
+  readonly backlog: Backlog
   readonly loop: Pick<Loop, 'betweenBatches'>
   readonly redrives: Redrives
   readonly relay: EventRelay
-  readonly troubles: Troubles
+  readonly healthChecks: HealthChecks
 }
 
 export function ownerOperations({
   home,
-  waiting,
+  backlog,
   loop,
   redrives,
   relay,
-  troubles,
-}: Operated): Pick<Required<Operations>, OwnerOperationName> {
-  const unknown = (position: number): never => {
+  healthChecks,
+}: OperationsDependencies): Pick<Required<Operations>, OwnerOperationName> {
+  const throwUnknown = (position: number): never => {
     throw new HeadraceError('dead-letter-unknown', `There is no dead letter at position ${position}. List them: headrace dlq ls.`)
   }
-  const unknownEvent = (position: number): never => {
+  const throwUnknownEvent = (position: number): never => {
     throw new HeadraceError('dead-letter-unknown', `There is no dead event at position ${position}. List them: headrace dlq ls --events.`)
   }
   return {
     deadLetters: (options) => home.deadLetters(options),
-    deadLetter: async (position) => (await home.deadLetter(position)) ?? unknown(position),
-    redrive: async (position) => ((await redrives.one(position)) ?? unknown(position)).known,
-    redriveMany: (letters) => redrives.step(letters),
+    deadLetter: async (position) => (await home.deadLetter(position)) ?? throwUnknown(position),
+    redrive: async (position) => ((await redrives.redriveOne(position)) ?? throwUnknown(position)).known,
+    redriveMany: (deadLetters) => redrives.redrivePage(deadLetters),
     drop: (position) =>
       loop.betweenBatches(async () => {
-        const { key, blocked } = (await home.drop(position)) ?? unknown(position)
-        waiting.load.raised(1)
-        if (blocked) waiting.dropped(key)
+        const { key, blocked } = (await home.drop(position)) ?? throwUnknown(position)
+        backlog.admission.deadLettersRemoved(1)
+        if (blocked) backlog.unblockKey(key)
       }),
-    blockedKeys: async () => listOf(waiting.blocked()),
-    troubles: shared(() => troubles.findings()),
+    blockedKeys: async () => listBlockedKeys(backlog.blocked()),
+    troubles: singleFlight(() => healthChecks.findings()),
     deadEvents: (options) => home.deadEvents(options),
     redriveEvent: async (position) => {
-      if (!(await relay.redrive(position))) unknownEvent(position)
+      if (!(await relay.redrive(position))) throwUnknownEvent(position)
     },
     dropEvent: async (position) => {
-      if (!(await home.dropEvent(position))) unknownEvent(position)
-      waiting.load.deadEvents -= 1
+      if (!(await home.dropEvent(position))) throwUnknownEvent(position)
+      backlog.admission.deadEvents -= 1
     },
   }
 }

@@ -1,25 +1,25 @@
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { cleanUp } from './outcome-expiry.ts'
+import { expireOutcomes } from './outcome-expiry.ts'
 
 /** How many outcomes are forgotten in ten seconds, of endless steps, while so many come in a second. */
 async function forgotten(perStep: number, addedPerSecond: number): Promise<number> {
   vi.useFakeTimers()
   onTestFinished(() => void vi.useRealTimers())
-  const load = { outcomes: 1e9 }
+  const admission = { outcomes: 1e9 }
   let [isOver, dropped] = [false, 0]
   const prune = async (): Promise<number> => {
     dropped += perStep
     return perStep
   }
-  const cleaning = cleanUp({ home: { prune }, load, mayForget: () => !isOver, signal: new AbortController().signal })
+  const cleaning = expireOutcomes({ home: { prune }, admission, mayExpire: () => !isOver, signal: new AbortController().signal })
   for (let ms = 0; ms < 10_000; ms += 10) {
-    load.outcomes += addedPerSecond / 100
+    admission.outcomes += addedPerSecond / 100
     await vi.advanceTimersByTimeAsync(10)
   }
   isOver = true
   await vi.runAllTimersAsync()
   await cleaning
-  expect(load.outcomes).toBe(1e9 + addedPerSecond * 10 - dropped)
+  expect(admission.outcomes).toBe(1e9 + addedPerSecond * 10 - dropped)
   return dropped
 }
 

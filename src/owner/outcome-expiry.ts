@@ -5,35 +5,35 @@
  */
 import type { Home } from '../home/contract.ts'
 import { pause } from '../std/async/backoff.ts'
-import type { Load } from './admission/admission-control.ts'
+import type { AdmissionControl } from './admission/admission-control.ts'
 
 /** Outcomes that are forgotten in a millisecond while none are added, and more for each that is added. */
-const perMs = 10
-const perAdded = 1.25
+const deletesPerMs = 10
+const deletesPerAdded = 1.25
 /** A home that forgets millions in one step needs no pause to match. */
 const pauseMsMax = 100
 
-export interface CleanUpParts {
+export interface OutcomeExpiryDependencies {
   readonly home: Pick<Home, 'prune'>
-  readonly load: Pick<Load, 'outcomes'>
+  readonly admission: Pick<AdmissionControl, 'outcomes'>
   /** Asked before each step. */
-  readonly mayForget: () => boolean
+  readonly mayExpire: () => boolean
   /** Ends a pause. */
   readonly signal: AbortSignal
 }
 
 /** Until nothing is due. Throws what home does. */
-export async function cleanUp({ home, load, mayForget, signal }: CleanUpParts): Promise<void> {
-  let [since, outcomes] = [performance.now(), load.outcomes]
-  while (mayForget()) {
+export async function expireOutcomes({ home, admission, mayExpire, signal }: OutcomeExpiryDependencies): Promise<void> {
+  let [since, outcomes] = [performance.now(), admission.outcomes]
+  while (mayExpire()) {
     const startedAt = performance.now()
     const dropped = await home.prune()
     if (dropped === 0) return
     const now = performance.now()
-    const addedPerMs = Math.max(0, load.outcomes - outcomes) / Math.max(1, now - since)
-    load.outcomes -= dropped
-    ;[since, outcomes] = [now, load.outcomes]
-    const leftMs = Math.min(pauseMsMax, dropped / (perMs + addedPerMs * perAdded)) - (now - startedAt)
+    const addedPerMs = Math.max(0, admission.outcomes - outcomes) / Math.max(1, now - since)
+    admission.outcomes -= dropped
+    ;[since, outcomes] = [now, admission.outcomes]
+    const leftMs = Math.min(pauseMsMax, dropped / (deletesPerMs + addedPerMs * deletesPerAdded)) - (now - startedAt)
     await (leftMs < 1 ? new Promise(setImmediate) : pause(leftMs, signal))
   }
 }

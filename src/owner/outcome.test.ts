@@ -80,15 +80,15 @@ describe('an outcome document', () => {
 
   it('is refused past its bytes, and taken up to them', () => {
     const entry = entryFor(1)
-    for (const [letter, bytes] of [
+    for (const [character, bytes] of [
       ['x', 1],
       ['é', 2],
       ['日', 3],
     ] as const) {
       const most = Math.floor((bytesMax - 2) / bytes)
-      expect(codeOf(() => outcomeOf(entry, accept(letter.repeat(most)), bytesMax))).toBe('nothing')
-      expect(codeOf(() => outcomeOf(entry, accept(letter.repeat(most + 1)), bytesMax))).toBe('result-invalid')
-      expect(codeOf(() => outcomeOf(entry, reject('no', letter.repeat(most + 1)), bytesMax))).toBe('result-invalid')
+      expect(codeOf(() => outcomeOf(entry, accept(character.repeat(most)), bytesMax))).toBe('nothing')
+      expect(codeOf(() => outcomeOf(entry, accept(character.repeat(most + 1)), bytesMax))).toBe('result-invalid')
+      expect(codeOf(() => outcomeOf(entry, reject('no', character.repeat(most + 1)), bytesMax))).toBe('result-invalid')
     }
   })
 

@@ -15,7 +15,7 @@ export function callerId(scoped: string): string {
   return scoped.slice(scoped.indexOf('/', scoped.indexOf('/') + 1) + 1)
 }
 
-export function idReused({ id }: Pick<Entry, 'id'>): HeadraceError {
+export function idReusedError({ id }: Pick<Entry, 'id'>): HeadraceError {
   return new HeadraceError(
     'id-reused',
     `The id ${callerId(id)} of command '${id.slice(0, id.indexOf('/'))}' was used before with another input. Use a new id for a new command.`,
@@ -27,21 +27,21 @@ export function outcomeOf(entry: Entry, decision: Decision, bytesMax: number): S
   if (decision.accepted) {
     const result = resultText(entry, decision.result)
     checkSize(entry, result, bytesMax)
-    return stored(entry, 'committed', `"result":${result}`)
+    return storedOutcome(entry, 'committed', `"result":${result}`)
   }
   const { code, detail } = decision
   const text = `"code":${JSON.stringify(code)}${detail === undefined ? '' : `,"detail":${JSON.stringify(String(detail))}`}`
   checkSize(entry, text, bytesMax)
-  return stored(entry, 'rejected', text)
+  return storedOutcome(entry, 'rejected', text)
 }
 
 /** Says what failed in the words of the table. What a handler or a database said of it, statements and values included, is in the dead letter of this position. */
 export function failedOutcome(entry: Entry, code: ErrorCode): StoredOutcome {
   const detail = `${errorTable[code].title}. An operator can find the reason in the dead letter at position ${entry.position}.`
-  return stored(entry, 'failed', `"code":"${code}","detail":${JSON.stringify(detail)}`)
+  return storedOutcome(entry, 'failed', `"code":"${code}","detail":${JSON.stringify(detail)}`)
 }
 
-function stored({ id, command, digest, position }: Entry, status: OutcomeStatus, rest: string): StoredOutcome {
+function storedOutcome({ id, command, digest, position }: Entry, status: OutcomeStatus, rest: string): StoredOutcome {
   const body = `{"id":${JSON.stringify(callerId(id))},"command":"${command}","status":"${status}","position":${position},${rest}}`
   return { id, status, digest, body, position, at: Date.now() }
 }

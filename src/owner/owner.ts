@@ -13,7 +13,7 @@ import { identityRule } from '../app/identify.ts'
 import { type Home, type HomeCounts, noCounts } from '../home/contract.ts'
 import type {
   AppDescription,
-  BatchWatch,
+  BatchObserver,
   Caller,
   CommandAddress,
   CommandMessage,
@@ -28,41 +28,41 @@ import type {
   Settled,
   Taken,
 } from '../link/contract.ts'
-import type { Vitals } from '../link/health-contract.ts'
+import type { HealthMetrics } from '../link/health-contract.ts'
 import { dropOldest } from '../std/collections/drop-oldest.ts'
 import { detach } from '../std/async/detach.ts'
-import { tell } from '../std/diagnostics.ts'
+import { publish } from '../std/diagnostics.ts'
 import { HeadraceError, headraceErrorOf } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
-import { Rounds } from '../std/async/coalescer.ts'
+import { Coalescer } from '../std/async/coalescer.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
-import { late, within } from '../std/async/timeout.ts'
-import { check, type Checked } from './admission/validate.ts'
-import { Arrivals } from './admission/validation-queue.ts'
-import { cleanUp } from './outcome-expiry.ts'
+import { timedOut, withTimeout } from '../std/async/timeout.ts'
+import { validateCommand, type ValidatedCommand } from './admission/validate.ts'
+import { ValidationQueue } from './admission/validation-queue.ts'
+import { expireOutcomes } from './outcome-expiry.ts'
 import { CostHistory } from './costs/history.ts'
-import { FullLimits } from './health/exhausted-limits.ts'
+import { ExhaustedLimits } from './health/exhausted-limits.ts'
 import { isFatal, isOutage } from './failures/retry-policy.ts'
-import type { Identifier } from './authenticator.ts'
-import { Impairment } from './health/write-health.ts'
-import { KnownIds } from './backlog/id-status.ts'
+import type { Authenticator } from './authenticator.ts'
+import { WriteHealth } from './health/write-health.ts'
+import { IdStatus } from './backlog/id-status.ts'
 import { Loop } from './loop.ts'
 import { noServices, ownerOperations, type Services } from './operations.ts'
 import type { Queries } from './queries/queries.ts'
-import { Lines } from './command-queue/bulk-queue.ts'
+import { BulkPublishQueue } from './command-queue/bulk-queue.ts'
 import type { Queues } from './command-queue/open.ts'
 import type { QueueWatch } from './command-queue/poison-messages.ts'
-import { RateCounts } from './admission/rate-limiter.ts'
-import { carriedByStandby } from './capacity/sustainable-rate.ts'
-import { RoomWatch } from './capacity/monitor.ts'
+import { RateLimiter } from './admission/rate-limiter.ts'
+import { checkStandbyRate } from './capacity/sustainable-rate.ts'
+import { CapacityMonitor } from './capacity/monitor.ts'
 import { Stalls } from './health/stalls.ts'
 import { TenantCounts } from './admission/tenant-counts.ts'
 import { Redrives } from './backlog/redrives.ts'
 import { reportRefusal } from './diagnostics.ts'
-import { TroubleLog } from './health/problem-log.ts'
-import { Troubles } from './health/health-checks.ts'
-import { oldestUnparkedMs, ownerVitals, troubleIn } from './health/health-metrics.ts'
-import type { Waiting } from './backlog/backlog.ts'
+import { ProblemLog } from './health/problem-log.ts'
+import { HealthChecks } from './health/health-checks.ts'
+import { oldestUnparkedMs, ownerHealthMetrics, storageFaultOf } from './health/health-metrics.ts'
+import type { Backlog } from './backlog/backlog.ts'
 
 /** How often outcomes past their retention are looked for, and a home that refused writes is tried, in milliseconds. */
 const tickMs = 1_000
@@ -71,24 +71,24 @@ const countsMsMax = 400
 /** Clients of links that are known at once. Past it the one that was known first is forgotten. */
 const clientsMax = 10_000
 /** What a stop gives a home on a server to close when stopTimeoutMs is used up, in milliseconds. */
-const leaveMsMin = 500
+const closeMsMin = 500
 
-export interface OwnerParts {
+export interface OwnerDependencies {
   readonly definition: Definition
   readonly dataDir: string
   readonly home: Home
   readonly queries: Queries
   readonly queues: Queues
   /** Who watches this process; null when nobody does. */
-  readonly watch: (BatchWatch & { readonly queue?: QueueWatch }) | null
-  readonly identifier: Identifier
+  readonly watch: (BatchObserver & { readonly queue?: QueueWatch }) | null
+  readonly authenticator: Authenticator
   readonly services: Partial<Services>
   /** When a command is accepted, in tests of apps. Default: the time. */
   readonly now?: (() => number) | undefined
   /** For how long edges and nodes may still come that sent commands to the owner before this one, in milliseconds. */
-  readonly lateMs: number
+  readonly resendWindowMs: number
   /** Resolves when it is known whether there is another owner by now: this one has been ended then. Default: there can be none. */
-  readonly lookForNext?: (() => Promise<void>) | undefined
+  readonly checkOwnership?: (() => Promise<void>) | undefined
   /** This owner cannot go on, and another one will: called before any caller hears of it. */
   readonly failed?: ((error: HeadraceError) => void) | undefined
 }
@@ -98,257 +98,264 @@ export class Owner implements Link {
   readonly identity: IdentityRule | null
   readonly stalls: Stalls
   readonly tenants = new TenantCounts()
-  readonly #parts: OwnerParts
+  readonly #dependencies: OwnerDependencies
   readonly #home: Home
-  readonly #waiting: Waiting
+  readonly #backlog: Backlog
   readonly #loop: Loop
-  readonly #impairment: Impairment
-  readonly #fullLimits: FullLimits
-  readonly #room: RoomWatch
-  readonly #life = new Lifetime(stoppingError)
+  readonly #writeHealth: WriteHealth
+  readonly #exhaustedLimits: ExhaustedLimits
+  readonly #capacityMonitor: CapacityMonitor
+  readonly #lifetime = new Lifetime(stoppingError)
   readonly #recovered: AppDescription['recovered']
-  readonly #rates: RateCounts
+  readonly #rateLimiter: RateLimiter
   /** The last number that has arrived from each client: up to there, rates have seen what is sent again. */
-  readonly #arrivedLast = new Map<number, number>()
+  readonly #lastSequenceByClient = new Map<number, number>()
   /** The callers of commands that were sent to an earlier owner, and have reached this owner for the first time. */
-  readonly #backlog = new WeakSet<Caller>()
-  readonly #arrivals: Arrivals
-  readonly #ids: KnownIds
+  readonly #firstResends = new WeakSet<Caller>()
+  readonly #validationQueue: ValidationQueue
+  readonly #idStatus: IdStatus
   /** Null without a queue in front. */
-  readonly #lines: Lines | null
+  readonly #bulkPublishQueue: BulkPublishQueue | null
   #state: OwnerStatus['state'] = 'ready'
   #failure: HeadraceError | null = null
   /** What home told last. */
-  #counted: HomeCounts
-  readonly #counting = new Rounds(async () => (this.#counted = await this.#home.counts()))
+  #lastCounts: HomeCounts
+  readonly #countsRefresh = new Coalescer(async () => (this.#lastCounts = await this.#home.counts()))
 
   /** `counts` are those of home before this owner took anything. */
-  constructor(parts: OwnerParts, waiting: Waiting, counts: HomeCounts) {
-    const { definition, home, services } = parts
-    this.#parts = parts
+  constructor(dependencies: OwnerDependencies, backlog: Backlog, counts: HomeCounts) {
+    const { definition, home, services } = dependencies
+    this.#dependencies = dependencies
     this.identity = identityRule(definition)
     this.#home = home
-    this.#waiting = waiting
-    this.#counted = counts
-    this.#impairment = new Impairment(home, this.#life, definition.commands)
-    this.#fullLimits = new FullLimits(definition.options, waiting.load, [...definition.commands.keys()])
-    this.#rates = new RateCounts(definition.rates, definition.commands)
+    this.#backlog = backlog
+    this.#lastCounts = counts
+    this.#writeHealth = new WriteHealth(home, this.#lifetime, definition.commands)
+    this.#exhaustedLimits = new ExhaustedLimits(definition.options, backlog.admission, [...definition.commands.keys()])
+    this.#rateLimiter = new RateLimiter(definition.rates, definition.commands)
     this.stalls = new Stalls(definition.options.retryMaxMs)
     const costHistory = new CostHistory(definition.name)
     this.#loop = new Loop({
-      ...parts,
+      ...dependencies,
       costHistory,
       stalls: this.stalls,
       tenants: this.tenants,
-      waiting,
-      impairment: this.#impairment,
-      openGates: () => this.#openGates(),
+      backlog,
+      writeHealth: this.#writeHealth,
+      drainBulkQueues: () => this.#drainBulkQueues(),
       fail: (error) => this.#fail(error),
     })
-    this.#arrivals = new Arrivals({
+    this.#validationQueue = new ValidationQueue({
       inFlightMax: definition.options.inFlightMax,
-      letIn: (checked, message, caller) => this.#letIn(checked, message, caller),
-      past: (arrival, refusal) => this.#ids.past(arrival, refusal),
-      gone: (address, error) => this.#ids.refused(address, error),
-      answered: (message, told) => {
-        if (!(told instanceof HeadraceError)) return this.#reportTaken(message)
-        reportRefusal(definition.name, message, told)
-        this.tenants.refused(message.tenant, told.code)
+      admit: (checked, message, caller) => this.#admit(checked, message, caller),
+      resolveResend: (incoming, refusal) => this.#idStatus.resolveResend(incoming, refusal),
+      onNotAdmitted: (address, error) => this.#idStatus.notifyRefused(address, error),
+      onReply: (message, reply) => {
+        if (!(reply instanceof HeadraceError)) return this.#reportAdmitted(message)
+        reportRefusal(definition.name, message, reply)
+        this.tenants.recordRefused(message.tenant, reply.code)
       },
     })
-    const queue = parts.queues.commands
-    this.#lines = queue === null ? null : new Lines(queue, waiting.load, this.#arrivals, definition.options.expectedWaitMsMax)
-    this.#ids = new KnownIds({
+    const queue = dependencies.queues.commands
+    this.#bulkPublishQueue =
+      queue === null ? null : new BulkPublishQueue(queue, backlog.admission, this.#validationQueue, definition.options.expectedWaitMsMax)
+    this.#idStatus = new IdStatus({
       commands: definition.commands,
       home,
-      waiting,
-      arrivals: this.#arrivals,
-      mayBeQueued: (id) => this.#lines?.has(id) === true || queue?.mayHold(id) === true,
+      backlog,
+      validationQueue: this.#validationQueue,
+      mayBeQueued: (id) => this.#bulkPublishQueue?.has(id) === true || queue?.mayContain(id) === true,
       queue,
-      lateMs: parts.lateMs,
-      lookForNext: parts.lookForNext,
-      stopped: this.#life.signal,
+      resendWindowMs: dependencies.resendWindowMs,
+      checkOwnership: dependencies.checkOwnership,
+      stopped: this.#lifetime.signal,
     })
-    this.#recovered = { waiting: waiting.load.inHome, redone: home.redone }
+    this.#recovered = { waiting: backlog.admission.inHome, redone: home.redone }
     const { stalls, tenants } = this
-    const room = new RoomWatch({ limits: definition.options, load: waiting.load, home })
-    this.#room = room
-    const troubles = new Troubles({
+    const capacityMonitor = new CapacityMonitor({ limits: definition.options, admission: backlog.admission, home })
+    this.#capacityMonitor = capacityMonitor
+    const healthChecks = new HealthChecks({
       databases: definition.databases,
       commands: definition.commands,
       costHistory,
       home,
-      waiting,
+      backlog,
       stalls,
       tenants,
-      room,
-      impairment: this.#impairment,
-      relay: parts.queues.relay,
-      log: parts.queues.log,
+      capacity: capacityMonitor,
+      writeHealth: this.#writeHealth,
+      relay: dependencies.queues.relay,
+      log: dependencies.queues.log,
     })
-    TroubleLog.watch(definition.name, this.#life, () => troubles.sight())
+    ProblemLog.watch(definition.name, this.#lifetime, () => healthChecks.detect())
     this.operations = {
       ...noServices,
       ...services,
-      vitals: async () => this.vitals,
+      vitals: async () => this.healthMetrics,
       status: () => this.status(),
       readiness: async () => this.readiness,
       ...ownerOperations({
         home,
-        waiting,
+        backlog,
         loop: this.#loop,
-        redrives: new Redrives(definition.options, waiting, this.#ids, home, this.#loop),
-        relay: parts.queues.relay,
-        troubles,
+        redrives: new Redrives(definition.options, backlog, this.#idStatus, home, this.#loop),
+        relay: dependencies.queues.relay,
+        healthChecks,
       }),
     }
     // Each by itself, since the first two wait for home.
-    this.#life.every(tickMs, 'idle', () => this.#tick(() => this.#probe()))
-    this.#life.every(tickMs, 'idle', () => this.#tick(() => this.#cleanUp()))
-    this.#life.every(tickMs, 'idle', () => {
+    this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.#probe()))
+    this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.#expireOutcomes()))
+    this.#lifetime.every(tickMs, 'idle', () => {
       tenants.tick()
-      room.tick()
-      this.#fullLimits.look()
+      capacityMonitor.tick()
+      this.#exhaustedLimits.poll()
     })
   }
 
   async describe(): Promise<AppDescription> {
-    const { definition, dataDir } = this.#parts
-    return describeOwned(definition, dataDir, this.#recovered, this.#room.carried)
+    const { definition, dataDir } = this.#dependencies
+    return describeOwnedApp(definition, dataDir, this.#recovered, this.#capacityMonitor.sustainableRateFinding)
   }
 
   async identify(headers: Readonly<Record<string, string>>, request?: unknown): Promise<Sender> {
-    const closed = this.#closed()
+    const closed = this.#closedError()
     if (closed !== null) throw closed
-    return this.#parts.identifier.ask(headers, request)
+    return this.#dependencies.authenticator.authenticate(headers, request)
   }
 
   take(message: CommandMessage, caller: Caller): Taken {
-    const closed = this.#closed()
+    const closed = this.#closedError()
     if (closed !== null) {
       caller.refused(closed)
       return { keep: () => {} }
     }
     // Before the check, because a slow schema lets later commands of the client pass.
-    if (this.#arrivesFirst(caller) && message.again) this.#backlog.add(caller)
+    if (this.#recordArrival(caller) && message.again) this.#firstResends.add(caller)
     try {
-      const refusal = this.#impairment.refusalOf(message.command) ?? this.#waiting.load.refusalOf(message.command)
+      const refusal = this.#writeHealth.refusalOf(message.command) ?? this.#backlog.admission.refusalOf(message.command)
       if (refusal !== null) throw refusal
-      const { commands, options } = this.#parts.definition
-      const waits = this.#arrivals.isChecking(message.command)
-      if (waits) this.#arrivals.checkRoom(message, options.inFlightMax)
-      const checked = check(commands, options, message, this.#parts.now)
-      return waits || checked instanceof Promise ? this.#arrivals.add(checked, message, caller) : this.#letIn(checked, message, caller)
+      const { commands, options } = this.#dependencies.definition
+      const waits = this.#validationQueue.isValidating(message.command)
+      if (waits) this.#validationQueue.checkCapacity(message, options.inFlightMax)
+      const checked = validateCommand(commands, options, message, this.#dependencies.now)
+      return waits || checked instanceof Promise
+        ? this.#validationQueue.add(checked, message, caller)
+        : this.#admit(checked, message, caller)
     } catch (error) {
-      return this.#arrivals.refuse(message, caller, error)
+      return this.#validationQueue.refuse(message, caller, error)
     }
   }
 
-  #letIn(checked: Checked, message: CommandMessage, caller: Caller): Taken {
+  #admit(checked: ValidatedCommand, message: CommandMessage, caller: Caller): Taken {
     const names = { tenant: message.tenant, key: checked.key }
-    const isBacklog = message.again && this.#backlog.delete(caller)
-    if (isBacklog) this.#rates.checkBacklog(message.command, names)
-    else this.#rates.check(message.command, names)
-    const taken = (this.#lines ?? this.#waiting).add(checked, message, caller)
+    const isBacklog = message.again && this.#firstResends.delete(caller)
+    if (isBacklog) this.#rateLimiter.checkBacklog(message.command, names)
+    else this.#rateLimiter.check(message.command, names)
+    const taken = (this.#bulkPublishQueue ?? this.#backlog).add(checked, message, caller)
     // A client that has lost its connection sends again what was counted.
-    if (!message.again || isBacklog) this.#rates.count(message.command, names)
-    if (!message.patient && !message.again) this.#fullLimits.admitted()
-    this.#reportTaken(message)
+    if (!message.again || isBacklog) this.#rateLimiter.count(message.command, names)
+    if (!message.patient && !message.again) this.#exhaustedLimits.recordAdmission()
+    this.#reportAdmitted(message)
     return taken
   }
 
-  #reportTaken({ command, tenant }: CommandMessage): void {
-    this.tenants.taken(tenant)
-    tell('headrace:admission', () => ({ app: this.#parts.definition.name, command, answer: 'taken' }))
+  #reportAdmitted({ command, tenant }: CommandMessage): void {
+    this.tenants.recordAdmitted(tenant)
+    publish('headrace:admission', () => ({ app: this.#dependencies.definition.name, command, answer: 'taken' }))
   }
 
   /** Notes the arrival of a command. False if this command of the client, or a later one, has arrived before. */
-  #arrivesFirst({ sent }: Caller): boolean {
+  #recordArrival({ sent }: Caller): boolean {
     if (sent === undefined) return true
-    if (sent[1] <= (this.#arrivedLast.get(sent[0]) ?? Number.NEGATIVE_INFINITY)) return false
-    this.#arrivedLast.set(sent[0], sent[1])
-    dropOldest(this.#arrivedLast, clientsMax)
+    if (sent[1] <= (this.#lastSequenceByClient.get(sent[0]) ?? Number.NEGATIVE_INFINITY)) return false
+    this.#lastSequenceByClient.set(sent[0], sent[1])
+    dropOldest(this.#lastSequenceByClient, clientsMax)
     return true
   }
 
   async outcome(address: CommandAddress): Promise<OutcomeState> {
-    return this.#ids.state(address)
+    return this.#idStatus.state(address)
   }
 
   async awaitOutcome(address: CommandAddress, signal: AbortSignal): Promise<Settled> {
-    return this.#ids.outcome(address, signal)
+    return this.#idStatus.outcome(address, signal)
   }
 
   ask(message: QueryMessage, signal?: AbortSignal): Promise<string> {
-    const closed = this.#closed()
+    const closed = this.#closedError()
     if (closed !== null) return Promise.reject(closed)
-    return this.#parts.queries.ask(message, signal)
+    return this.#dependencies.queries.run(message, signal)
   }
 
   /** Why a write would not go through though this owner runs; null when it would. */
-  get trouble(): string | null {
+  get problem(): string | null {
     if (this.#state !== 'ready') return null
-    return this.#impairment.reason ?? this.#parts.queues.commands?.trouble?.reason ?? this.#fullLimits.reason
+    return this.#writeHealth.reason ?? this.#dependencies.queues.commands?.problem?.reason ?? this.#exhaustedLimits.reason
   }
 
   get readiness(): Readiness {
-    return { state: this.#state, reason: this.#closed()?.message ?? this.trouble }
+    return { state: this.#state, reason: this.#closedError()?.message ?? this.problem }
   }
 
   async status(): Promise<OwnerStatus> {
-    const { callers, expectedWaitMs, inQueue } = this.#waiting.load
+    const { callers, expectedWaitMs, inQueue } = this.#backlog.admission
     const counts = await this.#counts()
-    const times = [counts.oldestAcceptedAt, this.#parts.queues.commands?.oldestPublishedAt ?? null].filter((time) => time !== null)
+    const times = [counts.oldestAcceptedAt, this.#dependencies.queues.commands?.oldestPublishedAt ?? null].filter((time) => time !== null)
     return {
       ...this.readiness,
-      inFlight: callers + this.#arrivals.size,
+      inFlight: callers + this.#validationQueue.size,
       expectedWaitMs,
       counts: { ...counts, waiting: counts.waiting + inQueue, oldestAcceptedAt: times.length === 0 ? null : Math.min(...times) },
-      cache: { ...this.#parts.queries.stats },
+      cache: { ...this.#dependencies.queries.stats },
     }
   }
 
   async #counts(): Promise<HomeCounts> {
     if (this.#state === 'stopped' || this.#state === 'failed') return noCounts
     try {
-      const counts = await within(this.#counting.next(), countsMsMax)
-      if (counts !== late) return counts
+      const counts = await withTimeout(this.#countsRefresh.run(), countsMsMax)
+      if (counts !== timedOut) return counts
     } catch (error) {
       // Home was closed or lost meanwhile, and the state says so.
       if (this.#state !== 'ready') return noCounts
       if (!isOutage(error)) throw error
     }
     // Who asks while home is away needs the rest of the status most.
-    const { inHome: waiting, bytesInHome: waitingBytes, parked, outcomes } = this.#waiting.load
-    return { ...this.#counted, waiting, waitingBytes, parked, outcomes }
+    const { inHome: waiting, bytesInHome: waitingBytes, parked, outcomes } = this.#backlog.admission
+    return { ...this.#lastCounts, waiting, waitingBytes, parked, outcomes }
   }
 
-  get vitals(): Vitals {
+  get healthMetrics(): HealthMetrics {
     const hasOwner = this.#state === 'ready' || this.#state === 'stopping'
-    const ofQueue = this.#parts.queues.commands?.trouble?.kind ?? null
-    const troubles = [...new Set([...this.#impairment.troubles, ofQueue, troubleIn(this.stalls.lastFailure)])].filter(
+    const queueFault = this.#dependencies.queues.commands?.problem?.kind ?? null
+    const problems = [...new Set([...this.#writeHealth.faults, queueFault, storageFaultOf(this.stalls.lastFailure)])].filter(
       (kind) => kind !== null,
     )
     const unparkedMs = oldestUnparkedMs(
-      this.#waiting,
-      this.#parts.queues.commands?.oldestPublishedAt ?? null,
-      (this.#parts.now ?? Date.now)(),
+      this.#backlog,
+      this.#dependencies.queues.commands?.oldestPublishedAt ?? null,
+      (this.#dependencies.now ?? Date.now)(),
     )
-    const { log } = this.#parts.queues
+    const { log } = this.#dependencies.queues
     const owner = hasOwner
-      ? { ...ownerVitals(this.stalls, this.tenants, unparkedMs), limits: this.#room.vitals, ...(log && { log: log.vitals }) }
+      ? {
+          ...ownerHealthMetrics(this.stalls, this.tenants, unparkedMs),
+          limits: this.#capacityMonitor.healthMetrics,
+          ...(log && { log: log.healthMetrics }),
+        }
       : null
-    return { hasOwner, troubles, owner, shared: null }
+    return { hasOwner, troubles: problems, owner, shared: null }
   }
 
   /** Takes nothing more, brings what only this process knows to its end, and closes home, or leaves it to the node that is named. */
   stop(successor?: string): Promise<void> {
-    return this.#life.close(() => this.#stop(successor))
+    return this.#lifetime.close(() => this.#stop(successor))
   }
 
   async #stop(successor: string | undefined): Promise<void> {
     if (this.#state === 'ready') this.#state = 'stopping'
-    const { definition, queues, queries } = this.#parts
+    const { definition, queues, queries } = this.#dependencies
     const { stopTimeoutMs } = definition.options
     const startedAt = performance.now()
     queues.stop()
@@ -362,41 +369,41 @@ export class Owner implements Link {
       .close(successor)
       .catch((error: unknown) => this.#warn(`Home did not close cleanly; the next start recovers: ${errorMessage(error)}`))
     // A file is waited for, since the next start needs its lock. On a server the next owner shuts this one out.
-    const leftMs = Math.max(leaveMsMin, startedAt + stopTimeoutMs - performance.now())
-    if ((await (this.#home.shared ? within(closing, leftMs) : closing)) === late)
+    const leftMs = Math.max(closeMsMin, startedAt + stopTimeoutMs - performance.now())
+    if ((await (this.#home.shared ? withTimeout(closing, leftMs) : closing)) === timedOut)
       this.#warn('Home did not respond within stopTimeoutMs; the next start recovers.')
     if (this.#state === 'stopping') this.#state = 'stopped'
   }
 
   /** Tells everybody who still waits. */
   #close(error: HeadraceError): void {
-    this.#arrivals.close(error)
-    this.#waiting.close(error)
-    this.#lines?.close(error)
+    this.#validationQueue.close(error)
+    this.#backlog.close(error)
+    this.#bulkPublishQueue?.close(error)
   }
 
-  #openGates(): void {
-    this.#fullLimits.look()
-    this.#waiting.openGate()
-    if (this.#state === 'ready') this.#lines?.open()
+  #drainBulkQueues(): void {
+    this.#exhaustedLimits.poll()
+    this.#backlog.drainBulkQueue()
+    if (this.#state === 'ready') this.#bulkPublishQueue?.drain()
   }
 
-  #closed(): HeadraceError | null {
+  #closedError(): HeadraceError | null {
     if (this.#state === 'ready') return null
     if (this.#state === 'failed') return new HeadraceError('storage-failed', this.#failure?.message, { retryAfterMs: 5_000 })
     return stoppingError()
   }
 
   async #probe(): Promise<void> {
-    await this.#impairment.probe()
-    this.#openGates()
+    await this.#writeHealth.probe()
+    this.#drainBulkQueues()
   }
 
-  #cleanUp(): Promise<void> {
-    const { queues, definition } = this.#parts
-    const mayForget = (): boolean =>
-      this.#state === 'ready' && ((queues.commands ?? queues.log)?.mayForget(definition.options.outcomeRetentionMs) ?? true)
-    return cleanUp({ home: this.#home, load: this.#waiting.load, mayForget, signal: this.#life.signal })
+  #expireOutcomes(): Promise<void> {
+    const { queues, definition } = this.#dependencies
+    const mayExpire = (): boolean =>
+      this.#state === 'ready' && ((queues.commands ?? queues.log)?.mayExpireOutcomes(definition.options.outcomeRetentionMs) ?? true)
+    return expireOutcomes({ home: this.#home, admission: this.#backlog.admission, mayExpire, signal: this.#lifetime.signal })
   }
 
   async #tick(work: () => Promise<void>): Promise<void> {
@@ -405,25 +412,25 @@ export class Owner implements Link {
       await work()
     } catch (error) {
       // A stop may have closed home under it: that is no failure of the app.
-      if (!isOutage(error) && (isFatal(error) || !this.#life.isOver)) this.#fail(headraceErrorOf(error, 'internal'))
+      if (!isOutage(error) && (isFatal(error) || !this.#lifetime.isClosed)) this.#fail(headraceErrorOf(error, 'internal'))
     }
   }
 
   /** It has become known that this owner must not go on. */
-  lose(error: HeadraceError): void {
+  loseOwnership(error: HeadraceError): void {
     this.#fail(error)
   }
 
   #warn(message: string): void {
-    tell('headrace:notice', () => ({ app: this.#parts.definition.name, level: 'warn', message }))
+    publish('headrace:notice', () => ({ app: this.#dependencies.definition.name, level: 'warn', message }))
   }
 
   #fail(error: HeadraceError): void {
     if (this.#state === 'failed' || this.#state === 'stopped') return
     this.#state = 'failed'
     this.#failure = error
-    const { definition, failed, queues } = this.#parts
-    tell('headrace:notice', () => ({
+    const { definition, failed, queues } = this.#dependencies
+    publish('headrace:notice', () => ({
       app: definition.name,
       level: failed === undefined ? 'error' : 'warn',
       message: `${failed === undefined ? 'The app has failed and accepts no more commands' : 'This node no longer applies commands'}: ${error.message}`,
@@ -443,11 +450,11 @@ export class Owner implements Link {
 }
 
 /** An app as its edges have to know it. */
-export function describeOwned(
+export function describeOwnedApp(
   definition: Definition,
   dataDir: string,
   recovered: AppDescription['recovered'],
-  room = carriedByStandby(definition.options),
+  rateCheck = checkStandbyRate(definition.options),
 ): AppDescription {
   const { dataDir: _data, nodeName: _node, linkHost: _host, ...limits } = definition.options
   return {
@@ -458,7 +465,7 @@ export function describeOwned(
     limits,
     dataDir,
     recovered,
-    ...(room.level !== 'ok' && { room: room.found }),
+    ...(rateCheck.level !== 'ok' && { room: rateCheck.found }),
   }
 }
 

@@ -1,37 +1,37 @@
 import { expect, it } from 'vitest'
-import { notes, started } from '../../test/support/apps.ts'
+import { createNotesApp, startForTest } from '../../test/support/apps.ts'
 import { HeadraceApp } from '../process/define-app.ts'
 
 it('the status is told while home does not tell its counts', async () => {
-  const n = notes()
+  const n = createNotesApp()
   let isSilent = false
   const app = new HeadraceApp(n.app.definition, {
-    seen: (open) => async (options) => {
+    wrapOpenHome: (open) => async (options) => {
       const home = await open(options)
       const counts = home.counts.bind(home)
       return Object.assign(home, { counts: () => (isSilent ? new Promise<never>(() => {}) : counts()) })
     },
   })
-  await started(app)
+  await startForTest(app)
   isSilent = true
   await app.submit(n.run, { key: 'a', value: 1 })
   expect(await app.status()).toMatchObject({ state: 'ready', reason: null, counts: { outcomes: 1 } })
 })
 
 it('a new owner whose counts are late tells the dead letters that it began with', async () => {
-  const first = notes({ retries: 0, does: () => 'throw' })
-  await started(first.app)
+  const first = createNotesApp({ retries: 0, does: () => 'throw' })
+  await startForTest(first.app)
   await first.app.submit(first.run, { key: 'a', value: 1 })
   await first.app.stop()
   let isSilent = false
-  const app = new HeadraceApp(notes({ dataDir: first.dataDir }).app.definition, {
-    seen: (open) => async (options) => {
+  const app = new HeadraceApp(createNotesApp({ dataDir: first.dataDir }).app.definition, {
+    wrapOpenHome: (open) => async (options) => {
       const home = await open(options)
       const counts = home.counts.bind(home)
       return Object.assign(home, { counts: () => (isSilent ? new Promise<never>(() => {}) : counts()) })
     },
   })
-  await started(app)
+  await startForTest(app)
   isSilent = true
   expect((await app.status()).counts.dead).toBe(1)
 })

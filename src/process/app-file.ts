@@ -11,14 +11,14 @@ import { claimFolder } from '../std/os/private-files.ts'
 import { errorMessage, isError, textFieldOf } from '../std/errors/thrown.ts'
 
 /** The whole path of a file. Throws 'file-missing'. */
-export function existing(file: string): string {
+export function resolveExistingFile(file: string): string {
   const path = resolve(file)
   if (!existsSync(path)) throw new HeadraceError('file-missing', `There is no file ${path}.`)
   return path
 }
 
 /** `headrace` and its subpaths are those of the running code, whatever is installed beside the file: one copy in the process. */
-async function imported(path: string, options: JitiOptions = {}): Promise<Readonly<Record<string, unknown>>> {
+async function importModule(path: string, options: JitiOptions = {}): Promise<Readonly<Record<string, unknown>>> {
   // With `import`, Node would first scan jiti's bundle for its exports, which takes four times as long as running it.
   const { createJiti } = createRequire(import.meta.url)('jiti') as typeof import('jiti')
   const jiti = createJiti(import.meta.url, { alias: entryFiles(), fsCache: cacheFolder(), interopDefault: false, ...options })
@@ -37,17 +37,17 @@ function cacheFolder(): string | false {
  * when such a file throws, jiti would run it a second time in its own way.
  */
 export async function runProgram(path: string): Promise<void> {
-  await imported(path, { extensions: ['.ts', '.tsx', '.mts', '.cts'], interopDefault: true })
+  await importModule(path, { extensions: ['.ts', '.tsx', '.mts', '.cts'], interopDefault: true })
 }
 
 /** Imports a file that only defines things. Throws 'file-missing', 'file-failed', and what a definition in the file throws. */
 export async function importFile(file: string): Promise<Readonly<Record<string, unknown>>> {
-  const path = existing(file)
+  const path = resolveExistingFile(file)
   try {
-    return await imported(path)
+    return await importModule(path)
   } catch (error) {
     if (HeadraceError.is(error)) throw new HeadraceError(error.code, `${file}: ${error.message}`)
-    throw new HeadraceError('file-failed', `${file} cannot be loaded: ${describe(error)}`)
+    throw new HeadraceError('file-failed', `${file} cannot be loaded: ${describeLoadError(error)}`)
   }
 }
 
@@ -73,16 +73,16 @@ function isApp(value: unknown): value is App {
 }
 
 /** The message and the place: the first lines of the stack that are the user's. For a package that is missing, how to get it. */
-function describe(error: unknown): string {
+function describeLoadError(error: unknown): string {
   const message = errorMessage(error)
   if (!isError(error)) return message
-  const [, missing, below] = /^Cannot find (?:module|package) '((?:@[^/']+\/)?[^./'][^/']*)(\/)?/.exec(message) ?? []
+  const [, missing, subpath] = /^Cannot find (?:module|package) '((?:@[^/']+\/)?[^./'][^/']*)(\/)?/.exec(message) ?? []
   // '@/db' and 'src/db' are no packages, and whoever installs them gets a stranger's.
-  if (missing !== undefined && (/^(?:@$|[~#])/.test(missing) || (below !== undefined && existsSync(missing))))
+  if (missing !== undefined && (/^(?:@$|[~#])/.test(missing) || (subpath !== undefined && existsSync(missing))))
     return `${message.split('\n')[0]}. The paths and baseUrl of tsconfig.json are not supported. Import the module by a relative path.`
   if (missing !== undefined) return `the package ${missing} is missing: npm install ${missing}`
-  const places = textFieldOf(error, 'stack')
+  const stackLines = textFieldOf(error, 'stack')
     .split('\n')
     .filter((line) => /^\s+at /.test(line) && !/node:|node_modules/.test(line))
-  return [`${textFieldOf(error, 'name')}: ${message}`, ...places.slice(0, 5)].join('\n')
+  return [`${textFieldOf(error, 'name')}: ${message}`, ...stackLines.slice(0, 5)].join('\n')
 }

@@ -4,32 +4,32 @@
  * of a check two signs: it is for the time in which what ended the last owner comes again.
  */
 import { promiseHooks } from 'node:v8'
-import type { Sent } from './heartbeat-file.ts'
+import type { MessageRef } from './heartbeat-file.ts'
 
-export interface Steps {
+export interface AsyncStepListener {
   /** The check of a message has the thread again. */
-  enters(sent: Sent): void
-  leaves(): void
+  onEnter(sent: MessageRef): void
+  onLeave(): void
 }
 
-export class Follower {
+export class AsyncTracker {
   /** Whose check has the thread: the promises that are made now are its own. */
-  current: Sent | null = null
+  current: MessageRef | null = null
   readonly stop: () => void
 
-  constructor(steps: Steps) {
-    const makers = new WeakMap<Promise<unknown>, Sent>()
+  constructor(listener: AsyncStepListener) {
+    const messageByPromise = new WeakMap<Promise<unknown>, MessageRef>()
     this.stop = promiseHooks.createHook({
       init: (promise) => {
-        if (this.current !== null) makers.set(promise, this.current)
+        if (this.current !== null) messageByPromise.set(promise, this.current)
       },
       before: (promise) => {
-        this.current = makers.get(promise) ?? null
-        if (this.current !== null) steps.enters(this.current)
+        this.current = messageByPromise.get(promise) ?? null
+        if (this.current !== null) listener.onEnter(this.current)
       },
       after: (promise) => {
         this.current = null
-        if (makers.has(promise)) steps.leaves()
+        if (messageByPromise.has(promise)) listener.onLeave()
       },
     }) as () => void
   }

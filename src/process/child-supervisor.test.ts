@@ -3,13 +3,13 @@ import { once } from 'node:events'
 import { join } from 'node:path'
 import { expect, it, vi } from 'vitest'
 import { afterTest, codeOf, temporaryFolder } from '../../test/support/apps.ts'
-import { Child, type ChildOptions } from './child-supervisor.ts'
-import { SignWriter } from './heartbeat-file.ts'
+import { ChildSupervisor, type ChildOptions } from './child-supervisor.ts'
+import { HeartbeatWriter } from './heartbeat-file.ts'
 
 const nothing = (): void => {}
 const log = { level: 'error', debug: nothing, info: nothing, warn: nothing, error: nothing }
 const childOf = (fork: ChildOptions<null>['fork'], more: Partial<ChildOptions<null>> = {}) =>
-  new Child({ name: 'owner', fork, signs: [], log, order: () => null, failed: nothing, ...more })
+  new ChildSupervisor({ name: 'owner', fork, heartbeatFiles: [], log, launchConfig: () => null, onFailure: nothing, ...more })
 
 it('tells whoever waits for its start that it was stopped before', async () => {
   const child = childOf(() => spawn(process.execPath, ['-e', 'setTimeout(() => {}, 60_000)']))
@@ -39,7 +39,7 @@ function silentChild(more: Partial<ChildOptions<null>>) {
 }
 
 it('ends a later process that never comes to the end of reading the app', async () => {
-  const { processes, first } = silentChild({ readsApp: true })
+  const { processes, first } = silentChild({ loadsApp: true })
   first.kill('SIGKILL')
   await once(first, 'exit')
   await vi.advanceTimersByTimeAsync(29_000)
@@ -49,9 +49,9 @@ it('ends a later process that never comes to the end of reading the app', async 
 })
 
 it('wants no sign of work that waits while other work has the thread, and is within its time', () => {
-  const signs = ['batch', 'check'].map((name) => join(temporaryFolder(), name))
-  const { first } = silentChild({ signs })
-  const [batch, check] = signs.map((path) => new SignWriter(path))
+  const heartbeatFiles = ['batch', 'check'].map((name) => join(temporaryFolder(), name))
+  const { first } = silentChild({ heartbeatFiles })
+  const [batch, check] = heartbeatFiles.map((path) => new HeartbeatWriter(path))
   batch?.begin(500, [], [])
   check?.begin(5_000, [], [])
   vi.advanceTimersByTime(4_000)

@@ -3,7 +3,7 @@
  *
  *   started ──'ready'──> running ──ends, or is late and killed──> started anew
  *      │                      └──gives up──> the node has failed
- *      └──error──> the first start: the node has failed; later ones: tried again, `startTriesMax` times
+ *      └──error──> the first start: the node has failed; later ones: tried again, `startAttemptsMax` times
  *
  * Parent and child speak over the channel of `fork`: the child is told what to
  * do ('start', 'stop'), and tells that it is ready, why it cannot start, that it
@@ -11,50 +11,50 @@
  */
 import { type ChildProcess, fork } from 'node:child_process'
 import { join } from 'node:path'
-import { errorOf } from '../link/protocol.ts'
+import { deserializeError } from '../link/protocol.ts'
 import type { Logger } from '../observe/log.ts'
 import { backoffMs, pause } from '../std/async/backoff.ts'
 import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
-import { late, within } from '../std/async/timeout.ts'
+import { timedOut, withTimeout } from '../std/async/timeout.ts'
 import { packageRoot } from './package.ts'
 import type { ReaderRole } from './paths.ts'
-import { type Sign, SignReader } from './heartbeat-file.ts'
+import { type Heartbeat, HeartbeatReader } from './heartbeat-file.ts'
 
 /** How often signs are looked at, in milliseconds. */
-const lookMs = 50
+const pollMs = 50
 /** How late a sign may be, in milliseconds: a busy machine gives a process its turn late. */
 const lateMsMax = 100
 /** Starts in a row that may fail, after one that went well: about 20 seconds. */
-const startTriesMax = 8
-/** Lives in a row that may end within `shortLifeMs` before the next start is delayed: a command that kills is tried a few times. */
-const shortLivesMax = 5
-const shortLifeMs = 10_000
+const startAttemptsMax = 8
+/** Lives in a row that may end within `shortRunMs` before the next start is delayed: a command that kills is tried a few times. */
+const shortRunsMax = 5
+const shortRunMs = 10_000
 /** Time of a later process to read the app: so many milliseconds, or so many times what the first one took. */
-const readMsMin = 30_000
-const readTimesMax = 4
+const loadMsMin = 30_000
+const loadTimeFactorMax = 4
 const pauseBaseMs = 100
 const pauseMaxMs = 5_000
 
 /** Signals by which a process ends itself: it aborts, or does what no process may. */
-const ownSignals: ReadonlySet<string> = new Set(['SIGABRT', 'SIGBUS', 'SIGFPE', 'SIGILL', 'SIGSEGV', 'SIGSYS', 'SIGTRAP'])
+const crashSignals: ReadonlySet<string> = new Set(['SIGABRT', 'SIGBUS', 'SIGFPE', 'SIGILL', 'SIGSEGV', 'SIGSYS', 'SIGTRAP'])
 
 /** How a life ended. */
-export interface Ended {
+export interface ExitInfo {
   /** By a signal from outside; else by itself, or by us because it hung. */
   readonly killed: boolean
   /** What it said last, in each of its files. */
-  readonly signs: readonly Sign[]
+  readonly heartbeats: readonly Heartbeat[]
 }
 
 /** One life, from its start to its end. */
-interface Life {
+interface ProcessRun {
   readonly ran: boolean
   /** Why it could not start, or had to give up. */
   readonly error: HeadraceError | null
-  readonly ended: Ended
+  readonly exit: ExitInfo
 }
 
 export type ToParent =
@@ -71,37 +71,39 @@ export interface Listening {
   readonly operationsUrl?: string | undefined
 }
 
-export type ToChild<Order> = { readonly kind: 'start'; readonly order: Order } | { readonly kind: 'stop'; readonly failing?: boolean }
+export type ToChild<StartConfig> =
+  | { readonly kind: 'start'; readonly order: StartConfig }
+  | { readonly kind: 'stop'; readonly failing?: boolean }
 
-export interface ChildOptions<Order> {
+export interface ChildOptions<Config> {
   /** For the log. */
   readonly name: string
-  /** Starts its process, which calls `obey`. */
+  /** Starts its process, which calls `runAsChild`. */
   readonly fork: () => ChildProcess
   /** The files of its signs. The work of a later one takes the thread from that of those before it. */
-  readonly signs: readonly string[]
+  readonly heartbeatFiles: readonly string[]
   /** It runs the file of the app, which may await what never comes. Nobody sees that of a later process, so those have a time for it. */
-  readonly readsApp?: boolean
+  readonly loadsApp?: boolean
   readonly log: Logger
   /** What it is told at its start, and how the last life ended; null for the first. */
-  readonly order: (past: Ended | null) => Order
+  readonly launchConfig: (lastExit: ExitInfo | null) => Config
   /** It cannot be kept running. */
-  readonly failed: (error: HeadraceError) => void
+  readonly onFailure: (error: HeadraceError) => void
 }
 
 /** Processes that must not outlive this one when it ends in a hurry. What was acknowledged is on disk. */
-const alive = new Set<ChildProcess>()
+const runningChildren = new Set<ChildProcess>()
 process.on('exit', () => {
-  for (const child of alive) child.kill('SIGKILL')
+  for (const child of runningChildren) child.kill('SIGKILL')
 })
 
-export class Child<Order> {
+export class ChildSupervisor<ChildConfig> {
   /** Resolves when the first process has read the app, with the processes that the app needs besides the owner; rejects with why it cannot start. */
   readonly loaded: Promise<readonly ReaderRole[]>
   /** Resolves when it runs for the first time, with the url where it listens if it does; rejects with why it cannot start. */
   readonly ready: Promise<Listening>
-  readonly #options: ChildOptions<Order>
-  readonly #signs: readonly SignReader[]
+  readonly #options: ChildOptions<ChildConfig>
+  readonly #heartbeatReaders: readonly HeartbeatReader[]
   readonly #loaded: Deferred<readonly ReaderRole[]> = deferred()
   readonly #ready: Deferred<Listening> = deferred()
   readonly #lifetime = new Lifetime()
@@ -109,11 +111,11 @@ export class Child<Order> {
   #process: ChildProcess | null = null
   #killedByUs = false
   /** How long its first process took to read the app; null until then, and nothing is opened. */
-  #readMs: number | null = null
+  #loadMs: number | null = null
 
-  constructor(options: ChildOptions<Order>) {
+  constructor(options: ChildOptions<ChildConfig>) {
     this.#options = options
-    this.#signs = options.signs.map((path) => new SignReader(path))
+    this.#heartbeatReaders = options.heartbeatFiles.map((path) => new HeartbeatReader(path))
     this.loaded = this.#loaded.promise
     this.ready = this.#ready.promise
     // Whoever starts it hears it.
@@ -124,51 +126,51 @@ export class Child<Order> {
   /** Asks it to end, and ends it after `ms`; at once while the app is read for the first time. */
   stop(ms: number, failing = false): Promise<void> {
     return this.#lifetime.close(async () => {
-      if (this.#process?.connected === true) this.#process.send({ kind: 'stop', failing } satisfies ToChild<Order>)
-      if ((await within(this.#running, this.#readMs === null ? 0 : ms)) === late) this.#kill()
+      if (this.#process?.connected === true) this.#process.send({ kind: 'stop', failing } satisfies ToChild<ChildConfig>)
+      if ((await withTimeout(this.#running, this.#loadMs === null ? 0 : ms)) === timedOut) this.#kill()
       await this.#running
     })
   }
 
   async #run(): Promise<void> {
-    let past: Ended | null = null
+    let lastExit: ExitInfo | null = null
     let failures = 0
-    let shortLives = 0
-    while (!this.#lifetime.isOver) {
+    let shortRuns = 0
+    while (!this.#lifetime.isClosed) {
       const startedAt = performance.now()
-      const { ran, error, ended }: Life = await this.#live(this.#options.order(past))
-      if (this.#lifetime.isOver) break
-      const everRan = ran || past !== null
-      if (ran) past = ended
+      const { ran, error, exit }: ProcessRun = await this.#runOnce(this.#options.launchConfig(lastExit))
+      if (this.#lifetime.isClosed) break
+      const everRan = ran || lastExit !== null
+      if (ran) lastExit = exit
       failures = error === null ? 0 : failures + 1
-      shortLives = performance.now() - startedAt < shortLifeMs ? shortLives + 1 : 0
+      shortRuns = performance.now() - startedAt < shortRunMs ? shortRuns + 1 : 0
       // One that ran and gave up has a reason that a start would not see: its files were taken away, or another owner is there.
-      if (error !== null && (ran || !everRan || failures > startTriesMax || error.code === 'fenced')) {
+      if (error !== null && (ran || !everRan || failures > startAttemptsMax || error.code === 'fenced')) {
         this.#loaded.reject(error)
         this.#ready.reject(error)
-        this.#options.failed(error)
+        this.#options.onFailure(error)
         break
       }
       if (error !== null) this.#options.log.error({}, `The ${this.#options.name} failed and is being restarted: ${error.message}`)
-      const delay = error === null ? shortLives - shortLivesMax : failures
+      const delay = error === null ? shortRuns - shortRunsMax : failures
       if (delay > 0) await pause(backoffMs(delay, pauseBaseMs, pauseMaxMs), this.#lifetime.signal)
     }
-    for (const sign of this.#signs) sign.close()
+    for (const reader of this.#heartbeatReaders) reader.close()
     const stopped = new HeadraceError('stopping', `The ${this.#options.name} was stopped before it was ready.`)
     this.#loaded.reject(stopped)
     this.#ready.reject(stopped)
   }
 
-  async #live(order: Order): Promise<Life> {
+  async #runOnce(config: ChildConfig): Promise<ProcessRun> {
     const { log, name } = this.#options
-    for (const sign of this.#signs) sign.reset()
+    for (const reader of this.#heartbeatReaders) reader.reset()
     let child: ChildProcess
     try {
       child = this.#options.fork()
     } catch (cause) {
       // Node.js throws when there is no memory for a process, and tells of most other reasons by an event.
       const error = new HeadraceError('app-failed', `The ${name} cannot be started: ${errorMessage(cause)}`, { cause })
-      return { ran: false, error, ended: { killed: false, signs: [] } }
+      return { ran: false, error, exit: { killed: false, heartbeats: [] } }
     }
     this.#process = child
     this.#killedByUs = false
@@ -176,62 +178,62 @@ export class Child<Order> {
     let error: HeadraceError | null = null
     const watching = this.#watch()
     const startedAt = performance.now()
-    const endLimit =
-      this.#options.readsApp === true && this.#readMs !== null
-        ? watching.after(Math.max(readMsMin, readTimesMax * this.#readMs), 'busy', () => this.#kill())
+    const cancelLoadTimeout =
+      this.#options.loadsApp === true && this.#loadMs !== null
+        ? watching.after(Math.max(loadMsMin, loadTimeFactorMax * this.#loadMs), 'busy', () => this.#kill())
         : null
-    const hasRead = (): void => {
-      endLimit?.()
-      this.#readMs ??= performance.now() - startedAt
+    const markLoaded = (): void => {
+      cancelLoadTimeout?.()
+      this.#loadMs ??= performance.now() - startedAt
     }
-    const sendOrder = (): void => void child.send({ kind: 'start', order } satisfies ToChild<Order>)
+    const sendConfig = (): void => void child.send({ kind: 'start', order: config } satisfies ToChild<ChildConfig>)
     // This process may be busy loading the server when the child begins to listen. If the order is lost, 'here' repeats it.
-    if (child.connected) sendOrder()
+    if (child.connected) sendConfig()
     child.on('message', (message: ToParent) => {
       if (message.kind === 'here') {
-        if (this.#lifetime.isOver) child.kill('SIGKILL')
-        else sendOrder()
+        if (this.#lifetime.isClosed) child.kill('SIGKILL')
+        else sendConfig()
       } else if (message.kind === 'loaded') {
-        hasRead()
+        markLoaded()
         this.#loaded.resolve(message.roles)
       } else if (message.kind === 'ready') {
-        hasRead()
+        markLoaded()
         ran = true
         this.#ready.resolve(message.listening)
-      } else if (message.kind === 'failed') error = errorOf(message.error)
+      } else if (message.kind === 'failed') error = deserializeError(message.error)
       else log[message.level](message.fields, message.message)
     })
-    const ending = new Promise<readonly [number | null, string | null]>((resolve) => {
+    const exited = new Promise<readonly [number | null, string | null]>((resolve) => {
       child.on('exit', (code, signal) => resolve([code, signal]))
       // Other errors are of the channel, and the exit comes after them.
       child.on('error', () => child.pid === undefined && resolve([1, null]))
     })
-    alive.add(child)
-    const [code, signal] = await ending
-    alive.delete(child)
+    runningChildren.add(child)
+    const [code, signal] = await exited
+    runningChildren.delete(child)
     watching.end()
     this.#process = null
-    const ended = {
-      killed: signal !== null && !this.#killedByUs && !ownSignals.has(signal),
-      signs: this.#signs.map((sign) => sign.read()),
+    const exit = {
+      killed: signal !== null && !this.#killedByUs && !crashSignals.has(signal),
+      heartbeats: this.#heartbeatReaders.map((reader) => reader.read()),
     }
-    const how = this.#killedByUs ? 'hung and was killed' : signal === null ? `exited with code ${code}` : `was terminated by ${signal}`
+    const exitText = this.#killedByUs ? 'hung and was killed' : signal === null ? `exited with code ${code}` : `was terminated by ${signal}`
     // It may have begun with what waited in home, and ended by that: no reason not to start.
-    if (error === null && ended.signs.some(({ turn }) => turn > 0)) ran = true
-    if (!ran) error ??= new HeadraceError('app-failed', `The ${name} ${how} before it was ready.`)
-    if (error === null && !this.#lifetime.isOver) log.error({ pid: child.pid }, `The ${name} ${how}. It is being restarted.`)
-    return { ran, error, ended }
+    if (error === null && exit.heartbeats.some(({ sequence }) => sequence > 0)) ran = true
+    if (!ran) error ??= new HeadraceError('app-failed', `The ${name} ${exitText} before it was ready.`)
+    if (error === null && !this.#lifetime.isClosed) log.error({ pid: child.pid }, `The ${name} ${exitText}. It is being restarted.`)
+    return { ran, error, exit }
   }
 
   #watch(): Lifetime {
     const watching = new Lifetime()
-    watching.every(lookMs, 'busy', () => {
+    watching.every(pollMs, 'busy', () => {
       const now = performance.now()
       // When this process did not get its turn, the other one may not have got its own either.
-      let gapMsMax = 2 * lookMs
-      for (const sign of this.#signs.toReversed()) {
-        if (sign.late(now, lateMsMax, gapMsMax)) this.#kill()
-        if (sign.isBusy) gapMsMax = 0
+      let gapMsMax = 2 * pollMs
+      for (const reader of this.#heartbeatReaders.toReversed()) {
+        if (reader.isLate(now, lateMsMax, gapMsMax)) this.#kill()
+        if (reader.isBusy) gapMsMax = 0
       }
     })
     return watching

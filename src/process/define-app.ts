@@ -2,9 +2,9 @@
 import { randomUUID } from 'node:crypto'
 import type { Command } from '../app/command.ts'
 import type { App, DeadLetterBox, Enqueued, Outcome, StartOptions, SubmitOptions } from '../app/contract.ts'
-import { type Definition, sourceOf } from '../app/definition.ts'
-import { callerText, identified, type IdentifyOptions, identityRule } from '../app/identify.ts'
-import { inputText } from '../app/input-json.ts'
+import { type Definition, commandSourceOf } from '../app/definition.ts'
+import { serializeCaller, identifyCaller, type IdentifyOptions, identityRule } from '../app/identify.ts'
+import { serializeInput } from '../app/input-json.ts'
 import type { Query } from '../app/query.ts'
 import type { AppStatus, Gateway, Receipt } from '../deprecated/app/contract.ts'
 import { EnqueuedReceipt, gatewayOf, inPartition, oldOptionsOf, withOldCounts } from '../deprecated/process/app.ts'
@@ -12,18 +12,18 @@ import { noCounts, type OpenHome, type Readers } from '../home/contract.ts'
 import { openReaders } from '../home/readers.ts'
 import { keepDataPrivate } from '../home/file-permissions.ts'
 import type { CommandMessage, Link, NodeAddress, Sender, Settled, Taken } from '../link/contract.ts'
-import { passOn } from '../link/forward.ts'
-import { traced } from '../link/tracing.ts'
+import { forward } from '../link/forward.ts'
+import { withTracing } from '../link/tracing.ts'
 import { abortable } from '../owner/backlog/abortable-wait.ts'
-import { loaderIn } from '../owner/queries/loader.ts'
-import { newLife } from '../cluster/node-identity.ts'
+import { createQueryLoader } from '../owner/queries/loader.ts'
+import { newNodeIdentity } from '../cluster/node-identity.ts'
 import { openApp, type RunningApp } from '../cluster/open.ts'
 import { checkNames } from '../std/options/bounds.ts'
 import { warnDeprecated } from '../std/options/deprecation.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
-import { within } from '../std/async/timeout.ts'
+import { withTimeout } from '../std/async/timeout.ts'
 import { version } from './package.ts'
 
 /** Longest wait for the connections of queries to close, in milliseconds: a server may be silent. */
@@ -35,10 +35,10 @@ interface Running {
 }
 
 /** What a test of an app puts in the place of the real thing. */
-export interface AppParts {
+export interface AppDependencies {
   readonly now?: (() => number) | undefined
   /** What becomes of home once it is open. */
-  readonly seen?: (open: OpenHome) => OpenHome
+  readonly wrapOpenHome?: (open: OpenHome) => OpenHome
 }
 
 export class HeadraceApp implements App {
@@ -50,24 +50,24 @@ export class HeadraceApp implements App {
   #dataDir: string
   #starting: Promise<Running> | null = null
   #running: Running | null = null
-  readonly #life = new Lifetime(() => new HeadraceError('stopping', `The app '${this.name}' was stopped.`))
+  readonly #lifetime = new Lifetime(() => new HeadraceError('stopping', `The app '${this.name}' was stopped.`))
   #failure: unknown = null
   readonly #addresses = new Set<NodeAddress>()
-  readonly #parts: AppParts
+  readonly #dependencies: AppDependencies
 
-  constructor(definition: Definition, parts: AppParts = {}) {
+  constructor(definition: Definition, dependencies: AppDependencies = {}) {
     this.definition = definition
-    this.#parts = parts
+    this.#dependencies = dependencies
     this.#dataDir = definition.options.dataDir
     const owner = (): RunningApp => this.#owner()
-    const link = passOn(owner)
-    this.link = { ...link, identity: identityRule(this.definition), take: traced(link.take) }
+    const link = forward(owner)
+    this.link = { ...link, identity: identityRule(this.definition), take: withTracing(link.take) }
     this.gateway = gatewayOf(definition, this.link)
     this.deadLetters = {
       list: async (options = {}) => {
         checkNames('deadLetters.list()', options, ['after', 'limit'])
         const { after = 0, limit = 100 } = options
-        return (await owner().operations.deadLetters({ after, limit })).map((letter) => inPartition(letter, definition))
+        return (await owner().operations.deadLetters({ after, limit })).map((deadLetter) => inPartition(deadLetter, definition))
       },
       get: async (position) => inPartition(await owner().operations.deadLetter(position), definition),
       redrive: async (position) => owner().operations.redrive(position),
@@ -86,7 +86,7 @@ export class HeadraceApp implements App {
 
   async start(options: StartOptions = {}): Promise<void> {
     checkNames('start()', options, ['dataDir', 'queue'])
-    const before = this.#life.isOver ? 'stopped' : this.#starting !== null ? 'started' : null
+    const before = this.#lifetime.isClosed ? 'stopped' : this.#starting !== null ? 'started' : null
     if (before !== null) throw new HeadraceError('app-invalid', `The app '${this.name}' was already ${before}. Define a new app.`)
     this.definition.deprecations.forEach(warnDeprecated)
     this.#starting = this.#start(options)
@@ -96,50 +96,50 @@ export class HeadraceApp implements App {
       this.#failure = error
       throw error
     }
-    this.#tellAddress()
+    this.#announceAddress()
   }
 
   listens(address: NodeAddress): () => void {
     this.#addresses.add(address)
-    this.#tellAddress()
-    return () => void (this.#addresses.delete(address) && this.#tellAddress())
+    this.#announceAddress()
+    return () => void (this.#addresses.delete(address) && this.#announceAddress())
   }
 
   /** Of several servers, one of our own comes first, then a plugin with a port for operators. */
-  #tellAddress(): void {
+  #announceAddress(): void {
     const all = [...this.#addresses]
     const address =
-      all.find(([, operationsUrl, own]) => operationsUrl === undefined || own) ??
+      all.find(([, operationsUrl, isOwnServer]) => operationsUrl === undefined || isOwnServer) ??
       all.find(([, operationsUrl]) => operationsUrl !== null) ??
       all[0]
     if (address !== undefined) this.#running?.owner.operations.reached(...address).catch(() => undefined)
   }
 
-  async #start({ dataDir: named, queue }: StartOptions): Promise<Running> {
-    const dataDir = named ?? this.definition.options.dataDir
-    const definition = queue === undefined ? this.definition : { ...this.definition, ...sourceOf(queue) }
+  async #start({ dataDir: dataDirOption, queue }: StartOptions): Promise<Running> {
+    const dataDir = dataDirOption ?? this.definition.options.dataDir
+    const definition = queue === undefined ? this.definition : { ...this.definition, ...commandSourceOf(queue) }
     const { databases, options } = definition
-    const { now, seen } = this.#parts
+    const { now, wrapOpenHome } = this.#dependencies
     this.#dataDir = dataDir
-    keepDataPrivate({ ...definition, dataDir }, named === undefined && options.isDataDirDefault)
+    keepDataPrivate({ ...definition, dataDir }, dataDirOption === undefined && options.isDataDirDefault)
     let readers: Readers | null = null
     try {
       const owner = await openApp({
         definition,
         dataDir,
-        seen,
+        wrapOpenHome,
         now,
-        life: newLife(),
+        nodeIdentity: newNodeIdentity(),
         version,
         leaveQueue: queue === 'none',
-        stopping: this.#life.signal,
-        past: null,
+        stopping: this.#lifetime.signal,
+        previousOwner: null,
         services: {},
         watch: null,
-        identify: (headers, request) => identified(definition.identify as IdentifyOptions, options.queryTimeoutMs, headers, request),
+        identify: (headers, request) => identifyCaller(definition.identify as IdentifyOptions, options.queryTimeoutMs, headers, request),
         openLoader: async () => {
           readers = await openReaders({ dataDir, databases, statementTimeoutMs: options.statementTimeoutMs })
-          return loaderIn(definition, readers)
+          return createQueryLoader(definition, readers)
         },
       })
       return { owner, readers: readers as unknown as Readers }
@@ -151,7 +151,7 @@ export class HeadraceApp implements App {
   }
 
   stop(): Promise<void> {
-    return this.#life.close(() => this.#stop())
+    return this.#lifetime.close(() => this.#stop())
   }
 
   async #stop(): Promise<void> {
@@ -166,9 +166,9 @@ export class HeadraceApp implements App {
 
   async status(): Promise<AppStatus> {
     if (this.#running !== null) return withOldCounts(await this.#running.owner.status())
-    const isStopped = this.#life.isOver
+    const isStopped = this.#lifetime.isClosed
     const state = this.#failure !== null ? 'failed' : isStopped ? 'stopped' : 'starting'
-    const reason: unknown = this.#failure ?? (isStopped ? this.#life.signal.reason : this.#notStarted())
+    const reason: unknown = this.#failure ?? (isStopped ? this.#lifetime.signal.reason : this.#notStarted())
     return withOldCounts({
       state,
       reason: errorMessage(reason),
@@ -216,7 +216,7 @@ export class HeadraceApp implements App {
   ): Promise<Result> {
     checkCall('query()', 'query', query, options)
     const { name } = query
-    const text = inputText(`query '${name}'`, input, this.definition.options)
+    const text = serializeInput(`query '${name}'`, input, this.definition.options)
     return JSON.parse(await this.link.ask({ query: name, ...senderOf(options), input: text }, options.signal)) as Result
   }
 
@@ -225,8 +225,8 @@ export class HeadraceApp implements App {
       command,
       tenant,
       id,
-      caller: callerText(caller),
-      input: inputText(`command '${command}'`, input, this.definition.options),
+      caller: serializeCaller(caller),
+      input: serializeInput(`command '${command}'`, input, this.definition.options),
       patient: false,
       prompt: false,
       again: false,
@@ -236,15 +236,15 @@ export class HeadraceApp implements App {
 
   /** Resolves with the outcome, or with null when the command is kept and nothing else was asked for. */
   #send(message: CommandMessage, keep: boolean, signal: AbortSignal | undefined): Promise<Settled | null> {
-    let taken: Taken | undefined
-    const told = new Promise<Settled | null>((resolve, reject) => {
-      taken = this.link.take(message, { settled: resolve, kept: () => resolve(null), refused: reject })
-      if (keep) taken.keep()
+    let handle: Taken | undefined
+    const outcome = new Promise<Settled | null>((resolve, reject) => {
+      handle = this.link.take(message, { settled: resolve, kept: () => resolve(null), refused: reject })
+      if (keep) handle.keep()
     })
-    if (signal === undefined) return told
-    return abortable(told, signal).catch((error: unknown) => {
+    if (signal === undefined) return outcome
+    return abortable(outcome, signal).catch((error: unknown) => {
       // Else it counts as a caller for as long as its command waits.
-      if (signal.aborted && !keep) taken?.keep()
+      if (signal.aborted && !keep) handle?.keep()
       throw error
     })
   }
@@ -264,16 +264,16 @@ const callNames = { command: ['id', 'tenant', 'caller', 'signal'], query: ['tena
 /** Checks what only the compiler would otherwise check. Throws 'command-unknown', 'query-unknown' and 'option-unknown'. */
 function checkCall(method: string, kind: 'command' | 'query', called: { readonly name: string }, options: object): void {
   if (typeof called?.name !== 'string') {
-    const given = typeof called === 'string' ? 'its name' : called === null ? 'null' : `a value of type ${typeof called}`
-    throw new HeadraceError(`${kind}-unknown`, `${method} takes the ${kind} that ${kind}('…', { … }) returned, not ${given}.`)
+    const received = typeof called === 'string' ? 'its name' : called === null ? 'null' : `a value of type ${typeof called}`
+    throw new HeadraceError(`${kind}-unknown`, `${method} takes the ${kind} that ${kind}('…', { … }) returned, not ${received}.`)
   }
   checkNames(method, options, callNames[kind])
 }
 
 async function closeReaders(readers: Readers | null): Promise<void> {
-  if (readers !== null) await within(readers.close(), readersCloseMsMax)
+  if (readers !== null) await withTimeout(readers.close(), readersCloseMsMax)
 }
 
 function senderOf({ tenant = 'default', caller }: Omit<SubmitOptions, 'id'>): Sender {
-  return { tenant, caller: callerText(caller) }
+  return { tenant, caller: serializeCaller(caller) }
 }

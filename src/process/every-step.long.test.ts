@@ -8,7 +8,7 @@ import type { DatabaseHandle } from '../databases/contract.ts'
 import { postgres } from '../entries/postgres.ts'
 import { sqlite, sqliteQueue } from '../entries/sqlite.ts'
 import { accept, command, defineApp, query } from '../index.ts'
-import { atEveryStep, type Ending, impatient, type Scene, type Strike } from '../../test/support/every-step.ts'
+import { injectAtEveryStep, type CallResult, withCallTimeout, type Scenario, type Fault } from '../../test/support/every-step.ts'
 import { serverMissing } from '../dev-servers/test-support/servers.ts'
 
 const schema = 'create table if not exists tally (id text primary key not null, n integer not null)'
@@ -69,11 +69,11 @@ const calls = {
   query: ({ app, tally }, id, signal) => app.query(tally, { id }, { signal }),
 } satisfies Record<string, Call>
 
-function sceneOf(place: Place, name: keyof typeof calls): Scene {
+function sceneOf(place: Place, name: keyof typeof calls): Scenario {
   const dataDir = temporaryFolder()
   let runs = 0
   /** The next app starts on what is left, and has the command once: before it is sent again if it was answered. */
-  const check = async (id: string, ending: Ending): Promise<void> => {
+  const check = async (id: string, ending: CallResult): Promise<void> => {
     const { app, add, tally } = appOf(place, dataDir)
     await app.start()
     try {
@@ -102,8 +102,8 @@ function sceneOf(place: Place, name: keyof typeof calls): Scene {
 }
 
 const names = Object.keys(calls) as (keyof typeof calls)[]
-const casesOf = (...strikes: Strike[]) =>
-  names.flatMap((name) => strikes.flatMap((strike) => (name === 'start' && strike === 'abort' ? [] : [[name, strike] as const])))
+const casesOf = (...faults: Fault[]) =>
+  names.flatMap((name) => faults.flatMap((fault) => (name === 'start' && fault === 'abort' ? [] : [[name, fault] as const])))
 const missing = serverMissing('postgres')
 
 for (const [where, cases, count] of [
@@ -113,10 +113,13 @@ for (const [where, cases, count] of [
 ] as const) {
   const skipped = where === 'PostgreSQL' ? missing : null
   describe.skipIf(skipped !== null)(`an app on ${where}${skipped === null ? '' : ` (${skipped})`}`, { timeout: 1_800_000 }, () => {
-    test.each(sampled(cases, count))('bears at every step of %s: %s', async (name, strike) => {
+    test.each(sampled(cases, count))('bears at every step of %s: %s', async (name, fault) => {
       const place = await (places[where] as () => Promise<Place>)()
       const scene = sceneOf(place, name)
-      await atEveryStep(strike, strike === 'silence' ? { ...scene, open: async (port) => impatient(await scene.open(port)) } : scene)
+      await injectAtEveryStep(
+        fault,
+        fault === 'silence' ? { ...scene, open: async (port) => withCallTimeout(await scene.open(port)) } : scene,
+      )
     })
   })
 }

@@ -11,7 +11,7 @@
  */
 import { closeSync, fstatSync, openSync, readSync, writeSync } from 'node:fs'
 import { createFile } from '../std/os/private-files.ts'
-import { Silence } from '../std/async/heartbeat-age.ts'
+import { HeartbeatAge } from '../std/async/heartbeat-age.ts'
 
 export const phases = {
   /** Waits for work. */
@@ -21,34 +21,34 @@ export const phases = {
   /** Waits for the disk, as long as that needs. */
   committing: 2,
   /** The same between batches, for commands that are put into home. */
-  keeping: 3,
+  persisting: 3,
 } as const
 
 /** Something that an edge sent: the edge, and the number it has there. */
-export type Sent = readonly [client: number, number: number]
+export type MessageRef = readonly [client: number, number: number]
 
-export interface Sign {
-  readonly turn: number
+export interface Heartbeat {
+  readonly sequence: number
   readonly phase: number
   /** How long the process may take until its next sign, in milliseconds; 0 for as long as it needs. */
   readonly ms: number
-  readonly sent: readonly Sent[]
+  readonly sent: readonly MessageRef[]
   readonly positions: readonly number[]
 }
 
 const headBytes = 20
 
-export class SignWriter {
+export class HeartbeatWriter {
   readonly #file: number
   #bytes = Buffer.alloc(4096)
-  #turn = 0
+  #sequence = 0
 
   constructor(path: string) {
     this.#file = openSync(path, 'r+')
   }
 
   /** Says what is done now, and on what. */
-  begin(ms: number, sent: readonly Sent[], positions: readonly number[]): void {
+  begin(ms: number, sent: readonly MessageRef[], positions: readonly number[]): void {
     const size = headBytes + (sent.length + positions.length) * 8
     if (size > this.#bytes.length) this.#bytes = Buffer.alloc(size * 2)
     const bytes = this.#bytes
@@ -65,13 +65,13 @@ export class SignWriter {
   }
 
   /** Goes on with the same work. */
-  say(phase: number, ms = 0): void {
+  update(phase: number, ms = 0): void {
     this.#write(phase, ms, 12)
   }
 
   #write(phase: number, ms: number, size: number): void {
-    this.#turn = (this.#turn + 1) >>> 0
-    this.#bytes.writeUInt32LE(this.#turn, 0)
+    this.#sequence = (this.#sequence + 1) >>> 0
+    this.#bytes.writeUInt32LE(this.#sequence, 0)
     this.#bytes.writeUInt32LE(phase, 4)
     this.#bytes.writeUInt32LE(ms, 8)
     writeSync(this.#file, this.#bytes, 0, size, 0)
@@ -79,7 +79,7 @@ export class SignWriter {
 }
 
 /** The age of the last sign in a file, and whether it tells of a wait for the disk. Null before the first, and when the node has ended. */
-export function lastSign(path: string): { readonly ageMs: number; readonly waitsForDisk: boolean } | null {
+export function readLastHeartbeat(path: string): { readonly ageMs: number; readonly waitsForDisk: boolean } | null {
   let file: number | undefined
   try {
     file = openSync(path, 'r')
@@ -87,7 +87,7 @@ export function lastSign(path: string): { readonly ageMs: number; readonly waits
     readSync(file, head, 0, headBytes, 0)
     const phase = head.readUInt32LE(4)
     const ageMs = Math.max(1, Date.now() - fstatSync(file).mtimeMs)
-    return head.readUInt32LE(0) === 0 ? null : { ageMs, waitsForDisk: phase === phases.committing || phase === phases.keeping }
+    return head.readUInt32LE(0) === 0 ? null : { ageMs, waitsForDisk: phase === phases.committing || phase === phases.persisting }
   } catch {
     return null
   } finally {
@@ -95,10 +95,10 @@ export function lastSign(path: string): { readonly ageMs: number; readonly waits
   }
 }
 
-export class SignReader {
+export class HeartbeatReader {
   readonly #file: number
   readonly #head = Buffer.alloc(headBytes)
-  #silence = new Silence<number>()
+  #age = new HeartbeatAge<number>()
 
   /** Makes the file. */
   constructor(path: string) {
@@ -109,29 +109,29 @@ export class SignReader {
   /** Before another process writes here: what the last one said is no sign of it. */
   reset(): void {
     writeSync(this.#file, Buffer.alloc(headBytes), 0, headBytes, 0)
-    this.#silence = new Silence()
+    this.#age = new HeartbeatAge()
   }
 
-  /** Whether the next sign is late by more than `lateMsMax`. `now` and `gapMsMax` are those of `Silence.look`. */
-  late(now: number, lateMsMax: number, gapMsMax?: number): boolean {
+  /** Whether the next sign is late by more than `lateMsMax`. `now` and `gapMsMax` are those of `HeartbeatAge.observe`. */
+  isLate(now: number, lateMsMax: number, gapMsMax?: number): boolean {
     readSync(this.#file, this.#head, 0, headBytes, 0)
-    const silentMs = this.#silence.look(this.#head.readUInt32LE(0), now, gapMsMax)
+    const silentMs = this.#age.observe(this.#head.readUInt32LE(0), now, gapMsMax)
     const ms = this.#head.readUInt32LE(8)
     return ms > 0 && silentMs > ms + lateMsMax
   }
 
-  /** Whether code of the app ran when `late` looked last. */
+  /** Whether code of the app ran when `isLate` looked last. */
   get isBusy(): boolean {
     return this.#head.readUInt32LE(4) === phases.busy
   }
 
-  read(): Sign {
+  read(): Heartbeat {
     readSync(this.#file, this.#head, 0, headBytes, 0)
     const [callers, positions] = [this.#head.readUInt32LE(12), this.#head.readUInt32LE(16)]
     const rest = Buffer.alloc((callers + positions) * 8)
     readSync(this.#file, rest, 0, rest.length, headBytes)
     return {
-      turn: this.#head.readUInt32LE(0),
+      sequence: this.#head.readUInt32LE(0),
       phase: this.#head.readUInt32LE(4),
       ms: this.#head.readUInt32LE(8),
       sent: Array.from({ length: callers }, (_, index) => [rest.readUInt32LE(index * 8), rest.readUInt32LE(index * 8 + 4)]),

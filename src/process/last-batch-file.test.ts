@@ -2,7 +2,7 @@ import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { BatchFile } from './last-batch-file.ts'
+import { LastBatchFile } from './last-batch-file.ts'
 
 const known = { server: '1798371207000', batch: Number.MAX_SAFE_INTEGER, takenOn: '1798371206000', at: 1_798_371_208_000 }
 
@@ -14,20 +14,20 @@ function folder(): string {
 
 it('tells the next process the last batch, and when it was known', () => {
   const path = join(folder(), 'batch')
-  const first = new BatchFile(path)
+  const first = new LastBatchFile(path)
   expect(first.read()).toBe(null)
   first.write(known)
-  expect(new BatchFile(path).read()).toEqual(known)
+  expect(new LastBatchFile(path).read()).toEqual(known)
 })
 
 const hasFullDevice = existsSync('/dev/full')
 
 it.runIf(hasFullDevice)(`fails no batch when the disk is full${hasFullDevice ? '' : ' (skipped: this system has no /dev/full)'}`, () => {
-  expect(() => new BatchFile('/dev/full').write(known)).not.toThrow()
+  expect(() => new LastBatchFile('/dev/full').write(known)).not.toThrow()
 })
 
 it('knows nothing, and keeps no process from starting, when the file cannot be made', () => {
-  const file = new BatchFile(join(folder(), 'gone', 'batch'))
+  const file = new LastBatchFile(join(folder(), 'gone', 'batch'))
   file.write(known)
   expect(file.read()).toBe(null)
 })

@@ -6,13 +6,13 @@
  * file that fails, as on a full disk, fails nothing else: the next process knows less.
  */
 import { existsSync, openSync, readFileSync, writeSync } from 'node:fs'
-import type { BatchMemory, KnownBatch } from '../home/cluster-contract.ts'
+import type { LastBatchStore, KnownBatch } from '../home/cluster-contract.ts'
 import { writeFile } from '../std/os/private-files.ts'
 
 /** Each write has this size, so it covers the one before, and only the first needs room. */
 const fileBytes = 64
 
-export class BatchFile implements BatchMemory {
+export class LastBatchFile implements LastBatchStore {
   readonly #path: string
   #file: number | null = null
 

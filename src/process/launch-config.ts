@@ -1,6 +1,6 @@
 /** The app that the processes of a node are told to load. */
 import { resolve } from 'node:path'
-import { type Definition, sourceOf } from '../app/definition.ts'
+import { type Definition, commandSourceOf } from '../app/definition.ts'
 import { flagName, type Limits } from '../app/options.ts'
 import type { LogEngine } from '../command-log/contract.ts'
 import type { QueueEngine } from '../queue/contract.ts'
@@ -9,7 +9,7 @@ import { makeFolder } from '../std/os/private-files.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
 import { loadApp } from './app-file.ts'
 
-export interface AppOrder {
+export interface LaunchConfig {
   readonly file: string
   /** Default: that of the app. */
   readonly dataDir?: string
@@ -19,14 +19,14 @@ export interface AppOrder {
   readonly limits?: { readonly [Name in keyof Limits]?: number }
 }
 
-export interface OrderedApp {
+export interface LaunchedApp {
   readonly definition: Definition
   readonly dataDir: string
   readonly leaveQueue: boolean
 }
 
 /** Loads the app of an order. Throws 'option-invalid' for a limit that the file itself sets to something else. */
-export async function loadOrdered({ file, dataDir, queue, limits = {} }: AppOrder): Promise<OrderedApp> {
+export async function loadConfiguredApp({ file, dataDir, queue, limits = {} }: LaunchConfig): Promise<LaunchedApp> {
   const { definition } = await loadApp(file)
   for (const [name, value] of Object.entries(limits)) {
     const actual = definition.options[name as keyof Limits]
@@ -39,7 +39,7 @@ export async function loadOrdered({ file, dataDir, queue, limits = {} }: AppOrde
   const folder = resolve(dataDir ?? definition.options.dataDir)
   if (queue === undefined) return { definition, dataDir: folder, leaveQueue: false }
   return {
-    definition: { ...definition, ...sourceOf(queue === 'none' ? queue : await queueFrom(queue, folder)) },
+    definition: { ...definition, ...commandSourceOf(queue === 'none' ? queue : await queueFrom(queue, folder)) },
     dataDir: folder,
     leaveQueue: queue === 'none',
   }

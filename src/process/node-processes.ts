@@ -10,22 +10,22 @@
 import { rmSync } from 'node:fs'
 import { connect } from 'node:net'
 import { limitTable } from '../app/options.ts'
-import type { Served } from '../edge/contract.ts'
+import type { ServedApp } from '../edge/contract.ts'
 import { LinkClient } from '../link/client.ts'
-import { awayMsMax, type NodeAddress } from '../link/contract.ts'
-import { newLife } from '../cluster/node-identity.ts'
-import { type Logger, wantsCommands } from '../observe/log.ts'
+import { unavailableMsMax, type NodeAddress } from '../link/contract.ts'
+import { newNodeIdentity } from '../cluster/node-identity.ts'
+import { type Logger, logsEachCommand } from '../observe/log.ts'
 import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { detach } from '../std/async/detach.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
-import { Child, type Ended, forkBundled } from './child-supervisor.ts'
-import type { AppOrder } from './launch-config.ts'
-import type { OwnerOrder } from './owner-main.ts'
-import { pastOwner } from './owner-activity.ts'
+import { ChildSupervisor, type ExitInfo, forkBundled } from './child-supervisor.ts'
+import type { LaunchConfig } from './launch-config.ts'
+import type { OwnerConfig } from './owner-main.ts'
+import { previousOwnerOf } from './owner-activity.ts'
 import { makePaths, type NodePaths, type ReaderRole } from './paths.ts'
-import type { ReaderOrder } from './reader-main.ts'
-import { lastSign } from './heartbeat-file.ts'
+import type { ReaderConfig } from './reader-main.ts'
+import { readLastHeartbeat } from './heartbeat-file.ts'
 
 /** What one edge lets wait for an answer. The owner lets fewer wait, by the limits of the app: this is for the time without one. */
 const waitingMax = 1_000_000
@@ -35,16 +35,16 @@ const stopSlackMs = 500
 /** Longest time for the reader or the authenticator to stop, in milliseconds. */
 const readerStopMsMax = 250
 
-export interface NodeOptions extends AppOrder {
+export interface NodeOptions extends LaunchConfig {
   readonly log: Logger
 }
 
 /** The link of an edge to the owner of its node. */
 export function linkTo({ owner }: Pick<NodePaths, 'owner'>): LinkClient {
-  return new LinkClient({ connect: () => connect(owner), awayMsMax, waitingMax, waitingUnitsMax })
+  return new LinkClient({ connect: () => connect(owner), unavailableMsMax, waitingMax, waitingUnitsMax })
 }
 
-export class Node implements Served {
+export class NodeProcesses implements ServedApp {
   readonly apart = true
   readonly link: LinkClient
   readonly paths: NodePaths = makePaths()
@@ -52,16 +52,16 @@ export class Node implements Served {
   readonly failure: Promise<HeadraceError>
   readonly #options: NodeOptions
   readonly #failure: Deferred<HeadraceError> = deferred()
-  readonly #owner: Child<OwnerOrder>
+  readonly #owner: ChildSupervisor<OwnerConfig>
   readonly #started: Promise<void>
-  readonly #life = newLife()
+  readonly #nodeIdentity = newNodeIdentity()
   #hasFailed = false
   #address: NodeAddress | null = null
   readonly #removeFolder = (): void => rmSync(this.paths.folder, { recursive: true, force: true })
-  #readers: readonly Child<ReaderOrder>[] = []
+  #readers: readonly ChildSupervisor<ReaderConfig>[] = []
   readonly #lifetime = new Lifetime()
   /** What the last owner was told of the one before. */
-  #past: OwnerOrder['past'] = null
+  #previousOwner: OwnerConfig['past'] = null
 
   constructor(options: NodeOptions) {
     const { log, ...app } = options
@@ -69,21 +69,21 @@ export class Node implements Served {
     this.#options = options
     this.failure = this.#failure.promise
     this.link = linkTo(paths)
-    this.#owner = new Child<OwnerOrder>({
+    this.#owner = new ChildSupervisor<OwnerConfig>({
       name: 'owner',
       fork: () => forkBundled('owner-main'),
-      signs: [paths.batchSigns, paths.checkSigns],
-      readsApp: true,
+      heartbeatFiles: [paths.batchSigns, paths.checkSigns],
+      loadsApp: true,
       log,
-      order: (past) => ({
+      launchConfig: (lastExit) => ({
         ...app,
         paths,
-        life: this.#life,
+        life: this.#nodeIdentity,
         address: this.#address,
-        logCommands: wantsCommands(log),
-        past: this.#remember(past),
+        logCommands: logsEachCommand(log),
+        past: this.#recordExit(lastExit),
       }),
-      failed: (error) => this.#fail(error),
+      onFailure: (error) => this.#fail(error),
     })
     process.once('exit', this.#removeFolder)
     this.#started = this.#start()
@@ -91,9 +91,9 @@ export class Node implements Served {
     this.#started.catch(() => undefined)
   }
 
-  #remember(ended: Ended | null): OwnerOrder['past'] {
-    if (ended !== null) this.#past = pastOwner(ended, this.#past?.sent)
-    return this.#past
+  #recordExit(exit: ExitInfo | null): OwnerConfig['past'] {
+    if (exit !== null) this.#previousOwner = previousOwnerOf(exit, this.#previousOwner?.sent)
+    return this.#previousOwner
   }
 
   async load(): Promise<void> {
@@ -106,26 +106,26 @@ export class Node implements Served {
 
   async #start(): Promise<void> {
     const roles = await this.#owner.loaded
-    if (!this.#lifetime.isOver) this.#readers = roles.map((role) => this.#startReader(role))
+    if (!this.#lifetime.isClosed) this.#readers = roles.map((role) => this.#startReader(role))
     await Promise.all([this.#owner, ...this.#readers].map(({ ready }) => ready))
     await this.link.describe()
   }
 
-  get limits(): Served['limits'] {
+  get limits(): ServedApp['limits'] {
     return this.link.limits ?? { jsonDepthMax: limitTable.jsonDepthMax.default, stopTimeoutMs: limitTable.stopTimeoutMs.default }
   }
 
-  #startReader(role: ReaderRole): Child<ReaderOrder> {
+  #startReader(role: ReaderRole): ChildSupervisor<ReaderConfig> {
     const { log, ...app } = this.#options
     const { paths } = this
-    return new Child<ReaderOrder>({
+    return new ChildSupervisor<ReaderConfig>({
       name: role,
       fork: () => forkBundled('reader-main'),
-      signs: [paths.readers[role].signs],
-      readsApp: true,
+      heartbeatFiles: [paths.readers[role].signs],
+      loadsApp: true,
       log,
-      order: () => ({ ...app, paths, role }),
-      failed: (error) => this.#fail(error),
+      launchConfig: () => ({ ...app, paths, role }),
+      onFailure: (error) => this.#fail(error),
     })
   }
 
@@ -150,12 +150,12 @@ export class Node implements Served {
     this.#started.then(() => this.link.operations.reached(...address)).catch(() => undefined)
   }
 
-  ownerSign(): ReturnType<typeof lastSign> {
-    return lastSign(this.paths.batchSigns)
+  ownerSign(): ReturnType<typeof readLastHeartbeat> {
+    return readLastHeartbeat(this.paths.batchSigns)
   }
 
-  counts(figures: () => Promise<string>): void {
-    this.link.figures = figures
+  counts(metrics: () => Promise<string>): void {
+    this.link.metrics = metrics
   }
 
   stop(): Promise<void> {

@@ -3,74 +3,74 @@ import { expect, it, vi } from 'vitest'
 import { z } from 'zod'
 import { afterTest, temporaryFolder } from '../../test/support/apps.ts'
 import { accept, command, defineApp } from '../index.ts'
-import { checking } from '../link/validation-tracker.ts'
+import { trackValidation } from '../link/validation-tracker.ts'
 import type { Caller } from '../link/contract.ts'
-import { OwnerWatch, type PastSent, pastMessages, pastOwner } from './owner-activity.ts'
-import { SignReader } from './heartbeat-file.ts'
+import { OwnerActivity, type PreviousMessageRefs, previousOwnerMessages, previousOwnerOf } from './owner-activity.ts'
+import { HeartbeatReader } from './heartbeat-file.ts'
 
-function watched(past?: PastSent) {
+function watched(past?: PreviousMessageRefs) {
   const folder = temporaryFolder()
   const files = { batchSigns: join(folder, 'batch'), checkSigns: join(folder, 'check') }
-  const [batch, check] = [new SignReader(files.batchSigns), new SignReader(files.checkSigns)]
+  const [batch, check] = [new HeartbeatReader(files.batchSigns), new HeartbeatReader(files.checkSigns)]
   afterTest(() => [batch.close(), check.close()])
   const long = command('long', { input: z.object({}), key: () => 'k', timeoutMs: 100_000, run: () => accept() })
-  const watch = new OwnerWatch(files, defineApp({ name: 'watched', commands: [long] }).definition, past)
-  return { watch, check, ended: () => ({ killed: false, signs: [batch.read(), check.read()] }) }
+  const watch = new OwnerActivity(files, defineApp({ name: 'watched', commands: [long] }).definition, past)
+  return { watch, check, ended: () => ({ killed: false, heartbeats: [batch.read(), check.read()] }) }
 }
 
 it('is late when its event loop stands for longer than any handler and commit, whatever it has said', () => {
   const { watch, check } = watched()
-  watch.turns()
-  expect([0, 150_000, 170_000].map((now) => check.late(now, 100))).toEqual([false, false, true])
+  watch.tick()
+  expect([0, 150_000, 170_000].map((now) => check.isLate(now, 100))).toEqual([false, false, true])
 })
 
 it('remembers a message that has ended an owner when another one ends the next', () => {
   const { watch, ended } = watched()
-  watch.checks(7, [1])
-  const first = pastOwner(ended())
-  watch.checks(7, [2])
-  const { verdict } = pastMessages(pastOwner(ended(), first.sent))
+  watch.validationStarted(7, [1])
+  const first = previousOwnerOf(ended())
+  watch.validationStarted(7, [2])
+  const { verdict } = previousOwnerMessages(previousOwnerOf(ended(), first.sent))
   expect([1, 2, 3].map((number) => verdict(7, number))).toEqual(['guilty', 'guilty', null])
 })
 
 it('sends the outcomes of a batch when it has ended, and does not leave them behind the checks of the next inputs', () => {
   const { watch } = watched()
   const flush = vi.fn()
-  watch.begins([], [], 500)
-  watch.flushing(flush)
-  watch.ended()
+  watch.batchStarted([], [], 500)
+  watch.setFlush(flush)
+  watch.batchEnded()
   expect(flush).toHaveBeenCalledOnce()
 })
 
 it('owes a sign from its first check on', () => {
   const { watch, check } = watched()
-  watch.checks(7, [1])
-  watch.checked()
-  expect([0, 170_000].map((now) => check.late(now, 100))).toEqual([false, true])
+  watch.validationStarted(7, [1])
+  watch.validationEnded()
+  expect([0, 170_000].map((now) => check.isLate(now, 100))).toEqual([false, true])
 })
 
 it('does not blame the batch that waited while a check ended the process', () => {
   const { watch, ended } = watched()
-  watch.begins([{ sent: [7, 1] } as unknown as Caller], [5], 500)
-  watch.checks(7, [2])
-  expect(pastOwner(ended())).toMatchObject({ killed: true, suspects: [], sent: { inBatch: [], guilty: [[7, 2]] } })
+  watch.batchStarted([{ sent: [7, 1] } as unknown as Caller], [5], 500)
+  watch.validationStarted(7, [2])
+  expect(previousOwnerOf(ended())).toMatchObject({ killed: true, suspects: [], sent: { inBatch: [], guilty: [[7, 2]] } })
 })
 
 it('names a check that awaits without ever letting the event loop turn, and gives no more signs for it', async () => {
   vi.useFakeTimers({ toFake: ['performance'] })
   afterTest(() => vi.useRealTimers())
-  const { watch, check, ended } = watched(pastOwner(watched().ended()).sent)
+  const { watch, check, ended } = watched(previousOwnerOf(watched().ended()).sent)
   const turns = new Set<number>()
   const spin = async (): Promise<void> => {
     for (let n = 0; n < 5; n++) {
       await Promise.resolve()
       if (n === 0) vi.advanceTimersByTime(200_000)
-      turns.add(check.read().turn)
+      turns.add(check.read().sequence)
     }
   }
-  watch.turns()
-  await checking(watch, 7, [1], spin)
-  const { guilty } = pastOwner(ended()).sent
-  watch.turns()
-  expect({ signs: turns.size, guilty, follows: watch.follows }).toEqual({ signs: 1, guilty: [[7, 1]], follows: false })
+  watch.tick()
+  await trackValidation(watch, 7, [1], spin)
+  const { guilty } = previousOwnerOf(ended()).sent
+  watch.tick()
+  expect({ signs: turns.size, guilty, follows: watch.tracksAsync }).toEqual({ signs: 1, guilty: [[7, 1]], follows: false })
 })

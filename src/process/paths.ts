@@ -25,13 +25,14 @@ export interface NodePaths {
 
 export function makePaths(): NodePaths {
   const folder = makeTemporaryFolder(join(memoryFolder(), 'headrace-'))
-  const meeting = (name: string): string => (process.platform === 'win32' ? `\\\\.\\pipe\\${basename(folder)}-${name}` : join(folder, name))
+  const socketPath = (name: string): string =>
+    process.platform === 'win32' ? `\\\\.\\pipe\\${basename(folder)}-${name}` : join(folder, name)
   return {
     folder,
-    owner: meeting('owner'),
+    owner: socketPath('owner'),
     readers: {
-      reader: { socket: meeting('reader'), signs: join(folder, 'queries') },
-      authenticator: { socket: meeting('auth'), signs: join(folder, 'identities') },
+      reader: { socket: socketPath('reader'), signs: join(folder, 'queries') },
+      authenticator: { socket: socketPath('auth'), signs: join(folder, 'identities') },
     },
     batchSigns: join(folder, 'batch'),
     checkSigns: join(folder, 'check'),

@@ -1,26 +1,26 @@
 /** Serves the owner's requests: in the reader, queries on read-only connections; in the authenticator, the check of `identify`. */
-import { identified, type IdentifyOptions, identityRule } from '../app/identify.ts'
+import { identifyCaller, type IdentifyOptions, identityRule } from '../app/identify.ts'
 import type { Definition } from '../app/definition.ts'
 import type { Readers } from '../home/contract.ts'
 import { openReaders } from '../home/readers.ts'
 import type { Link } from '../link/contract.ts'
 import { LinkServer } from '../link/server.ts'
-import { loaderIn } from '../owner/queries/loader.ts'
+import { createQueryLoader } from '../owner/queries/loader.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
-import { phases, type SignWriter } from './heartbeat-file.ts'
+import { phases, type HeartbeatWriter } from './heartbeat-file.ts'
 
-export interface ReaderParts {
+export interface ReaderDependencies {
   readonly definition: Definition
   readonly dataDir: string
   /** Where the owner finds it. */
   readonly path: string
-  readonly signs: Pick<SignWriter, 'say'>
+  readonly heartbeats: Pick<HeartbeatWriter, 'update'>
   /** What this process counts of itself, as a JSON list. Default: nothing. */
-  readonly figures?: () => Promise<string>
+  readonly metrics?: () => Promise<string>
 }
 
 /** How often the reader shows that it gives queries their turn, in milliseconds. */
-const signMs = 100
+const heartbeatMs = 100
 /** How long its event loop may stand at least while no query runs, in milliseconds. */
 const idleMsMin = 5_000
 
@@ -29,9 +29,9 @@ export async function openReader({
   definition,
   dataDir,
   path,
-  signs,
-  figures = async () => '[]',
-}: ReaderParts): Promise<{ stop(): Promise<void> }> {
+  heartbeats,
+  metrics = async () => '[]',
+}: ReaderDependencies): Promise<{ stop(): Promise<void> }> {
   const { databases, options, queries } = definition
   // With the first query: it comes through the owner, who makes the files of a new app.
   let opening: Promise<Readers> | undefined
@@ -47,29 +47,29 @@ export async function openReader({
   const running = new Map<symbol, number>()
   // A query that has run out of its time goes on, and may take the thread when nobody asks.
   const idleMs = Math.max(idleMsMin, options.queryTimeoutMs, ...[...queries.values()].map((query) => query.definition.timeoutMs ?? 0))
-  const sign = (): void => {
-    if (running.size === 0) signs.say(phases.idle, idleMs)
+  const sendHeartbeat = (): void => {
+    if (running.size === 0) heartbeats.update(phases.idle, idleMs)
     // Nobody knows which of them has the thread: each gets the time that it may take.
-    else signs.say(phases.busy, Math.max(...running.values()))
+    else heartbeats.update(phases.busy, Math.max(...running.values()))
   }
 
-  const watched = async <Answer>(timeoutMs: number, run: () => Promise<Answer>): Promise<Answer> => {
+  const withHeartbeat = async <Result>(timeoutMs: number, run: () => Promise<Result>): Promise<Result> => {
     const id = Symbol('running')
     running.set(id, timeoutMs)
-    sign()
+    sendHeartbeat()
     try {
       return await run()
     } finally {
       running.delete(id)
-      if (running.size === 0) sign()
+      if (running.size === 0) sendHeartbeat()
     }
   }
   const ask: Link['ask'] = async (message) => {
     const timeoutMs = queries.get(message.query)?.definition.timeoutMs ?? options.queryTimeoutMs
-    return watched(timeoutMs, async () => loaderIn(definition, await open()).load(message, timeoutMs))
+    return withHeartbeat(timeoutMs, async () => createQueryLoader(definition, await open()).load(message, timeoutMs))
   }
   const identify: Link['identify'] = (headers) =>
-    watched(options.queryTimeoutMs, () => identified(definition.identify as IdentifyOptions, options.queryTimeoutMs, headers))
+    withHeartbeat(options.queryTimeoutMs, () => identifyCaller(definition.identify as IdentifyOptions, options.queryTimeoutMs, headers))
   const describe: Link['describe'] = async () => ({
     name: definition.name,
     commands: [],
@@ -80,13 +80,13 @@ export async function openReader({
     recovered: { waiting: 0, redone: 0 },
   })
   // The owner asks for nothing else.
-  const link = { describe, ask, identify, operations: { metrics: figures } } as Link
+  const link = { describe, ask, identify, operations: { metrics } } as Link
   const server = await LinkServer.open(link, { at: { path } })
-  const life = new Lifetime()
-  life.every(signMs, 'busy', sign)
+  const lifetime = new Lifetime()
+  lifetime.every(heartbeatMs, 'busy', sendHeartbeat)
   return {
     stop: () =>
-      life.close(async () => {
+      lifetime.close(async () => {
         await server.close()
         await (await opening?.catch(() => undefined))?.close()
       }),

@@ -1,6 +1,6 @@
 /** How a process of ours ends for an error that nobody caught. Node.js would print its message raw, and that may quote a caller. */
 import { inspect } from 'node:util'
-import { shownLines } from '../std/text/escape.ts'
+import { escapeLines } from '../std/text/escape.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
 
 /** Prints the error with its stack and ends with code 1, as Node.js does, unless the app handles such errors itself. */
@@ -12,11 +12,11 @@ export function showCrashes(): void {
 }
 
 function crash(thrown: unknown): void {
-  process.stderr.write(`${shownLines(`Uncaught ${described(thrown)}`).join('\n')}\n`)
+  process.stderr.write(`${escapeLines(`Uncaught ${describeThrown(thrown)}`).join('\n')}\n`)
   process.exit(1)
 }
 
-function described(thrown: unknown): string {
+function describeThrown(thrown: unknown): string {
   try {
     return inspect(thrown)
   } catch {

@@ -8,12 +8,12 @@ export type Range = [first: number, last: number]
 export function rangesOf(done: readonly MessagePosition[] | number, partition: number): ReadonlyMap<number, readonly Range[]> {
   if (typeof done === 'number') return new Map([[partition, [[1, done]]]])
   const byPartition = new Map<number, Range[]>()
-  for (const place of done.toSorted((a, b) => a.position - b.position)) {
-    const ranges = byPartition.get(place.partition)
+  for (const message of done.toSorted((a, b) => a.position - b.position)) {
+    const ranges = byPartition.get(message.partition)
     const last = ranges?.at(-1)
-    if (ranges === undefined) byPartition.set(place.partition, [[place.position, place.position]])
-    else if (last?.[1] === place.position - 1) last[1] = place.position
-    else ranges.push([place.position, place.position])
+    if (ranges === undefined) byPartition.set(message.partition, [[message.position, message.position]])
+    else if (last?.[1] === message.position - 1) last[1] = message.position
+    else ranges.push([message.position, message.position])
   }
   return byPartition
 }

@@ -1,12 +1,12 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { answerInSocket, standStill } from '../../test/support/process-pause.ts'
+import { bufferedResponse, blockEventLoop } from '../../test/support/process-pause.ts'
 import type { QueueMessage } from './contract.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { HandlerCall } from './consumer/handler-call.ts'
-import { type Item, itemsOf, KeyLanes, type Taken } from './consumer/key-lanes.ts'
+import { type LaneItem, itemsOf, KeyLanes, type LaneBatch } from './consumer/key-lanes.ts'
 import { partitionOf } from './partition.ts'
-import { Share } from './consumer/partition-assignment.ts'
+import { PartitionAssignment } from './consumer/partition-assignment.ts'
 import { PrefetchTuner } from './consumer/prefetch-tuning.ts'
 
 describe('partitionOf', () => {
@@ -30,7 +30,7 @@ describe('the share of a consumer', () => {
         fc.integer({ min: 1, max: 70 }),
         fc.infiniteStream(fc.nat()),
         (partitions, count, choices) => {
-          const share = new Share(partitions, count)
+          const share = new PartitionAssignment(partitions, count)
           const held: number[][] = Array.from({ length: count }, () => [])
           // Somebody was alone before.
           held[0] = Array.from({ length: partitions }, (_, partition) => partition)
@@ -53,16 +53,16 @@ describe('the share of a consumer', () => {
   })
 })
 
-const item = (key: string, position: number, tried: Partial<Item> = {}): Item => ({
+const item = (key: string, position: number, overrides: Partial<LaneItem> = {}): LaneItem => ({
   message: { key, position, partition: 0, body: '' } as QueueMessage,
   value: position,
   malformed: null,
   attempts: 0,
   crashes: 0,
   interrupted: false,
-  alone: false,
-  reporter: null,
-  ...tried,
+  isIsolated: false,
+  statusWriter: null,
+  ...overrides,
 })
 
 describe('key lanes', () => {
@@ -79,8 +79,8 @@ describe('key lanes', () => {
         ),
         (steps) => {
           const lanes = new KeyLanes()
-          const running: Taken[] = []
-          const parked: Taken[] = []
+          const running: LaneBatch[] = []
+          const parked: LaneBatch[] = []
           const waiting = new Map<string, number[]>([
             ['a', []],
             ['b', []],
@@ -138,12 +138,12 @@ describe('a message whose process died', () => {
 })
 
 describe('a key that failed', () => {
-  const keysOf = (taken: readonly Taken[]): string[] => taken.flatMap(({ items }) => items.map(({ message }) => message.key))
+  const keysOf = (taken: readonly LaneBatch[]): string[] => taken.flatMap(({ items }) => items.map(({ message }) => message.key))
 
   it('is tried alone from then on, until a message of it is done at its first try', () => {
     const lanes = new KeyLanes()
     lanes.push(item('bad', 1))
-    const [failed] = lanes.take(10) as [Taken]
+    const [failed] = lanes.take(10) as [LaneBatch]
     failed.items[0]!.attempts += 1
     lanes.park(failed)
     lanes.resume(failed)
@@ -164,11 +164,11 @@ describe('a key that failed', () => {
     const lanes = new KeyLanes()
     for (let index = 0; index <= 10_000; index++) {
       lanes.push(item(`k${index}`, index))
-      const [taken] = lanes.take(1) as [Taken]
+      const [taken] = lanes.take(1) as [LaneBatch]
       taken.items[0]!.attempts += 1
       lanes.park(taken)
       lanes.resume(taken)
-      const [again] = lanes.take(1) as [Taken]
+      const [again] = lanes.take(1) as [LaneBatch]
       lanes.finish(again)
     }
     for (const [index, key] of ['k0', 'other', 'k1'].entries()) lanes.push(item(key, 20_000 + index))
@@ -182,8 +182,8 @@ describe('prefetch', () => {
   const settle = (tuner: PrefetchTuner, perMs: number, takeMs: number, late = false): void => {
     for (let round = 0; round < 100; round++) {
       now += 40
-      tuner.took(takeMs, late)
-      tuner.handled(perMs * 40, now)
+      tuner.recordTake(takeMs, late)
+      tuner.recordHandled(perMs * 40, now)
     }
   }
 
@@ -205,11 +205,11 @@ describe('prefetch', () => {
   it('doubles with each take that comes when nothing is left to do, up to its bound, and falls back once takes come in time', () => {
     const late = new PrefetchTuner({ min: 8, max: 1_000 }, undefined, now)
     const sizes = Array.from({ length: 8 }, () => {
-      late.took(1, true)
+      late.recordTake(1, true)
       return late.size
     })
     expect(sizes).toEqual([16, 32, 64, 128, 256, 512, 1_000, 1_000])
-    late.took(1, false)
+    late.recordTake(1, false)
     expect(late.size).toBeGreaterThan(900)
     settle(late, 0, 0)
     expect(late.size).toBeLessThan(20)
@@ -227,8 +227,8 @@ describe('prefetch', () => {
         const idle = (size / 2) * 0.01 < takeMs
         now += Math.max(takeMs, (size / 2) * 0.01)
         handled += size
-        tuner.took(takeMs, idle)
-        tuner.handled(size, now)
+        tuner.recordTake(takeMs, idle)
+        tuner.recordHandled(size, now)
       }
       return handled / (now - start)
     }
@@ -245,10 +245,10 @@ describe('prefetch', () => {
 })
 
 it('a handler that got its answer while the process stood still has ended in time', async () => {
-  const answer = await answerInSocket()
-  const running = new HandlerCall(50, new AbortController().signal, new Lifetime()).within(answer.read())
-  answer.send()
-  standStill(100)
+  const response = await bufferedResponse()
+  const running = new HandlerCall(50, new AbortController().signal, new Lifetime()).withTimeout(response.read())
+  response.send()
+  blockEventLoop(100)
   expect(await running).toBe('here')
-  answer.close()
+  response.close()
 })

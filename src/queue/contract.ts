@@ -255,7 +255,7 @@ export interface QueueTopic {
   readonly reusesIds?: boolean
   /**
    * Keeps messages durably, in the order given. The answers stand in the same
-   * order. An engine that refuses all of them for one names that one: `isBlamed`.
+   * order. An engine that refuses all of them for one names that one: `isCausedBy`.
    */
   append(messages: readonly NewMessage[]): Promise<Appended[]>
   /**
@@ -350,7 +350,7 @@ export interface QueueEngine {
 }
 
 /** The group of consumers where none is named. */
-export const standardGroup = 'default'
+export const defaultGroup = 'default'
 
 /** Longest key, in bytes of UTF-8. */
 export const messageKeyBytesMax = 512
@@ -383,18 +383,19 @@ export function checkQueueName(what: 'topic' | 'group' | 'schedule', name: unkno
 export function checkTopic({ name, partitions, groups, messagesMax, reusesIds = false }: TopicOptions): void {
   checkQueueName('topic', name)
   if (typeof reusesIds !== 'boolean') throw new HeadraceError('option-invalid', `reusesIds of topic '${name}' must be true or false.`)
-  whole(`partitions of topic '${name}'`, partitions, partitionsLimit)
-  whole(`messagesMax of topic '${name}'`, messagesMax, messagesMaxLimit)
+  checkPositiveInteger(`partitions of topic '${name}'`, partitions, partitionsLimit)
+  checkPositiveInteger(`messagesMax of topic '${name}'`, messagesMax, messagesMaxLimit)
   if (groups.length < 1 || groups.length > groupsLimit)
     throw new HeadraceError('topic-invalid', `The topic '${name}' needs 1 to ${groupsLimit} groups of consumers, not ${groups.length}.`)
   for (const group of groups) checkQueueName('group', group)
 }
 
 /** Whether an append was refused for what one of its messages is. */
-export const isOfOneMessage = ({ code }: HeadraceError): boolean => code === 'message-too-large' || code === 'message-invalid'
+export const isMessageSpecific = ({ code }: HeadraceError): boolean => code === 'message-too-large' || code === 'message-invalid'
 
 /** Whether an append was refused for what this message is: the others may be appended without it. */
-export const isBlamed = ({ id }: Pick<NewMessage, 'id'>, why: HeadraceError): boolean => isOfOneMessage(why) && why.details?.['id'] === id
+export const isCausedBy = ({ id }: Pick<NewMessage, 'id'>, error: HeadraceError): boolean =>
+  isMessageSpecific(error) && error.details?.['id'] === id
 
 export const queueClosed = (): HeadraceError => new HeadraceError('queue-closed', 'The queue is closed: do not use it after close().')
 
@@ -408,11 +409,11 @@ export const groupUnknown = (topic: string, group: string): HeadraceError =>
     details: { topic, group },
   })
 
-export const partitionsDiffer = (name: string, known: number, asked: number): HeadraceError =>
+export const partitionsDiffer = (name: string, existing: number, requested: number): HeadraceError =>
   new HeadraceError(
     'topic-differs',
-    `The topic '${name}' has ${known} partitions, not ${asked}. Declare it with ${known}, or use a topic of another name.`,
-    { details: { topic: name, partitions: known } },
+    `The topic '${name}' has ${existing} partitions, not ${requested}. Declare it with ${existing}, or use a topic of another name.`,
+    { details: { topic: name, partitions: existing } },
   )
 
 /** How long a publisher that is refused had better wait, in milliseconds. */
@@ -434,7 +435,7 @@ export const queueLeaseLost = (topic: string, group: string, partition: number):
     { details: { topic, group, partition } },
   )
 
-function whole(name: string, value: number, max: number): void {
+function checkPositiveInteger(name: string, value: number, max: number): void {
   if (Number.isSafeInteger(value) && value >= 1 && value <= max) return
   throw new HeadraceError('option-invalid', `${name} must be a whole number from 1 to ${max}, not ${String(value)}.`, {
     details: { option: name },

@@ -8,8 +8,8 @@ import { postgresQueue } from '../entries/postgres.ts'
 import { rabbitmqQueue } from '../entries/rabbitmq.ts'
 import { pause } from '../std/async/backoff.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { insist, isPassing } from '../std/async/retry.ts'
-import { atEveryStep, type Strike } from '../../test/support/every-step.ts'
+import { retry, isRetryable } from '../std/async/retry.ts'
+import { injectAtEveryStep, type Fault } from '../../test/support/every-step.ts'
 import { serverMissing } from '../dev-servers/test-support/servers.ts'
 import { type QueueEngine, sharedPartition } from './contract.ts'
 import { createQueue, type Queue } from './queue.ts'
@@ -56,8 +56,8 @@ interface Stage {
 interface Play {
   call(signal: AbortSignal): Promise<unknown>
   again?(): Promise<unknown>
-  /** `answer` is undefined when the call has failed. */
-  check(answer: unknown): Promise<void>
+  /** `result` is undefined when the call has failed. */
+  check(result: unknown): Promise<void>
 }
 
 interface QueueScene {
@@ -72,9 +72,9 @@ const aside = AsyncLocalStorage.snapshot()
 const shape = { partitions: 1 }
 /** Leases of PostgreSQL whose end was not heard run out. */
 const consuming = { leaseTtlMs: 600, shareEveryMs: 50, retryBaseMs: 10, retryMaxMs: 50, drainTimeoutMs: 1_000, retries: 100 }
-const poll = <T>(look: () => T | Promise<T>) => expect.poll(look, { interval: 10, timeout: 20_000 })
+const poll = <T>(read: () => T | Promise<T>) => expect.poll(read, { interval: 10, timeout: 20_000 })
 const patiently = <T>(call: () => Promise<T>): Promise<T> =>
-  insist(call, { passes: (error, tries) => isPassing(error) && tries < 100, signal: undefined, baseMs: 10, maxMs: 100 })
+  retry(call, { shouldRetry: (error, attempts) => isRetryable(error) && attempts < 100, signal: undefined, baseMs: 10, maxMs: 100 })
 const hasNoConsumer = async (admin: TopicAdmin): Promise<boolean> => (await admin.counts()).every(({ leases }) => leases === 0)
 
 /** Under a lease: RabbitMQ shows messages only to their consumer. */
@@ -100,8 +100,8 @@ function publishing(connects: boolean): QueueScene {
         if (connects) await stage.queue.declare(stage.topic, shape)
         return stage.queue.producer.publish(stage.topic, 1, { id: stage.id, signal })
       },
-      async check(answer) {
-        if (answer !== undefined) await poll(() => waits(stage)).toBe(true)
+      async check(result) {
+        if (result !== undefined) await poll(() => waits(stage)).toBe(true)
       },
     }),
   }
@@ -151,32 +151,32 @@ const scenes: Readonly<Record<string, QueueScene>> = {
       const { queue, direct, admin, topic, id } = stage
       await direct.producer.publish(topic, 1, { id })
       const lease = await (await direct.engine.open(topic)).lease({ group: 'default', partition: sharedPartition, ttlMs: 60_000 })
-      for (let isBuried = false; !isBuried; )
+      for (let isDeadLettered = false; !isDeadLettered; )
         for (const message of (await lease?.take({ messagesMax: 1, bytesMax: 1_000, waitMs: 1_000 })) ?? []) {
           await lease?.bury(message, { code: 'test', message: '', attempts: 1 })
-          isBuried = message.id === id
+          isDeadLettered = message.id === id
         }
       await lease?.release()
       await poll(() => hasNoConsumer(admin)).toBe(true)
-      const struck = await queue.topic(topic)
+      const faultyTopic = await queue.topic(topic)
       // The letters of earlier steps are still there.
       const isDead = async (): Promise<boolean> => (await admin.deadLetters({ limit: 1_000 })).some(({ message }) => message.id === id)
       return {
-        call: () => struck.redrive(),
-        check: (answer) => poll(async () => (await waits(stage)) || (answer === undefined && (await isDead()))).toBe(true),
+        call: () => faultyTopic.redrive(),
+        check: (result) => poll(async () => (await waits(stage)) || (result === undefined && (await isDead()))).toBe(true),
       }
     },
   },
   'cancelling a delayed message': {
     async begin({ queue, direct, admin, topic, id }) {
       await direct.producer.publish(topic, 1, { id, delay: 3_600_000 })
-      const struck = await queue.topic(topic)
+      const faultyTopic = await queue.topic(topic)
       return {
-        call: () => struck.cancel([id]),
-        again: () => struck.cancel(['none']),
-        async check(answer) {
+        call: () => faultyTopic.cancel([id]),
+        again: () => faultyTopic.cancel(['none']),
+        async check(result) {
           const left = await admin.cancel([id])
-          if (answer !== undefined) expect([answer, left]).toEqual([1, 0])
+          if (result !== undefined) expect([result, left]).toEqual([1, 0])
         },
       }
     },
@@ -185,20 +185,22 @@ const scenes: Readonly<Record<string, QueueScene>> = {
     hasSignal: true,
     async begin({ queue, direct, topic, id }) {
       await (await direct.engine.open(topic)).keepStatus('default', id, '{"state":"done","result":7}', 60_000)
-      const struck = await queue.topic(topic)
+      const faultyTopic = await queue.topic(topic)
       return {
-        call: (signal) => struck.status(id, { waitMs: 100, signal }),
-        async check(answer) {
-          if (answer !== undefined) expect(answer).toMatchObject({ state: 'done', result: 7 })
+        call: (signal) => faultyTopic.status(id, { waitMs: 100, signal }),
+        async check(result) {
+          if (result !== undefined) expect(result).toMatchObject({ state: 'done', result: 7 })
         },
       }
     },
   },
 }
 
-const strikes: readonly Strike[] = ['close', 'abort', 'cut', 'silence', 'silence-and-close']
+const faults: readonly Fault[] = ['close', 'abort', 'cut', 'silence', 'silence-and-close']
 const cases = Object.entries(scenes).flatMap(([name, scene], index) =>
-  strikes.filter((strike) => strike !== 'abort' || scene.hasSignal === true).map((strike) => ({ name, scene, strike, topic: `t${index}` })),
+  faults
+    .filter((fault) => fault !== 'abort' || scene.hasSignal === true)
+    .map((fault) => ({ name, scene, strike: fault, topic: `t${index}` })),
 )
 
 for (const engine of engines) {
@@ -212,12 +214,12 @@ for (const engine of engines) {
     })
     afterAll(() => direct.close())
 
-    for (const { name, scene, strike, topic } of sampled(cases, engine.cases))
-      it(`bears ${strike} at every step of ${name}`, { timeout: 3_600_000 }, async () => {
+    for (const { name, scene, strike: fault, topic } of sampled(cases, engine.cases))
+      it(`bears ${fault} at every step of ${name}`, { timeout: 3_600_000 }, async () => {
         const admin = await direct.declare(topic, shape)
         // Only silence needs a limit that runs out.
-        const timeoutMs = strike.startsWith('silence') ? engine.silenceMs : 5_000
-        await atEveryStep(strike, {
+        const timeoutMs = fault.startsWith('silence') ? engine.silenceMs : 5_000
+        await injectAtEveryStep(fault, {
           port: Number(url.port),
           async open(port) {
             const through = Object.assign(new URL(url), { port: String(port) }).href

@@ -7,7 +7,7 @@ import { sampled } from '../../test/support/sample.ts'
 import { sqliteTransactions } from '../databases/sqlite/transactions.ts'
 import { pause } from '../std/async/backoff.ts'
 import { deferred } from '../std/async/deferred.ts'
-import { atEveryStep, type Scene, type Strike } from '../../test/support/every-step.ts'
+import { injectAtEveryStep, type Scenario, type Fault } from '../../test/support/every-step.ts'
 import { addToOutbox, createInbox, createQueue, inboxSchema, outboxSchema, type Queue, startOutboxRelay } from './index.ts'
 import { sqliteQueue } from './sqlite/engine.ts'
 
@@ -43,29 +43,29 @@ function closable(queue: Queue) {
 }
 
 /** Three messages of a key, of which one at a time has room. The first call also opens the topic. */
-const publishing = (isOpen: boolean): Scene => ({
+const publishing = (isOpen: boolean): Scenario => ({
   async open() {
     const { name, values } = await newTopic()
     const queue = createQueue({ engine: openEngine(), onFull: 'wait', inFlightMax: 1 })
     if (isOpen) await queue.topic(name)
-    const kept: number[] = []
+    const confirmed: number[] = []
     return {
       async call(signal) {
-        const publish = (value: number) => queue.producer.publish(name, value, { key: 'k', signal }).then(() => kept.push(value))
+        const publish = (value: number) => queue.producer.publish(name, value, { key: 'k', signal }).then(() => confirmed.push(value))
         for (const end of await Promise.allSettled([1, 2, 3].map(publish))) if (end.status === 'rejected') throw end.reason
       },
       again: () => queue.producer.publish(name, 4, { key: 'k' }),
       close: () => queue.close(),
       async check() {
         const there = (await values()) as number[]
-        expect(there).toEqual(expect.arrayContaining(kept))
+        expect(there).toEqual(expect.arrayContaining(confirmed))
         expect(there).toEqual([...new Set(there)].sort((a, b) => a - b))
       },
     }
   },
 })
 
-const declaring: Scene = {
+const declaring: Scenario = {
   open() {
     const queue = createQueue({ engine: openEngine() })
     const name = `topic-${names++}`
@@ -74,7 +74,7 @@ const declaring: Scene = {
 }
 
 /** Two messages, whose first try fails. With the inbox each counts once in the ledger. */
-const handling = (key: string, hasInbox: boolean): Scene => ({
+const handling = (key: string, hasInbox: boolean): Scenario => ({
   async open() {
     const { name, admin, leases } = await newTopic()
     await Promise.all([1, 2].map((value) => witness.producer.publish(name, value, { key, track: true })))
@@ -118,7 +118,7 @@ const handling = (key: string, hasInbox: boolean): Scene => ({
   },
 })
 
-const scheduling: Scene = {
+const scheduling: Scenario = {
   async open() {
     const { name, admin } = await newTopic()
     const queue = createQueue({ engine: openEngine() })
@@ -131,7 +131,7 @@ const scheduling: Scene = {
 }
 
 /** The message ends while it is followed, unless the wait ends first. */
-const following: Scene = {
+const following: Scenario = {
   async open() {
     const { name } = await newTopic()
     const queue = createQueue({ engine: openEngine() })
@@ -150,7 +150,7 @@ const following: Scene = {
   },
 }
 
-const relaying: Scene = {
+const relaying: Scenario = {
   // Nothing but the relay is closed, and who waits for it is not refused.
   servesWhenClosed: true,
   async open() {
@@ -182,7 +182,7 @@ const relaying: Scene = {
   },
 }
 
-const cases: readonly (readonly [string, Strike, Scene])[] = [
+const cases: readonly (readonly [string, Fault, Scenario])[] = [
   ['the first publish', 'close', publishing(false)],
   ['the first publish', 'abort', publishing(false)],
   ['publish', 'close', publishing(true)],
@@ -197,6 +197,6 @@ const cases: readonly (readonly [string, Strike, Scene])[] = [
   ['the relay of an outbox', 'close', relaying],
 ]
 
-test.each(sampled(cases, 6))('%s bears %s at every step', async (_, strike, scene) => {
-  expect(await atEveryStep(strike, scene)).toBeGreaterThan(0)
+test.each(sampled(cases, 6))('%s bears %s at every step', async (_, fault, scene) => {
+  expect(await injectAtEveryStep(fault, scene)).toBeGreaterThan(0)
 })

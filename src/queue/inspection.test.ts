@@ -8,7 +8,7 @@ import { newDatabase } from '../../test/support/shared-servers.ts'
 import { serverMissing } from '../dev-servers/test-support/servers.ts'
 import type { NewMessage, QueueEngine, QueueTopic } from './contract.ts'
 import { postgresQueue } from './postgres/engine.ts'
-import { purgedMax } from './purge.ts'
+import { purgeStepMessagesMax } from './purge.ts'
 import { sqliteQueue } from './sqlite/engine.ts'
 
 const missing = serverMissing('postgres')
@@ -48,12 +48,18 @@ function promises(open: () => Promise<QueueTopic>): void {
 
   it('purges more than one step does, and what is due', async () => {
     const topic = await open()
-    const many = Array.from({ length: purgedMax + 1 }, (_, n) => message(`m${n}`))
+    const many = Array.from({ length: purgeStepMessagesMax + 1 }, (_, n) => message(`m${n}`))
     await topic.append([...many, message('due', tomorrow), message('later', tomorrow)])
     await topic.reschedule('due', 1)
-    expect(await topic.purge('g')).toBe(purgedMax + 2)
+    expect(await topic.purge('g')).toBe(purgeStepMessagesMax + 2)
     await topic.append([message('new')])
-    expect(await seen(topic)).toMatchObject({ depth: 1, delayed: 1, acknowledged: purgedMax + 2, next: ['new'], later: ['later'] })
+    expect(await seen(topic)).toMatchObject({
+      depth: 1,
+      delayed: 1,
+      acknowledged: purgeStepMessagesMax + 2,
+      next: ['new'],
+      later: ['later'],
+    })
   })
 
   it('has all messages again that consumers held who left one after the other', async () => {

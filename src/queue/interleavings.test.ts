@@ -10,7 +10,7 @@ import { FencedError } from '../lock/contract.ts'
 import { pause } from '../std/async/backoff.ts'
 import { deferred } from '../std/async/deferred.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { late, within } from '../std/async/timeout.ts'
+import { timedOut, withTimeout } from '../std/async/timeout.ts'
 import { type QueueEngine, type QueueLease, type QueueTopic, sharedPartition } from './contract.ts'
 import { Handover } from './consumer/handover.ts'
 import { createInbox, createQueue, type Delivery, inboxSchema, type Queue, type QueueOptions, Unprocessable } from './index.ts'
@@ -42,8 +42,8 @@ async function staged(change: (topic: QueueTopic) => void = () => {}, options: P
   const { partitions = 1, ...others } = options
   const engine: QueueEngine = sqliteQueue({ file })
   const declare = engine.declare.bind(engine)
-  engine.declare = async (asked) => {
-    const topic = await declare(asked)
+  engine.declare = async (request) => {
+    const topic = await declare(request)
     change(topic)
     return topic
   }
@@ -56,8 +56,8 @@ async function staged(change: (topic: QueueTopic) => void = () => {}, options: P
 
 const eachLease = (change: (lease: QueueLease) => void) => (topic: QueueTopic) => {
   const lease = topic.lease.bind(topic)
-  topic.lease = async (asked) => {
-    const own = await lease(asked)
+  topic.lease = async (request) => {
+    const own = await lease(request)
     if (own !== null) change(own)
     return own
   }
@@ -97,7 +97,7 @@ describe('a publisher', () => {
     const caller = new AbortController()
     const published = queue.producer.publish(name, 1, { signal: caller.signal }).catch((error: unknown) => error)
     caller.abort('left')
-    const end = await within(published, 10_000)
+    const end = await withTimeout(published, 10_000)
     gate.resolve()
     await queue.close()
     expect([end, await depth()]).toEqual(['left', 0])
@@ -107,20 +107,20 @@ describe('a publisher', () => {
 describe('a handler whose try is over', () => {
   it('gets a signal that has aborted, also when it looks for the first time', async () => {
     const { queue, name } = await staged()
-    const tries: Delivery[] = []
-    await queue.consumer.run(name, (delivery) => (tries.push(delivery) === 1 ? never : null), { ...fast, handlerTimeoutMs: 5 })
+    const attempts: Delivery[] = []
+    await queue.consumer.run(name, (delivery) => (attempts.push(delivery) === 1 ? never : null), { ...fast, handlerTimeoutMs: 5 })
     await queue.producer.publish(name, 1)
-    await expect.poll(() => tries.length, soon).toBe(2)
-    expect(tries[0]?.signal.reason).toMatchObject({ code: 'handler-timeout' })
+    await expect.poll(() => attempts.length, soon).toBe(2)
+    expect(attempts[0]?.signal.reason).toMatchObject({ code: 'handler-timeout' })
   })
 
   it('reports nothing in the place of the result', async () => {
     const { queue, name, admin } = await staged()
-    const tries: Delivery[] = []
-    await queue.consumer.run(name, (delivery) => (tries.push(delivery) === 1 ? never : 'result'), { ...fast, handlerTimeoutMs: 5 })
+    const attempts: Delivery[] = []
+    await queue.consumer.run(name, (delivery) => (attempts.push(delivery) === 1 ? never : 'result'), { ...fast, handlerTimeoutMs: 5 })
     const { id } = await queue.producer.publish(name, 1, { track: true })
     await admin.status(id, { waitMs: 20_000 })
-    for (const { progress } of tries) progress('late')
+    for (const { progress } of attempts) progress('late')
     // Behind what they would have written.
     await admin.resume()
     expect(await admin.status(id)).toMatchObject({ state: 'done', result: 'result' })
@@ -213,9 +213,9 @@ describe('close()', () => {
     const [failed, gate] = [deferred<void>(), deferred<void>()]
     const slowly = (topic: QueueTopic): void => {
       const lease = topic.lease.bind(topic)
-      topic.lease = async (asked) => {
-        if (asked.partition === sharedPartition) return lease(asked)
-        if (asked.partition === 1) return lease(asked).then((own) => gate.promise.then(() => own))
+      topic.lease = async (request) => {
+        if (request.partition === sharedPartition) return lease(request)
+        if (request.partition === 1) return lease(request).then((own) => gate.promise.then(() => own))
         failed.resolve()
         throw new HeadraceError('engine-timeout')
       }
@@ -224,10 +224,10 @@ describe('close()', () => {
     const consumption = await queue.consumer.run(name, () => {}, { ...fast, retryBaseMs: 60_000, retryMaxMs: 60_000 })
     await failed.promise
     const closed = consumption.close()
-    const early = await within(closed, 30)
+    const early = await withTimeout(closed, 30)
     gate.resolve()
     await closed
-    expect(early).toBe(late)
+    expect(early).toBe(timedOut)
     expect((await admin.counts()).filter(({ leases }) => leases > 0)).toEqual([])
   })
 
@@ -249,10 +249,10 @@ describe('close()', () => {
 
 describe('a consumer', () => {
   it('keeps the result of a message that its inbox skips, after a consumer that left without the acknowledgement', async () => {
-    let isAway = true
+    let isUnavailable = true
     const { queue, name, admin, depth } = await staged(
       eachLease((lease) => {
-        if (isAway) lease.acknowledge = () => Promise.reject(new HeadraceError('engine-timeout'))
+        if (isUnavailable) lease.acknowledge = () => Promise.reject(new HeadraceError('engine-timeout'))
       }),
     )
     const shop = sqliteTransactions({ file: join(directory, 'shop.sqlite'), schema: inboxSchema.sqlite })
@@ -261,7 +261,7 @@ describe('a consumer', () => {
     const { id } = await queue.producer.publish(name, 1, { track: true })
     await admin.status(id, { waitMs: 20_000 })
     await first.close()
-    isAway = false
+    isUnavailable = false
     await queue.consumer.run(name, handler, fast)
     await expect.poll(depth, { ...soon, interval: 20 }).toBe(0)
     shop.close()
@@ -273,9 +273,9 @@ describe('a consumer', () => {
     const { queue, name } = await staged(
       eachLease((lease) => {
         const take = lease.take.bind(lease)
-        lease.take = async (asked) => (await take(asked)).map((message) => ({ ...message, interrupted: true }))
-        lease.record = async (tried) => {
-          if (tried.length === 0) return true
+        lease.take = async (request) => (await take(request)).map((message) => ({ ...message, interrupted: true }))
+        lease.record = async (records) => {
+          if (records.length === 0) return true
           recording.resolve()
           return gate.promise.then(() => true)
         }
@@ -293,22 +293,22 @@ describe('a consumer', () => {
 
   it('tells once of an error that does not pass, while it tries again', async () => {
     let calls = 0
-    const told: string[] = []
+    const errorCodes: string[] = []
     const refusing = eachLease((lease) => {
       if (lease.partition === 0) lease.take = () => Promise.reject(new HeadraceError('engine-refused', `No right, call ${++calls}.`))
     })
-    const { queue, name } = await staged(refusing, { onError: ({ code }) => told.push(code) })
+    const { queue, name } = await staged(refusing, { onError: ({ code }) => errorCodes.push(code) })
     await queue.consumer.run(name, () => {}, fast)
     await expect.poll(() => calls, soon).toBeGreaterThan(2)
-    expect(told).toEqual(['engine-refused'])
+    expect(errorCodes).toEqual(['engine-refused'])
   })
 
   it.for(['lease', 'take'])('does not pause as after a failed message when a %s fails', async (call) => {
     let calls = 0
     const failOnce = (owner: object): void => {
-      const real = (Reflect.get(owner, call) as (asked: unknown) => unknown).bind(owner)
-      const away = new HeadraceError('engine-unavailable', 'Away.')
-      Reflect.set(owner, call, (asked: unknown) => (++calls === 1 ? Promise.reject(away) : real(asked)))
+      const real = (Reflect.get(owner, call) as (request: unknown) => unknown).bind(owner)
+      const unavailable = new HeadraceError('engine-unavailable', 'Away.')
+      Reflect.set(owner, call, (request: unknown) => (++calls === 1 ? Promise.reject(unavailable) : real(request)))
     }
     const change = call === 'lease' ? failOnce : eachLease((lease) => lease.partition === 0 && failOnce(lease))
     const { queue, name } = await staged(change, { onError: () => {} })
@@ -339,7 +339,7 @@ function hurry(factor: number): void {
 }
 
 describe('handlers that take long', () => {
-  const patient = { ...fast, leaseTtlMs: 3_600_000, drainTimeoutMs: 0 }
+  const longLease = { ...fast, leaseTtlMs: 3_600_000, drainTimeoutMs: 0 }
 
   it('let the event loop turn, also when they wait for nothing', async () => {
     const { queue, name } = await staged()
@@ -360,7 +360,7 @@ describe('handlers that take long', () => {
     const { queue, name } = await staged()
     await Promise.all(Array.from({ length: 40 }, (_, n) => queue.producer.publish(name, n, { key: 'slow' })))
     await queue.producer.publish(name, 0, { key: 'other' })
-    const consumption = await queue.consumer.run(name, ({ key }) => (key === 'slow' ? never : null), patient)
+    const consumption = await queue.consumer.run(name, ({ key }) => (key === 'slow' ? never : null), longLease)
     await expect.poll(() => consumption.stats().handled, soon).toBe(1)
   })
 
@@ -370,10 +370,10 @@ describe('handlers that take long', () => {
     const stop = (): void => {
       isGone = true
     }
-    const calls = () => (now < call.endsAt ? [call.promise] : [])
-    const handover = new Handover({ calls, hasReady: () => true, isBusy: () => false, goOn: () => {}, stop })
+    const runningCalls = () => (now < call.endsAt ? [call.promise] : [])
+    const handover = new Handover({ runningCalls, hasReady: () => true, isBusy: () => false, resume: () => {}, stop })
     for (; now < 20_000 && !isGone; now += 500) {
-      if (now >= call.endsAt && !handover.isLeaving) {
+      if (now >= call.endsAt && !handover.isDraining) {
         call.resolve()
         call = { ...deferred<void>(), endsAt: now + 3_000 }
         await new Promise(setImmediate)
@@ -384,30 +384,30 @@ describe('handlers that take long', () => {
   })
 
   it('stop the other keys no longer at a later handover than at the first', async () => {
-    let [consumers, looks, skippedMs] = [1, 0, 0]
+    let [consumers, polls, skippedMs] = [1, 0, 0]
     const start = performance.now()
     vi.spyOn(performance, 'now').mockImplementation(() => start + skippedMs)
     const counting = (topic: QueueTopic): void => {
-      topic.consumers = async () => ++looks && consumers
+      topic.consumers = async () => ++polls && consumers
     }
     const { queue, name } = await staged(counting, { partitions: 2 })
-    const looked = async (count: number): Promise<void> => {
-      ;[consumers, looks] = [count, 0]
-      await expect.poll(() => looks, soon).toBeGreaterThan(1)
+    const waitForPolls = async (count: number): Promise<void> => {
+      ;[consumers, polls] = [count, 0]
+      await expect.poll(() => polls, soon).toBeGreaterThan(1)
     }
     const keys = (partition: number): string[] => [...'abcdefghijklmnop'].filter((key) => partitionOf(key, 2) === partition)
     const publish = (n: number) => Promise.all([0, 1].map((each) => queue.producer.publish(name, n, { key: keys(each)[n] ?? '' })))
     let [gate, begun] = [deferred<void>(), 0]
-    const consumption = await queue.consumer.run(name, ({ value }) => value === 0 && ++begun && gate.promise, patient)
+    const consumption = await queue.consumer.run(name, ({ value }) => value === 0 && ++begun && gate.promise, longLease)
     // By the third, one of the two partitions has stayed before.
     for (const visit of [1, 2, 3]) {
       await publish(0)
       await expect.poll(() => begun, soon).toBe(2 * visit)
-      await looked(2)
+      await waitForPolls(2)
       await publish(1)
       skippedMs += 1_500
       await expect.poll(() => consumption.stats().handled, soon).toBe(4 * visit - 2)
-      await looked(1)
+      await waitForPolls(1)
       gate.resolve()
       gate = deferred<void>()
       await expect.poll(() => consumption.stats().handled, soon).toBe(4 * visit)
@@ -415,23 +415,23 @@ describe('handlers that take long', () => {
   })
 
   it('do not stop the other keys of a partition that is to go, while the shared one cannot be leased', async () => {
-    let [consumers, looks, isRefused] = [1, 0, false]
+    let [consumers, polls, isRefused] = [1, 0, false]
     const shared = new AbortController()
     const change = (topic: QueueTopic): void => {
-      topic.consumers = async () => ++looks && consumers
+      topic.consumers = async () => ++polls && consumers
       eachLease((lease) => lease.partition === sharedPartition && Object.defineProperty(lease, 'lost', { value: shared.signal }))(topic)
       const lease = topic.lease.bind(topic)
-      topic.lease = (asked) => (isRefused ? Promise.reject(new HeadraceError('engine-unavailable', 'An alarm.')) : lease(asked))
+      topic.lease = (request) => (isRefused ? Promise.reject(new HeadraceError('engine-unavailable', 'An alarm.')) : lease(request))
     }
     const { queue, name } = await staged(change, { partitions: 2, onError: () => {} })
     const keys = (partition: number): string[] => [...'abcdefghijklmnop'].filter((key) => partitionOf(key, 2) === partition)
     const publish = (n: number) => Promise.all([0, 1].map((each) => queue.producer.publish(name, n, { key: keys(each)[n] ?? '' })))
     let begun = 0
-    const consumption = await queue.consumer.run(name, ({ value }) => value === 0 && ++begun && never, patient)
+    const consumption = await queue.consumer.run(name, ({ value }) => value === 0 && ++begun && never, longLease)
     await publish(0)
     await expect.poll(() => begun, soon).toBe(2)
-    ;[consumers, looks] = [2, 0]
-    await expect.poll(() => looks, soon).toBeGreaterThan(1)
+    ;[consumers, polls] = [2, 0]
+    await expect.poll(() => polls, soon).toBeGreaterThan(1)
     isRefused = true
     shared.abort()
     await publish(1)
@@ -440,12 +440,12 @@ describe('handlers that take long', () => {
 
   it.for(['answers', 'fails'])('do not stop the other keys of a partition that is to go, while the count of consumers %s', async (how) => {
     if (how === 'answers') hurry(20)
-    let [consumers, looks] = [1, 0]
+    let [consumers, polls] = [1, 0]
     const { queue, name } = await staged(
       (topic) => {
         topic.consumers = async () => {
-          looks += 1
-          if (how === 'fails' && consumers > 1 && looks > 1) throw new HeadraceError('engine-unavailable', 'An alarm.')
+          polls += 1
+          if (how === 'fails' && consumers > 1 && polls > 1) throw new HeadraceError('engine-unavailable', 'An alarm.')
           return consumers
         }
       },
@@ -454,12 +454,12 @@ describe('handlers that take long', () => {
     const keys = (partition: number): string[] => [...'abcdefghijklmnop'].filter((key) => partitionOf(key, 2) === partition)
     const gate = deferred<void>()
     let begun = 0
-    const consumption = await queue.consumer.run(name, ({ value }) => value === 0 && ++begun && gate.promise, patient)
+    const consumption = await queue.consumer.run(name, ({ value }) => value === 0 && ++begun && gate.promise, longLease)
     const publish = (n: number) => Promise.all([0, 1].map((each) => queue.producer.publish(name, n, { key: keys(each)[n] ?? '' })))
     await publish(0)
     await expect.poll(() => begun, soon).toBe(2)
-    ;[consumers, looks] = [2, 0]
-    await expect.poll(() => looks, soon).toBeGreaterThan(1)
+    ;[consumers, polls] = [2, 0]
+    await expect.poll(() => polls, soon).toBeGreaterThan(1)
     await publish(1)
     await expect.poll(() => consumption.stats().handled, soon).toBe(2)
     gate.resolve()
@@ -471,7 +471,7 @@ describe('handlers that take long', () => {
     const { queue, name } = await staged()
     const gate = deferred<void>()
     let begun = 0
-    const first = await queue.consumer.run(name, () => ++begun && gate.promise, { ...patient, concurrency: 1 })
+    const first = await queue.consumer.run(name, () => ++begun && gate.promise, { ...longLease, concurrency: 1 })
     await queue.producer.publish(name, 'long', { key: 'a' })
     await expect.poll(() => begun, soon).toBe(1)
     await queue.producer.publish(name, 'waits')
@@ -480,7 +480,7 @@ describe('handlers that take long', () => {
       first.pause()
       gate.resolve()
     }
-    const second = await queue.consumer.run(name, () => {}, patient)
+    const second = await queue.consumer.run(name, () => {}, longLease)
     await expect.poll(() => second.stats().handled, soon).toBe(1)
     await second.close()
     gate.resolve()
@@ -497,7 +497,7 @@ describe('handlers that take long', () => {
     const gates: (() => void)[] = []
     const keys: string[] = []
     const handler = ({ key }: Delivery) => new Promise<void>((resolve) => keys.push(key) && gates.push(resolve))
-    const consumption = await queue.consumer.run(name, handler, { ...patient, concurrency: 1 })
+    const consumption = await queue.consumer.run(name, handler, { ...longLease, concurrency: 1 })
     await Promise.all([1, 2, 3, 4].map((n) => queue.producer.publish(name, n, { key: `k${n}` })))
     await expect.poll(() => keys, soon).toHaveLength(1)
     await queue.producer.publish(name, 0)
@@ -516,8 +516,8 @@ describe('a message whose consumer died', () => {
     const { queue, name, admin, depth } = await staged(
       eachLease((lease) => {
         const take = lease.take.bind(lease)
-        lease.take = async (asked) =>
-          (await take(asked)).map((message) => ({ ...message, interrupted: true, attempts: 2, crashes: Number(message.body) }))
+        lease.take = async (request) =>
+          (await take(request)).map((message) => ({ ...message, interrupted: true, attempts: 2, crashes: Number(message.body) }))
       }),
     )
     await Promise.all([0, 1, 2].map((crashes) => queue.producer.publish(name, crashes)))
@@ -533,8 +533,8 @@ describe('a message whose consumer died', () => {
       topic.consumers = async () => 2
       eachLease((lease) => {
         const [take, putBack] = [lease.take.bind(lease), lease.putBack.bind(lease)]
-        lease.take = async (asked) =>
-          (await take(asked)).map((message) => (message.body === '1' ? { ...message, interrupted: true, crashes: 1 } : message))
+        lease.take = async (request) =>
+          (await take(request)).map((message) => (message.body === '1' ? { ...message, interrupted: true, crashes: 1 } : message))
         lease.putBack = (message, ...rest) => putBack(message, ...rest).then(() => void back.push(message.body))
       })(topic)
     })
@@ -569,10 +569,10 @@ describe('a status', () => {
   it('is open after a redrive of two letters of its id', async () => {
     const { queue, name, admin } = await staged()
     const consumption = await queue.consumer.run(name, () => Promise.reject(new Unprocessable('no')), fast)
-    for (const letters of [1, 2]) {
+    for (const deadCount of [1, 2]) {
       await pause(2)
-      await queue.producer.publish(name, letters, { id: 'a', track: true })
-      await expect.poll(() => admin.deadLetters(), soon).toHaveLength(letters)
+      await queue.producer.publish(name, deadCount, { id: 'a', track: true })
+      await expect.poll(() => admin.deadLetters(), soon).toHaveLength(deadCount)
     }
     await consumption.close()
     await admin.redrive()
@@ -604,13 +604,13 @@ describe('a status', () => {
   })
 
   it.for(['done', 'dead'])('is %s only when the id of its job is free', async (state) => {
-    const [isAsked, gate] = [deferred<void>(), deferred<void>()]
+    const [isCalled, gate] = [deferred<void>(), deferred<void>()]
     const held =
-      <A extends unknown[]>(call: (...given: A) => Promise<void>) =>
-      async (...given: A) => {
-        isAsked.resolve()
+      <A extends unknown[]>(call: (...args: A) => Promise<void>) =>
+      async (...args: A) => {
+        isCalled.resolve()
         await gate.promise
-        await call(...given)
+        await call(...args)
       }
     const { queue, name, admin } = await staged(
       eachLease((lease) => Object.assign(lease, { acknowledge: held(lease.acknowledge.bind(lease)), bury: held(lease.bury.bind(lease)) })),
@@ -618,7 +618,7 @@ describe('a status', () => {
     await queue.consumer.run(name, () => state === 'done' || Promise.reject(new Unprocessable('no')), fast)
     await queue.declare(name, { partitions: (await queue.engine.open(name)).partitions, reusesIds: true })
     await queue.producer.publish(name, 1, { id: 'a' })
-    await isAsked.promise
+    await isCalled.promise
     const early = await admin.status('a', { waitMs: 20 })
     gate.resolve()
     expect([early.state, (await admin.status('a', { waitMs: 20_000 })).state]).toEqual(['open', state])
@@ -653,11 +653,11 @@ describe('a redrive', () => {
 
 describe('an inbox', () => {
   it('is heard of when it refuses the epoch of a consumer', async () => {
-    const told: string[] = []
-    const { queue, name } = await staged(undefined, { onError: ({ code }) => told.push(code) })
+    const errorCodes: string[] = []
+    const { queue, name } = await staged(undefined, { onError: ({ code }) => errorCodes.push(code) })
     await queue.consumer.run(name, ({ epoch }) => Promise.reject(new FencedError(name, epoch, epoch + 1)), fast)
     await queue.producer.publish(name, 1, { key: 'a' })
-    await expect.poll(() => told, soon).toContain('fenced')
+    await expect.poll(() => errorCodes, soon).toContain('fenced')
   })
 
   it('prunes also where no process handles many messages', async () => {

@@ -25,20 +25,20 @@ export function jobOf({ headers }: { readonly headers?: MessageHeaders }): strin
 }
 
 /** What is done once: the id, and its job if it has one. No id has a space. */
-export const workName = (id: string, job: string): string => (job === '' ? id : `${id} ${job}`)
+export const dedupeKey = (id: string, job: string): string => (job === '' ? id : `${id} ${job}`)
 
 /** A *stay* lasts from a publication or a redrive until the message leaves the queue. */
-export const queuedOf = (message: Pick<QueueMessage, 'headers' | 'publishedAt' | 'redriven'>): Queued => ({
+export const queuedIdentityOf = (message: Pick<QueueMessage, 'headers' | 'publishedAt' | 'redriven'>): Queued => ({
   job: jobOf(message),
   stay: `${message.publishedAt} ${message.redriven}`,
 })
 
 /** Of a row with a status, and the columns of the newest message of its id, or nulls. */
-export function standingIn({ status, headers, published_at, redriven }: Readonly<Record<string, unknown>>): Standing {
+export function queueStatusFromRow({ status, headers, published_at, redriven }: Readonly<Record<string, unknown>>): Standing {
   const text = typeof status === 'string' ? status : null
   if (typeof headers !== 'string') return { status: text, queued: 'gone' }
   const message = { headers: JSON.parse(headers) as MessageHeaders, publishedAt: Number(published_at), redriven: Number(redriven) }
-  return { status: text, queued: queuedOf(message) }
+  return { status: text, queued: queuedIdentityOf(message) }
 }
 
 /** In SQL: whether the stored headers in this column have one of ours. JSON escapes the quotes of a value, and users' names have no colon. */

@@ -24,7 +24,7 @@ import {
 import { isStorable } from '../std/text/storable-text.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
 import { asJob } from './job-identity.ts'
-import { type Partitioning, placeOf, priorityHeader, trackHeader } from './partition.ts'
+import { type Partitioning, partitionOfMessage, priorityHeader, trackHeader } from './partition.ts'
 
 export interface PublishOptions {
   /** What orders it: messages with one key are handled strictly in order. Up to 512 bytes. Default: none, and whoever is free handles it. */
@@ -78,7 +78,7 @@ export interface Delivery<T = unknown> {
   readonly progress: (value: unknown) => void
 }
 
-const publishNames = ['key', 'priority', 'delay', 'at', 'id', 'headers', 'track', 'signal', 'transaction']
+const publishOptionNames = ['key', 'priority', 'delay', 'at', 'id', 'headers', 'track', 'signal', 'transaction']
 const idPattern = /^[\x21-\x7e]+$/
 const headerPattern = /^[a-z][a-z0-9_.-]{0,63}$/
 /** Farthest schedule, in milliseconds from now: ten years. A date beyond it is a mistake of units. */
@@ -86,43 +86,47 @@ const delayMsMax = 10 * 366 * 86_400_000
 
 const noHeaders: MessageHeaders = Object.freeze({})
 
-const invalid = (message: string): HeadraceError => new HeadraceError('message-invalid', message)
+const invalidMessage = (message: string): HeadraceError => new HeadraceError('message-invalid', message)
 
 /** Checks everything before anything is kept. Throws 'message-invalid', 'message-too-large' and 'option-unknown'. */
 export function newMessage(value: unknown, options: PublishOptions, topic: Partitioning, bytesMax: number, now: number): NewMessage {
-  checkNames('publish', options, publishNames)
-  const { key = '', id = newId(now), headers: given = noHeaders, priority = 'normal', track = false } = options
+  checkNames('publish', options, publishOptionNames)
+  const { key = '', id = newId(now), headers: userHeaders = noHeaders, priority = 'normal', track = false } = options
   if (typeof key !== 'string' || Buffer.byteLength(key) > messageKeyBytesMax || !isStorable(key))
-    throw invalid(`The key of a message must be a string of up to ${messageKeyBytesMax} bytes, without NUL characters.`)
+    throw invalidMessage(`The key of a message must be a string of up to ${messageKeyBytesMax} bytes, without NUL characters.`)
   if (typeof id !== 'string' || id.length > messageIdCharactersMax || !idPattern.test(id))
-    throw invalid(`The id of a message must be 1 to ${messageIdCharactersMax} visible ASCII characters.`)
-  checkHeaders(given)
+    throw invalidMessage(`The id of a message must be 1 to ${messageIdCharactersMax} visible ASCII characters.`)
+  checkHeaders(userHeaders)
   if (!Object.hasOwn(sharedPartitions, priority))
-    throw invalid(`The priority of a message is one of ${Object.keys(sharedPartitions).join(', ')}, not ${JSON.stringify(priority)}.`)
+    throw invalidMessage(
+      `The priority of a message is one of ${Object.keys(sharedPartitions).join(', ')}, not ${JSON.stringify(priority)}.`,
+    )
   if (priority !== 'normal' && key !== '')
-    throw invalid(`A message with a key is handled in the order of its key, so it has no priority: leave out the key, or the priority.`)
+    throw invalidMessage(
+      `A message with a key is handled in the order of its key, so it has no priority: leave out the key, or the priority.`,
+    )
   // A copy: the publisher may change its own while the message waits.
   const headers =
-    given === noHeaders && priority === 'normal' && !track
-      ? given
-      : { ...given, ...(priority === 'normal' ? {} : { [priorityHeader]: priority }), ...(track ? { [trackHeader]: 'true' } : {}) }
+    userHeaders === noHeaders && priority === 'normal' && !track
+      ? userHeaders
+      : { ...userHeaders, ...(priority === 'normal' ? {} : { [priorityHeader]: priority }), ...(track ? { [trackHeader]: 'true' } : {}) }
   return {
-    partition: placeOf(key, topic, headers),
+    partition: partitionOfMessage(key, topic, headers),
     key,
     id,
     headers,
-    body: bodyOf(value, bytesMax, 'messageBytesMax'),
+    body: serializeBody(value, bytesMax, 'messageBytesMax'),
     publishedAt: now,
     availableAt: dueAt(options, now),
   }
 }
 
 /** A message as its topic gets it: a job where ids are reused, by default a new one. */
-export const publication = (message: NewMessage, { reusesIds }: Pick<QueueTopic, 'reusesIds'>, job?: string): NewMessage =>
+export const withJobIdentity = (message: NewMessage, { reusesIds }: Pick<QueueTopic, 'reusesIds'>, job?: string): NewMessage =>
   reusesIds === true ? asJob(message, job ?? newId(message.publishedAt)) : message
 
 /** The message of the user, or why its body is none. */
-export function readMessage(message: QueueMessage): { readonly value: unknown } | { readonly malformed: string } {
+export function parseMessageBody(message: QueueMessage): { readonly value: unknown } | { readonly malformed: string } {
   if (message.malformed !== null) return { malformed: message.malformed }
   try {
     return { value: parseJson(message.body, { name: 'The body' }) }
@@ -131,20 +135,20 @@ export function readMessage(message: QueueMessage): { readonly value: unknown } 
   }
 }
 
-/** Throws 'message-invalid' and 'message-too-large'. `bound` names the option that sets the bound. */
-export function bodyOf(value: unknown, bytesMax: number, bound: string): string {
+/** Throws 'message-invalid' and 'message-too-large'. `optionName` names the option that sets the bound. */
+export function serializeBody(value: unknown, bytesMax: number, optionName: string): string {
   let body: string | undefined
   try {
     body = JSON.stringify(value)
   } catch (error) {
-    throw invalid(`The message cannot be written as JSON: ${errorMessage(error)}`)
+    throw invalidMessage(`The message cannot be written as JSON: ${errorMessage(error)}`)
   }
-  if (body === undefined) throw invalid(`The message cannot be written as JSON: it is ${typeof value}.`)
+  if (body === undefined) throw invalidMessage(`The message cannot be written as JSON: it is ${typeof value}.`)
   const bytes = Buffer.byteLength(body)
   if (bytes > bytesMax)
     throw new HeadraceError(
       'message-too-large',
-      `The message has ${bytes} bytes; at most ${bytesMax} are allowed. Send a smaller one, or raise ${bound}.`,
+      `The message has ${bytes} bytes; at most ${bytesMax} are allowed. Send a smaller one, or raise ${optionName}.`,
       {
         details: { bytes, bytesMax },
       },
@@ -154,46 +158,50 @@ export function bodyOf(value: unknown, bytesMax: number, bound: string): string 
 
 function checkHeaders(headers: unknown): asserts headers is MessageHeaders {
   if (headers === noHeaders) return
-  if (typeof headers !== 'object' || headers === null) throw invalid('The headers of a message must be an object with string values.')
+  if (typeof headers !== 'object' || headers === null)
+    throw invalidMessage('The headers of a message must be an object with string values.')
   let bytes = 0
   for (const [name, value] of Object.entries(headers)) {
     if (!headerPattern.test(name))
-      throw invalid(`The header name ${JSON.stringify(name)} is not valid: use lower-case letters, digits, dots, dashes and underscores.`)
-    if (typeof value !== 'string' || !isStorable(value)) throw invalid(`The header '${name}' must be a string without NUL characters.`)
+      throw invalidMessage(
+        `The header name ${JSON.stringify(name)} is not valid: use lower-case letters, digits, dots, dashes and underscores.`,
+      )
+    if (typeof value !== 'string' || !isStorable(value))
+      throw invalidMessage(`The header '${name}' must be a string without NUL characters.`)
     bytes += name.length + Buffer.byteLength(value)
   }
-  if (bytes > headerBytesMax) throw invalid(`The headers have ${bytes} bytes; at most ${headerBytesMax} are allowed.`)
+  if (bytes > headerBytesMax) throw invalidMessage(`The headers have ${bytes} bytes; at most ${headerBytesMax} are allowed.`)
 }
 
 function dueAt({ delay, at }: PublishOptions, now: number): number | null {
   if (delay === undefined && at === undefined) return null
-  if (delay !== undefined && at !== undefined) throw invalid('Give a delay or a time (at), not both.')
+  if (delay !== undefined && at !== undefined) throw invalidMessage('Give a delay or a time (at), not both.')
   if (delay !== undefined && (!Number.isSafeInteger(delay) || delay < 0))
-    throw invalid('The delay must be a whole number of milliseconds, 0 or more.')
+    throw invalidMessage('The delay must be a whole number of milliseconds, 0 or more.')
   const due = delay !== undefined ? now + delay : timeOf(at)
-  if (due > now + delayMsMax) throw invalid('The message would be due in more than ten years: a delay is in milliseconds.')
+  if (due > now + delayMsMax) throw invalidMessage('The message would be due in more than ten years: a delay is in milliseconds.')
   return due <= now ? null : due
 }
 
 /** The moment that a user gives, in milliseconds since 1970. Throws 'message-invalid'. */
 export function timeOf(at: unknown): number {
   const time = isDate(at) ? at.getTime() : Number.NaN
-  if (Number.isNaN(time)) throw invalid('The time at which a message is due must be a valid Date.')
+  if (Number.isNaN(time)) throw invalidMessage('The time at which a message is due must be a valid Date.')
   return time
 }
 
 const idRandomBytes = 10
 /** Random bytes for many ids: asking the system for each of them costs more than all else that is done for a message. */
-const randomPage = Buffer.alloc(idRandomBytes * 400)
-let randomUsed = randomPage.length
+const randomPool = Buffer.alloc(idRandomBytes * 400)
+let randomUsed = randomPool.length
 
 /** Ids that grow with time, so that an index over them is written at its end: milliseconds, then 80 random bits. */
 function newId(now: number): string {
-  if (randomUsed === randomPage.length) {
-    randomFillSync(randomPage)
+  if (randomUsed === randomPool.length) {
+    randomFillSync(randomPool)
     randomUsed = 0
   }
   const from = randomUsed
   randomUsed += idRandomBytes
-  return now.toString(36).padStart(9, '0') + randomPage.toString('base64url', from, randomUsed)
+  return now.toString(36).padStart(9, '0') + randomPool.toString('base64url', from, randomUsed)
 }

@@ -65,14 +65,14 @@ export const topicLimitTable = Object.freeze({
 export type QueueLimits = { readonly [K in keyof typeof queueLimitTable]: number }
 export type ConsumerLimits = { readonly [K in keyof typeof consumerLimitTable]: number }
 
-export function checkQueueLimits(given: Optional<QueueLimits>): QueueLimits {
-  const limits = checkBounds(queueLimitTable, given)
+export function checkQueueLimits(options: Optional<QueueLimits>): QueueLimits {
+  const limits = checkBounds(queueLimitTable, options)
   checkOrder(limits, 'retryBaseMs', 'retryMaxMs')
   return limits
 }
 
-export function checkConsumerLimits(given: Optional<ConsumerLimits>): ConsumerLimits {
-  const limits = checkBounds(consumerLimitTable, given)
+export function checkConsumerLimits(options: Optional<ConsumerLimits>): ConsumerLimits {
+  const limits = checkBounds(consumerLimitTable, options)
   checkOrder(limits, 'retryBaseMs', 'retryMaxMs')
   return limits
 }

@@ -12,8 +12,8 @@ export function partitionOf(key: string, partitions: number): number {
 }
 
 /** The partitions of messages without a key. */
-export const withoutKey: readonly number[] = Object.values(sharedPartitions)
-export const lowestPartition = Math.min(...withoutKey)
+export const keylessPartitions: readonly number[] = Object.values(sharedPartitions)
+export const lowestPartition = Math.min(...keylessPartitions)
 
 /** The header with the priority, where it is not 'normal'. Users set none with a colon. */
 export const priorityHeader = 'headrace:priority'
@@ -28,19 +28,22 @@ export type Partitioning = Pick<QueueTopic, 'partitions' | 'isFirstFormat'>
  * The partition of a key in a topic. One of the first format keeps its hash: waiting
  * messages keep their order with new ones, and the rows of an inbox name their partition.
  */
-export const partitionIn = (key: string, { partitions, isFirstFormat }: Partitioning): number =>
+export const partitionOfKey = (key: string, { partitions, isFirstFormat }: Partitioning): number =>
   isFirstFormat === true ? hash32(key) % partitions : partitionOf(key, partitions)
 
 /** The partition of a message with this key and these headers. In a topic of the first format, messages without a key have one order. */
-export function placeOf(key: string, topic: Partitioning, headers: MessageHeaders = {}): number {
-  if (key !== '') return partitionIn(key, topic)
+export function partitionOfMessage(key: string, topic: Partitioning, headers: MessageHeaders = {}): number {
+  if (key !== '') return partitionOfKey(key, topic)
   const priority = headers[priorityHeader]
   if (priority === 'high' || priority === 'low') return sharedPartitions[priority]
-  return topic.isFirstFormat === true ? partitionIn(key, topic) : sharedPartition
+  return topic.isFirstFormat === true ? partitionOfKey(key, topic) : sharedPartition
 }
 
 /** The partitions of a topic: from 0, then those of messages without a key. */
-export const allPartitions = (partitions: number): number[] => [...Array.from({ length: partitions }, (_, index) => index), ...withoutKey]
+export const allPartitions = (partitions: number): number[] => [
+  ...Array.from({ length: partitions }, (_, index) => index),
+  ...keylessPartitions,
+]
 
 const { high, normal, low } = sharedPartitions
 
@@ -50,7 +53,7 @@ const { high, normal, low } = sharedPartitions
  * first; but of 16 takes three begin with the normal ones and one with the low
  * ones, so that a flood of urgent messages holds up nobody for ever.
  */
-export function takeOrder(turn: number): readonly number[] {
-  if (turn % 16 === 15) return [low, high, normal]
-  return turn % 4 === 3 ? [normal, high, low] : [high, normal, low]
+export function takeOrder(takeNumber: number): readonly number[] {
+  if (takeNumber % 16 === 15) return [low, high, normal]
+  return takeNumber % 4 === 3 ? [normal, high, low] : [high, normal, low]
 }

@@ -5,7 +5,7 @@
 import type { PartitionCounts } from './contract.ts'
 
 /** Messages that one step deletes. */
-export const purgedMax = 10_000
+export const purgeStepMessagesMax = 10_000
 
 /**
  * Purges what `counts` has counted, so that it ends while publishers go on. `step` deletes messages up to the

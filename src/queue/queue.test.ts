@@ -13,7 +13,7 @@ import { sqliteQueue } from './sqlite/engine.ts'
 import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { createRandom } from '../std/random.ts'
 import { testSeed as seed } from '../testing/seed.ts'
-import { late, within } from '../std/async/timeout.ts'
+import { timedOut, withTimeout } from '../std/async/timeout.ts'
 import { createQueue, type Delivery, type Queue, type QueueOptions, Unprocessable } from './index.ts'
 
 const directory = mkdtempSync(join(memoryFolder() ?? tmpdir(), 'headrace-test-queue-'))
@@ -46,7 +46,7 @@ class Seen<T = Delivery> {
     const reached = deferred<void>()
     this.#waiting.push({ count, reached })
     if (this.#count >= count) reached.resolve()
-    expect(await within(reached.promise, deadlineMs), `only ${this.#count} of ${count} messages arrived`).not.toBe(late)
+    expect(await withTimeout(reached.promise, deadlineMs), `only ${this.#count} of ${count} messages arrived`).not.toBe(timedOut)
     return this.all
   }
 }
@@ -235,9 +235,9 @@ describe('publishing and consuming', () => {
     const waiting = queueOf({ onFull: 'wait', retryBaseMs: 1, retryMaxMs: 2, appendMessagesMax: 1 })
     const published = [3, 4, 5, 6].map((value) => waiting.producer.publish(topic, value, { key: 'k' }))
     const stop = new AbortController()
-    const given = waiting.producer.publish(topic, 99, { key: 'k', signal: stop.signal })
+    const cancelled = waiting.producer.publish(topic, 99, { key: 'k', signal: stop.signal })
     stop.abort(new Error('enough'))
-    await expect(given).rejects.toThrow('enough')
+    await expect(cancelled).rejects.toThrow('enough')
     const seen = new Seen<number>()
     await refusing.consumer.run<number>(topic, ({ value }) => seen.add(value), fast)
     expect(await seen.reaches(7)).toEqual([0, 1, 2, 3, 4, 5, 6])
@@ -250,8 +250,8 @@ describe('publishing and consuming', () => {
     await queue.declare(topic)
     const codes = await Promise.all([1, 2, 3].map((value) => code(queue.producer.publish(topic, value))))
     expect(codes).toEqual(['resolved', 'resolved', 'overloaded'])
-    const patient = queueOf({ inFlightMax: 2, onFull: 'wait', publishersMax: 1 })
-    const all = await Promise.all([1, 2, 3, 4].map((value) => code(patient.producer.publish(topic, value))))
+    const waitingQueue = queueOf({ inFlightMax: 2, onFull: 'wait', publishersMax: 1 })
+    const all = await Promise.all([1, 2, 3, 4].map((value) => code(waitingQueue.producer.publish(topic, value))))
     expect(all).toEqual(['resolved', 'resolved', 'resolved', 'overloaded'])
   })
 })
@@ -313,11 +313,11 @@ describe('failures', () => {
     const orders = await queue.declare(topic, { partitions: 1 })
     let broken = true
     const seen = new Seen<number>()
-    const tries = new Map<number, number>()
+    const attempts = new Map<number, number>()
     const consumption = await queue.consumer.run<number>(
       topic,
       ({ value }) => {
-        tries.set(value, (tries.get(value) ?? 0) + 1)
+        attempts.set(value, (attempts.get(value) ?? 0) + 1)
         if (broken && value < 3) throw value === 2 ? new Unprocessable('never') : new TypeError(`no ${value}`)
         seen.add(value)
       },
@@ -325,14 +325,14 @@ describe('failures', () => {
     )
     for (let value = 0; value < 6; value++) await queue.producer.publish(topic, value, { key: 'k' })
     expect(await seen.reaches(3)).toEqual([3, 4, 5])
-    expect([...tries.entries()].slice(0, 3)).toEqual([
+    expect([...attempts.entries()].slice(0, 3)).toEqual([
       [0, 3],
       [1, 3],
       [2, 1],
     ])
     await expect.poll(() => consumption.stats().dead).toBe(3)
-    const letters = await orders.deadLetters()
-    expect(letters.map(({ message, reason }) => [message.body, reason])).toEqual([
+    const deadLetters = await orders.deadLetters()
+    expect(deadLetters.map(({ message, reason }) => [message.body, reason])).toEqual([
       ['0', { code: 'handler-failed', message: 'no 0', attempts: 3 }],
       ['1', { code: 'handler-failed', message: 'no 1', attempts: 3 }],
       ['2', { code: 'unprocessable', message: 'never', attempts: 1 }],
@@ -355,22 +355,22 @@ describe('failures', () => {
     const warnings = captureWarnings(/onError/)
     const engine = sqliteQueue({ file })
     const { declare } = engine
-    let isAway = true
+    let isUnavailable = true
     engine.declare = async (options) => {
       const topic = await declare.call(engine, options)
       const { lease } = topic
-      topic.lease = async (asked) => {
-        if (isAway) throw new Error('away')
-        return lease.call(topic, asked)
+      topic.lease = async (request) => {
+        if (isUnavailable) throw new Error('away')
+        return lease.call(topic, request)
       }
       return topic
     }
-    const told = deferred<void>()
+    const aborted = deferred<void>()
     const queue = queueOf({
       engine,
       onError: () => {
-        isAway = false
-        told.resolve()
+        isUnavailable = false
+        aborted.resolve()
         return fail()
       },
     })
@@ -378,7 +378,7 @@ describe('failures', () => {
     await queue.declare(topic)
     const seen = new Seen<unknown>()
     await queue.consumer.run(topic, ({ value }) => seen.add(value), fast)
-    await told.promise
+    await aborted.promise
     await queue.producer.publish(topic, 1)
     await expect.poll(() => seen.all).toEqual([1])
     expect(new Set(warnings)).toEqual(new Set(['onError of a queue failed: the disk is full']))
@@ -391,9 +391,9 @@ describe('failures', () => {
     engine.declare = async (options) => {
       const topic = await declare.call(engine, options)
       const { lease } = topic
-      topic.lease = async (asked) => {
-        const own = await lease.call(topic, asked)
-        if (own !== null && isFirst && asked.partition === sharedPartition) {
+      topic.lease = async (request) => {
+        const own = await lease.call(topic, request)
+        if (own !== null && isFirst && request.partition === sharedPartition) {
           isFirst = false
           own.extend = async () => !begun
         }
@@ -492,23 +492,23 @@ describe('failures', () => {
     await queue.consumer.run(topic, (delivery) => seen.add(delivery), fast)
     expect((await seen.reaches(1))[0]?.value).toBe('fine')
     await expect.poll(() => orders.deadLetters()).toHaveLength(1)
-    const [letter] = await orders.deadLetters()
-    expect(letter?.reason.code).toBe('message-malformed')
-    expect(letter?.message.body).toBe('{"a":')
+    const [deadLetter] = await orders.deadLetters()
+    expect(deadLetter?.reason.code).toBe('message-malformed')
+    expect(deadLetter?.message.body).toBe('{"a":')
   })
 
   it('counts a handler that does not end in time as failed, and tells it', async () => {
     const queue = queueOf()
     const topic = topicName()
     const orders = await queue.declare(topic, { partitions: 1 })
-    const told = deferred<string>()
+    const aborted = deferred<string>()
     await queue.consumer.run(
       topic,
-      ({ signal }) => new Promise(() => signal.addEventListener('abort', () => told.resolve((signal.reason as HeadraceError).code))),
+      ({ signal }) => new Promise(() => signal.addEventListener('abort', () => aborted.resolve((signal.reason as HeadraceError).code))),
       { ...fast, retries: 0, handlerTimeoutMs: 20 },
     )
     await queue.producer.publish(topic, 1)
-    expect(await told.promise).toBe('handler-timeout')
+    expect(await aborted.promise).toBe('handler-timeout')
     await expect.poll(async () => (await orders.deadLetters())[0]?.reason.code).toBe('handler-timeout')
   })
 
@@ -601,8 +601,8 @@ describe('life of a consumer', () => {
     )
     await queue.producer.publish(topic, 1)
     await begun.promise
-    expect(await within(consumption.close(), deadlineMs), 'close() still waits for the handler').not.toBe(late)
-    expect(await within(aborted.promise, deadlineMs), 'the signal of the handler was not aborted').not.toBe(late)
+    expect(await withTimeout(consumption.close(), deadlineMs), 'close() still waits for the handler').not.toBe(timedOut)
+    expect(await withTimeout(aborted.promise, deadlineMs), 'the signal of the handler was not aborted').not.toBe(timedOut)
   })
 
   it('stops its handlers when its lease was taken over, and acknowledges nothing', async () => {
@@ -641,9 +641,9 @@ describe('what a consumer tells of itself', () => {
     const queue = queueOf()
     const topic = topicName()
     await queue.declare(topic, { partitions: 1 })
-    const told: string[] = []
+    const events: string[] = []
     const stop = listen('headrace:queue', ({ topic: of, partition, event, messages, code: why, waitMs }) => {
-      if (of === topic && partition === 0) told.push(`${event} ${messages} ${why} ${waitMs === null ? '-' : waitMs >= 0}`)
+      if (of === topic && partition === 0) events.push(`${event} ${messages} ${why} ${waitMs === null ? '-' : waitMs >= 0}`)
     })
     try {
       const consumption = await queue.consumer.run<string>(
@@ -656,7 +656,7 @@ describe('what a consumer tells of itself', () => {
       await queue.producer.publish(topic, 'good', { key: 'k' })
       await queue.producer.publish(topic, 'bad', { key: 'k' })
       await expect.poll(() => consumption.stats().dead).toBe(1)
-      expect(told).toEqual(['leased 0 null -', 'handled 1 null true', 'retried 1 handler-failed -', 'dead 1 handler-failed -'])
+      expect(events).toEqual(['leased 0 null -', 'handled 1 null true', 'retried 1 handler-failed -', 'dead 1 handler-failed -'])
     } finally {
       stop()
     }
@@ -775,11 +775,11 @@ describe('order, under failures at random', () => {
     const dead = await admin.deadLetters({ limit: 1_000 })
     for (const key of keys) {
       const all = Array.from({ length: next.get(key) as number }, (_, value) => value)
-      const buried = new Set(dead.filter(({ message }) => message.key === key).map(({ message }) => Number(message.body)))
-      expect(new Set([...buried].map((value) => `${key}:${value}`)), again).toEqual(
+      const deadValues = new Set(dead.filter(({ message }) => message.key === key).map(({ message }) => Number(message.body)))
+      expect(new Set([...deadValues].map((value) => `${key}:${value}`)), again).toEqual(
         new Set([...poisoned].filter((each) => each.startsWith(`${key}:`))),
       )
-      expect(done.get(key), again).toEqual(all.filter((value) => !buried.has(value)))
+      expect(done.get(key), again).toEqual(all.filter((value) => !deadValues.has(value)))
     }
   })
 })

@@ -12,14 +12,14 @@ import {
   oldRunOptions,
   withLeased,
 } from '../deprecated/queue/options.ts'
-import { renamedWithWarning } from '../std/options/deprecation.ts'
-import { listen, tell } from '../std/diagnostics.ts'
+import { renameOldOptionsWithWarning } from '../std/options/deprecation.ts'
+import { listen, publish } from '../std/diagnostics.ts'
 import { isLog } from '../command-log/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { detach } from '../std/async/detach.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import type { Optional } from '../std/options/optional.ts'
-import { unless } from '../std/async/timeout.ts'
+import { withAbort } from '../std/async/timeout.ts'
 import type { OnFull } from './producer/append-lane.ts'
 import {
   checkQueueName,
@@ -29,13 +29,13 @@ import {
   type QueueEngine,
   type QueueTopic,
   topicFull,
-  standardGroup,
+  defaultGroup,
 } from './contract.ts'
-import { DepthLooks } from './depth-poller.ts'
+import { DepthPoller } from './depth-poller.ts'
 import { checkBounds, checkNames } from '../std/options/bounds.ts'
 import { Consumption } from './consumer/consumer.ts'
-import { tellError } from './consumer/handler-failure.ts'
-import { type Delivery, newMessage, publication, type PublishOptions } from './message.ts'
+import { notifyError } from './consumer/handler-failure.ts'
+import { type Delivery, newMessage, withJobIdentity, type PublishOptions } from './message.ts'
 import {
   checkConsumerLimits,
   checkQueueLimits,
@@ -45,12 +45,12 @@ import {
   queueLimitTable,
   topicLimitTable,
 } from './options.ts'
-import { placeOf } from './partition.ts'
+import { partitionOfMessage } from './partition.ts'
 import type { BatchHandler } from './consumer/partition-options.ts'
 import type { ScheduleRule } from './schedules/schedule-contract.ts'
 import { type Schedule, Schedules } from './schedules/schedules.ts'
 import { type Published, TopicProducer } from './producer/producer.ts'
-import { admin, type TopicAdmin } from './topic-admin.ts'
+import { createTopicAdmin, type TopicAdmin } from './topic-admin.ts'
 
 export interface QueueOptions extends Optional<QueueLimits>, OldQueueOptions {
   /** Where messages are kept: `sqliteQueue(…)`, `postgresQueue(…)` … The queue closes it. */
@@ -122,13 +122,13 @@ export function createQueue(options: QueueOptions): Queue {
   return new MessageQueue(options)
 }
 
-const queueNames = [...Object.keys(queueLimitTable), 'engine', 'onFull', 'onError', 'random']
-const runNames = [...Object.keys(consumerLimitTable), 'group', 'prefetch']
-const declareNames = [...Object.keys(topicLimitTable), 'groups', 'reusesIds']
+const queueOptionNames = [...Object.keys(queueLimitTable), 'engine', 'onFull', 'onError', 'random']
+const runOptionNames = [...Object.keys(consumerLimitTable), 'group', 'prefetch']
+const declareOptionNames = [...Object.keys(topicLimitTable), 'groups', 'reusesIds']
 /** Stands in for a topic that is not open yet. */
-const unopened = { partitions: 1 }
+const unopenedTopic = { partitions: 1 }
 
-interface Known {
+interface OpenedTopic {
   readonly topic: QueueTopic
   readonly producer: TopicProducer
 }
@@ -140,16 +140,16 @@ class MessageQueue implements Queue {
   readonly #options: QueueOptions
   readonly #limits: QueueLimits
   readonly #onFull: OnFull
-  readonly #topics = new Map<string, Promise<Known>>()
+  readonly #topics = new Map<string, Promise<OpenedTopic>>()
   /** The topics that are open. Each keeps its first producer: a second one could pass the messages of the first. */
-  readonly #opened = new Map<string, Known>()
-  readonly #life = new Lifetime(queueClosed)
+  readonly #opened = new Map<string, OpenedTopic>()
+  readonly #lifetime = new Lifetime(queueClosed)
   /** Ends when the engine is closed. */
-  readonly #engineLife = new Lifetime(queueClosed)
+  readonly #engineLifetime = new Lifetime(queueClosed)
   readonly #consumptions = new Set<Consumption>()
   readonly #schedules: Schedules
   readonly #companion: Companion | null
-  readonly #looks = new DepthLooks()
+  readonly #depthPoller = new DepthPoller()
 
   constructor(options: QueueOptions) {
     if (isLog(options?.engine))
@@ -159,59 +159,59 @@ class MessageQueue implements Queue {
       )
     if (typeof options?.engine?.declare !== 'function')
       throw new HeadraceError('option-invalid', 'createQueue needs an engine, such as sqliteQueue({ file }).')
-    checkNames('createQueue', renamedWithWarning('of createQueue', options, oldQueueOptions), queueNames)
+    checkNames('createQueue', renameOldOptionsWithWarning('of createQueue', options, oldQueueOptions), queueOptionNames)
     const { onFull = 'refuse', engine } = options
     if (onFull !== 'refuse' && onFull !== 'wait') throw new HeadraceError('option-invalid', "onFull must be 'refuse' or 'wait'.")
     this.#options = options
     this.#limits = checkQueueLimits(options)
     this.#onFull = onFull
     this.engine = engine
-    const onError = (error: HeadraceError): void => tellError(options.onError, error)
+    const onError = (error: HeadraceError): void => notifyError(options.onError, error)
     this.#companion = options.companion === undefined ? null : new Companion(createQueue({ engine: options.companion, onError }), this)
     this.#schedules = new Schedules({
       append: (...due) => this.#appendDue(...due),
       onError,
     })
-    this.#life.atClose(
+    this.#lifetime.onClose(
       listen('headrace:queue-look', ({ add }) => {
-        for (const [name, known] of this.#topics)
+        for (const [name, entry] of this.#topics)
           add(
             engine.engine,
-            this.#looks.at(name, () => this.#countsOf(known)),
+            this.#depthPoller.poll(name, () => this.#countsOf(entry)),
           )
       }),
     )
     this.producer = { publish: (topic, message, publishing) => this.#publish(topic, message, publishing) }
     this.consumer = {
-      run: (topic, handler, running = {}) =>
-        this.#run(topic, ([delivery]) => handler(delivery as Delivery<never>), { ...running, batch: 1 }),
-      runBatch: (topic, handler, running = {}) =>
-        this.#run(topic, (deliveries) => handler(deliveries as readonly Delivery<never>[]), running),
+      run: (topic, handler, runOptions = {}) =>
+        this.#run(topic, ([delivery]) => handler(delivery as Delivery<never>), { ...runOptions, batch: 1 }),
+      runBatch: (topic, handler, runOptions = {}) =>
+        this.#run(topic, (deliveries) => handler(deliveries as readonly Delivery<never>[]), runOptions),
     }
   }
 
   async declare(name: string, options: DeclareOptions = {}): Promise<TopicAdmin> {
-    this.#life.check()
-    checkNames(`The topic '${name}'`, options, declareNames)
-    const { groups = [standardGroup], reusesIds } = options
+    this.#lifetime.throwIfClosed()
+    checkNames(`The topic '${name}'`, options, declareOptionNames)
+    const { groups = [defaultGroup], reusesIds } = options
     const { partitions, messagesMax } = checkBounds(topicLimitTable, options)
     const topic = await this.engine.declare({ name, partitions, groups, messagesMax, reusesIds })
     if (reusesIds === true && topic.reusesIds === undefined)
       throw new HeadraceError('queue-unsupported', `The engine '${this.engine.engine}' cannot reuse ids.`)
     // Publishers that wait for the topic to open go first, also those of a second try.
-    let opening: Promise<Known> | undefined
+    let opening: Promise<OpenedTopic> | undefined
     while (opening !== this.#topics.get(name)) {
       opening = this.#topics.get(name)
       await opening?.catch(() => null)
     }
-    this.#life.check()
-    this.#topics.set(name, Promise.resolve(this.#adopt(name, topic)))
+    this.#lifetime.throwIfClosed()
+    this.#topics.set(name, Promise.resolve(this.#register(name, topic)))
     await this.#companion?.relay(name)
-    return admin(topic)
+    return createTopicAdmin(topic)
   }
 
   async topic(name: string): Promise<TopicAdmin> {
-    return admin((await this.#known(name)).topic)
+    return createTopicAdmin((await this.#getOrOpen(name)).topic)
   }
 
   topics(): Promise<string[]> {
@@ -219,19 +219,19 @@ class MessageQueue implements Queue {
   }
 
   async schedule(name: string, schedule: Schedule): Promise<void> {
-    this.#life.check()
+    this.#lifetime.throwIfClosed()
     await this.#schedules.add(name, schedule)
   }
 
   async counts(): Promise<LeasedGroupCounts[]> {
     const counts: LeasedGroupCounts[] = []
     // One after the other: who looks is not to take all connections of the engine.
-    for (const known of [...this.#topics.values()]) counts.push(...(await this.#countsOf(known)))
+    for (const entry of [...this.#topics.values()]) counts.push(...(await this.#countsOf(entry)))
     return counts
   }
 
   close(): Promise<void> {
-    return this.#life.close(() => this.#close())
+    return this.#lifetime.close(() => this.#close())
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -245,7 +245,7 @@ class MessageQueue implements Queue {
     } finally {
       await Promise.allSettled(this.#topics.values())
       await Promise.all([...this.#opened.values()].map(({ producer }) => producer.close()))
-      await this.engine.close().finally(() => this.#engineLife.end())
+      await this.engine.close().finally(() => this.#engineLifetime.end())
     }
   }
 
@@ -254,28 +254,28 @@ class MessageQueue implements Queue {
     const signal = options?.signal
     // A producer hears the signal itself. A statement must not come after its transaction has ended.
     if (!(signal instanceof AbortSignal) || this.#opened.has(name) || options.transaction !== undefined) return publishing
-    return unless(publishing, signal, (): never => {
+    return withAbort(publishing, signal, (): never => {
       throw signal.reason
     })
   }
 
   async #publishWhenOpen(name: string, value: unknown, options: PublishOptions): Promise<Published> {
-    this.#life.check()
+    this.#lifetime.throwIfClosed()
     const opened = this.#opened.get(name)
     try {
       // Before the first wait: the caller may change its value as soon as it has the promise.
-      let message = newMessage(value, options, opened?.topic ?? unopened, this.#limits.messageBytesMax, Date.now())
+      let message = newMessage(value, options, opened?.topic ?? unopenedTopic, this.#limits.messageBytesMax, Date.now())
       const { signal, transaction } = options
-      const { topic, producer } = await this.#known(name)
-      if (opened === undefined) message = { ...message, partition: placeOf(message.key, topic, message.headers) }
-      message = publication(message, topic)
+      const { topic, producer } = await this.#getOrOpen(name)
+      if (opened === undefined) message = { ...message, partition: partitionOfMessage(message.key, topic, message.headers) }
+      message = withJobIdentity(message, topic)
       if (signal !== undefined) signal.throwIfAborted()
       if (transaction === undefined) return await producer.publish(message, signal)
-      return await publishWithin(transaction, topic, message)
+      return await publishInTransaction(transaction, topic, message)
     } catch (error) {
       // A caller that gave up was not refused, and the name of a topic that does not exist is no label.
       if (HeadraceError.is(error) && this.#opened.has(name))
-        tell('headrace:queue-publish', () => ({
+        publish('headrace:queue-publish', () => ({
           topic: name,
           event: 'refused',
           messages: 1,
@@ -293,25 +293,25 @@ class MessageQueue implements Queue {
     { topic, message, cron: _, timezone: __, ...publishing }: Schedule,
     rule: ScheduleRule,
   ): Promise<void> {
-    const { topic: known } = await this.#known(topic)
+    const { topic: entry } = await this.#getOrOpen(topic)
     const options = { ...publishing, id: `${name}@${at.toISOString()}` }
-    const due = newMessage(message, options, known, this.#limits.messageBytesMax, Date.now())
-    await known.appendDue(name, at.getTime(), publication(due, known, 'due'), rule)
+    const due = newMessage(message, options, entry, this.#limits.messageBytesMax, Date.now())
+    await entry.appendDue(name, at.getTime(), withJobIdentity(due, entry, 'due'), rule)
   }
 
-  async #run(name: string, handler: BatchHandler, given: RunOptions): Promise<Consumption> {
-    this.#life.check()
-    const options = renamedWithWarning('of a consumer', given, oldRunOptions)
-    checkNames('run', options, runNames)
-    const { group = standardGroup, prefetch } = options
+  async #run(name: string, handler: BatchHandler, runOptions: RunOptions): Promise<Consumption> {
+    this.#lifetime.throwIfClosed()
+    const options = renameOldOptionsWithWarning('of a consumer', runOptions, oldRunOptions)
+    checkNames('run', options, runOptionNames)
+    const { group = defaultGroup, prefetch } = options
     checkQueueName('group', group)
     const limits = checkConsumerLimits(options)
     if (prefetch !== undefined) checkBounds({ prefetch: consumerLimitTable.prefetchMax }, { prefetch })
-    const { topic } = await this.#known(name)
+    const { topic } = await this.#getOrOpen(name)
     // Says now what the loops would only find out later.
     if (!(await topic.groups()).includes(group)) throw groupUnknown(name, group)
     // A close() that came meanwhile knows nothing of this consumer.
-    this.#life.check()
+    this.#lifetime.throwIfClosed()
     const { random = Math.random, onError } = this.#options
     const consumption = new Consumption({
       topic,
@@ -320,16 +320,16 @@ class MessageQueue implements Queue {
       prefetch,
       handler,
       random,
-      engineLife: this.#engineLife,
-      onError: (error) => tellError(onError, error),
+      engineLife: this.#engineLifetime,
+      onError: (error) => notifyError(onError, error),
     })
     this.#consumptions.add(consumption)
     detach(consumption.ended.then(() => this.#consumptions.delete(consumption)))
     return consumption
   }
 
-  async #countsOf(known: Promise<Known>): Promise<LeasedGroupCounts[]> {
-    const topic = (await known.catch(() => null))?.topic
+  async #countsOf(entry: Promise<OpenedTopic>): Promise<LeasedGroupCounts[]> {
+    const topic = (await entry.catch(() => null))?.topic
     if (topic === undefined) return []
     const counts: LeasedGroupCounts[] = []
     for (const group of await topic.groups())
@@ -337,39 +337,39 @@ class MessageQueue implements Queue {
     return counts
   }
 
-  #known(name: string): Promise<Known> {
-    let known = this.#topics.get(name)
-    if (known === undefined) {
+  #getOrOpen(name: string): Promise<OpenedTopic> {
+    let entry = this.#topics.get(name)
+    if (entry === undefined) {
       const opening = this.#open(name)
-      known = opening
+      entry = opening
       this.#topics.set(name, opening)
       opening.catch(() => {
         // Somebody may declare it later.
         if (this.#topics.get(name) === opening) this.#topics.delete(name)
       })
     }
-    return known
+    return entry
   }
 
-  async #open(name: string): Promise<Known> {
+  async #open(name: string): Promise<OpenedTopic> {
     const topic = await this.engine.open(name)
-    return this.#opened.get(name) ?? this.#adopt(name, topic)
+    return this.#opened.get(name) ?? this.#register(name, topic)
   }
 
-  #adopt(name: string, topic: QueueTopic): Known {
-    const known = { topic, producer: this.#opened.get(name)?.producer ?? new TopicProducer(topic, this.#limits, this.#onFull) }
-    this.#opened.set(name, known)
-    return known
+  #register(name: string, topic: QueueTopic): OpenedTopic {
+    const entry = { topic, producer: this.#opened.get(name)?.producer ?? new TopicProducer(topic, this.#limits, this.#onFull) }
+    this.#opened.set(name, entry)
+    return entry
   }
 }
 
-async function publishWithin(transaction: unknown, topic: QueueTopic, message: NewMessage): Promise<Published> {
+async function publishInTransaction(transaction: unknown, topic: QueueTopic, message: NewMessage): Promise<Published> {
   if (topic.appendWithin === undefined)
     throw new HeadraceError(
       'queue-unsupported',
       'Only a queue on PostgreSQL publishes within a transaction of yours. Write the message with addToOutbox: a relay publishes it after the commit.',
     )
-  const [answer] = await topic.appendWithin(transaction, [message])
-  if (answer === 'full') throw topicFull(topic.name)
-  return { id: message.id, duplicate: answer === 'duplicate' }
+  const [result] = await topic.appendWithin(transaction, [message])
+  if (result === 'full') throw topicFull(topic.name)
+  return { id: message.id, duplicate: result === 'duplicate' }
 }

@@ -1,7 +1,7 @@
 /** What an operator sees of a topic and does to it: the calls of the engine, with their defaults. */
 import { checkNames } from '../std/options/bounds.ts'
 import { type LeasedCounts, withLeased } from '../deprecated/queue/options.ts'
-import { type DeadMessage, type QueueMessage, type QueueTopic, sharedPartition, standardGroup } from './contract.ts'
+import { type DeadMessage, type QueueMessage, type QueueTopic, sharedPartition, defaultGroup } from './contract.ts'
 import { timeOf } from './message.ts'
 import type { MessageStatus } from './status/status-contract.ts'
 import { statusOf, type StatusOptions } from './status/status.ts'
@@ -45,41 +45,41 @@ export interface TopicAdmin {
 
 const pageMax = 1_000
 
-export function admin(topic: QueueTopic): TopicAdmin {
+export function createTopicAdmin(topic: QueueTopic): TopicAdmin {
   return {
     groups: () => topic.groups(),
-    counts: async (group = standardGroup) => withLeased(await topic.counts(group)),
+    counts: async (group = defaultGroup) => withLeased(await topic.counts(group)),
     async peek(options = {}) {
       checkNames('peek', options, ['group', 'partition', 'limit'])
-      const { group = standardGroup, partition = sharedPartition, limit = 10 } = options
+      const { group = defaultGroup, partition = sharedPartition, limit = 10 } = options
       return topic.peek(group, partition, limit)
     },
     async delayed(options = {}) {
       checkNames('delayed', options, ['group', 'limit'])
-      const { group = standardGroup, limit = 100 } = options
+      const { group = defaultGroup, limit = 100 } = options
       return topic.delayed(group, limit)
     },
     reschedule: async (id, at) => topic.reschedule(id, timeOf(at)),
     cancel: (ids) => topic.cancel(ids),
-    status: (id, options = {}) => statusOf(topic, options.group ?? standardGroup, id, options),
+    status: (id, options = {}) => statusOf(topic, options.group ?? defaultGroup, id, options),
     async deadLetters(options = {}) {
       checkNames('deadLetters', options, ['group', 'after', 'limit'])
-      const { group = standardGroup, limit = 100, after } = options
+      const { group = defaultGroup, limit = 100, after } = options
       return topic.deadLetters({ group, limit, ...(after === undefined ? {} : { after }) })
     },
     async redrive(options = {}) {
       checkNames('redrive', options, ['group', 'letters', 'limit'])
-      const { group = standardGroup, letters, limit = Math.max(pageMax, letters?.length ?? 0) } = options
+      const { group = defaultGroup, letters, limit = Math.max(pageMax, letters?.length ?? 0) } = options
       return topic.redrive({ group, limit, ...(letters === undefined ? {} : { letters }) })
     },
     async drop(options) {
       checkNames('drop', options, ['group', 'letters'])
-      const { group = standardGroup, letters } = options
+      const { group = defaultGroup, letters } = options
       return topic.drop({ group, letters })
     },
-    purge: (group = standardGroup) => topic.purge(group),
-    pause: (group = standardGroup) => topic.setPaused(group, true),
-    resume: (group = standardGroup) => topic.setPaused(group, false),
-    isPaused: (group = standardGroup) => topic.isPaused(group),
+    purge: (group = defaultGroup) => topic.purge(group),
+    pause: (group = defaultGroup) => topic.setPaused(group, true),
+    resume: (group = defaultGroup) => topic.setPaused(group, false),
+    isPaused: (group = defaultGroup) => topic.isPaused(group),
   }
 }

@@ -203,7 +203,7 @@ export interface DiagnosticEvents {
     readonly code: string | null
   }
   /** Somebody asks the queues of this process how deep they are. Each that is open adds its answer before this returns. */
-  'headrace:queue-look': { readonly add: (engine: string, answer: Promise<readonly GroupCounts[]>) => void }
+  'headrace:queue-look': { readonly add: (engine: string, counts: Promise<readonly GroupCounts[]>) => void }
   /** Something an operator should read. */
   'headrace:notice': {
     readonly app: string
@@ -228,13 +228,13 @@ function channelOf(name: DiagnosticName): Channel {
 }
 
 /** Publishes an event; `build` runs only when somebody listens. */
-export function tell<Name extends DiagnosticName>(name: Name, build: () => DiagnosticEvents[Name]): void {
+export function publish<Name extends DiagnosticName>(name: Name, build: () => DiagnosticEvents[Name]): void {
   const target = channelOf(name)
   if (target.hasSubscribers) target.publish(build())
 }
 
 /** Whether somebody listens, for what must be asked for before it can be told. */
-export function heard(name: DiagnosticName): boolean {
+export function hasSubscribers(name: DiagnosticName): boolean {
   return channelOf(name).hasSubscribers
 }
 

@@ -43,7 +43,7 @@ export function createRandom(seed: number): Random {
     return result
   }
 
-  const popularities = new Map<number, Float64Array>()
+  const zipfTables = new Map<number, Float64Array>()
 
   const random: Random = {
     seed,
@@ -59,14 +59,14 @@ export function createRandom(seed: number): Random {
       return items[random.int(items.length)] as (typeof items)[number]
     },
     zipf(bound) {
-      const known = popularities.get(bound) ?? popularity(bound)
-      if (popularities.size < popularitiesMax) popularities.set(bound, known)
-      const wanted = random.next() * (known[bound - 1] as number)
+      const table = zipfTables.get(bound) ?? createZipfTable(bound)
+      if (zipfTables.size < zipfTablesMax) zipfTables.set(bound, table)
+      const wanted = random.next() * (table[bound - 1] as number)
       let low = 0
       let high = bound - 1
       while (low < high) {
         const middle = (low + high) >>> 1
-        if ((known[middle] as number) <= wanted) low = middle + 1
+        if ((table[middle] as number) <= wanted) low = middle + 1
         else high = middle
       }
       return low
@@ -88,10 +88,10 @@ export function createRandom(seed: number): Random {
 }
 
 /** Tables of `zipf` that a generator keeps. */
-const popularitiesMax = 16
+const zipfTablesMax = 16
 
 /** For each k the sum of 1 / (k + 1) so far. */
-function popularity(bound: number): Float64Array {
+function createZipfTable(bound: number): Float64Array {
   if (!Number.isSafeInteger(bound) || bound < 1 || bound > 10_000_000)
     throw new RangeError(`zipf() needs a whole number from 1 to 10,000,000, not ${bound}`)
   const sums = new Float64Array(bound)

@@ -7,8 +7,8 @@ import { errorMessage } from '../std/errors/thrown.ts'
 /** How long a test waits for an expected event, in milliseconds. This limit only ends a failing test. */
 export const waitMs = 60_000
 
-export async function until(what: string, holds: () => boolean | Promise<boolean>): Promise<void> {
-  for (const deadline = performance.now() + waitMs; !(await holds()); await pause(10))
+export async function until(what: string, condition: () => boolean | Promise<boolean>): Promise<void> {
+  for (const deadline = performance.now() + waitMs; !(await condition()); await pause(10))
     assert.ok(performance.now() < deadline, `not within ${waitMs} ms: ${what}`)
 }
 

@@ -12,7 +12,7 @@ import type { Delivery } from '../queue/message.ts'
 import { addToOutbox, startOutboxRelay } from '../queue/outbox/outbox.ts'
 import { createQueue } from '../queue/queue.ts'
 import { deferred } from '../std/async/deferred.ts'
-import { late, within } from '../std/async/timeout.ts'
+import { timedOut, withTimeout } from '../std/async/timeout.ts'
 import { waitMs, until } from './assertions.ts'
 import type { TestRunner } from './lock-conformance.ts'
 
@@ -25,8 +25,8 @@ export interface InboxHarness {
   readonly concurrent: boolean
 }
 
-let names = 0
-const newName = (): string => `inbox-${process.pid}-${Date.now().toString(36)}-${names++}`
+let nameCount = 0
+const newName = (): string => `inbox-${process.pid}-${Date.now().toString(36)}-${nameCount++}`
 
 const delivery = (fields: Partial<Delivery>): Delivery => ({
   topic: 't',
@@ -138,7 +138,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       const once = inbox.once(({ id }) => void done.push(id))
       await once(delivery({ topic, id: 'a', epoch: 1 }))
       const gate = deferred<void>()
-      const own = transact(async (database) => {
+      const ownTransaction = transact(async (database) => {
         await gate.promise
         return inbox.fresh(database, [delivery({ topic, partition: 1, id: 'b', epoch: 1 })])
       })
@@ -148,7 +148,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       const others = [once(delivery({ topic, partition: 1, id: 'd', epoch: 1 })), once(delivery({ topic, id: 'e', epoch: 2 }))]
       await new Promise(setImmediate)
       gate.resolve()
-      await Promise.all([own, last, ...others])
+      await Promise.all([ownTransaction, last, ...others])
       assert.deepEqual(done.filter((id) => id !== 'c').sort(), ['a', 'd', 'e'])
     })
 
@@ -179,10 +179,10 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
             // Both have looked for the message before one of them writes it down.
             transact: (run) =>
               transact(async (database) => {
-                const insertMany: typeof database.insertMany = async (...given) => {
+                const insertMany: typeof database.insertMany = async (...args) => {
                   if (++begun === 2) both.resolve()
                   await both.promise
-                  return database.insertMany(...given)
+                  return database.insertMany(...args)
                 }
                 return run({ ...database, insertMany })
               }),
@@ -223,9 +223,9 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
           await both.promise
         })
         const handled = Promise.all(['a', 'b'].map((id) => handle(delivery({ topic, id, epoch: 3 }))))
-        const ended = await within(handled, waitMs)
+        const ended = await withTimeout(handled, waitMs)
         both.resolve()
-        assert.notEqual(ended, late, 'the second handler waits for the first')
+        assert.notEqual(ended, timedOut, 'the second handler waits for the first')
       })
     }
 
@@ -242,9 +242,9 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         await until('a message is handled', () => handled.length >= 1)
         await transact(async (database) => {
           const owners = await database.sql<{ scope: string; epoch: number }>`select scope, epoch from message_inbox_owner`
-          const own = owners.filter(({ scope }) => scope.includes(topic))
-          assert.equal(own.length, 1)
-          const older = own.map(({ scope, epoch }) => ({ scope, epoch: Number(epoch) - 1 }))
+          const ownRows = owners.filter(({ scope }) => scope.includes(topic))
+          assert.equal(ownRows.length, 1)
+          const older = ownRows.map(({ scope, epoch }) => ({ scope, epoch: Number(epoch) - 1 }))
           await database.updateMany('message_inbox_owner', 'scope', older)
         })
         await queue.producer.publish(topic, 'after', { key: 'k' })
@@ -274,7 +274,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
   })
 
   describe(`the outbox on ${name}`, () => {
-    const stage = async (run: (topic: string, queueEngine: QueueEngine, transact: Transact) => Promise<void>): Promise<void> => {
+    const withTopic = async (run: (topic: string, queueEngine: QueueEngine, transact: Transact) => Promise<void>): Promise<void> => {
       const queueEngine = await harness.queue()
       const topic = newName()
       await queueEngine.declare({ name: topic, partitions: 2, groups: ['default'], messagesMax: 100_000 })
@@ -286,11 +286,11 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
     }
     const depth = async (queueEngine: QueueEngine, topic: string): Promise<number> =>
       (await (await queueEngine.open(topic)).counts('default')).reduce((sum, each) => sum + each.depth, 0)
-    const rows = (transact: Transact, topic: string): Promise<number> =>
+    const countRows = (transact: Transact, topic: string): Promise<number> =>
       transact(async (database) => (await database.selectIn('message_outbox', 'topic', [topic])).length)
 
     it('publishes what was committed, in order per key, and nothing that was rolled back', () =>
-      stage(async (topic, queueEngine, transact) => {
+      withTopic(async (topic, queueEngine, transact) => {
         for (let value = 0; value < 20; value++) {
           const key = `k${value % 2}`
           const adding = transact(async (database) => {
@@ -309,20 +309,20 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         })
         await using relay = startOutboxRelay({ engine: queueEngine, transact, batch: 3 })
         await all.promise
-        const kept = Array.from({ length: 20 }, (_, value) => value).filter((value) => value % 5 !== 4)
+        const committedValues = Array.from({ length: 20 }, (_, value) => value).filter((value) => value % 5 !== 4)
         for (const odd of [0, 1])
           assert.deepEqual(
             seen.filter(({ key }) => key === `k${odd}`).map(({ value }) => value),
-            kept.filter((value) => value % 2 === odd),
+            committedValues.filter((value) => value % 2 === odd),
           )
         assert.deepEqual(seen[0]?.headers, { type: 'x' })
         await relay.close()
-        assert.equal(await rows(transact, topic), 0)
+        assert.equal(await countRows(transact, topic), 0)
         await queue.close()
       }))
 
     it('keeps a delayed message until it is due, and for ever what has no topic', () =>
-      stage(async (topic, queueEngine, transact) => {
+      withTopic(async (topic, queueEngine, transact) => {
         const missing = newName()
         const start = Date.now()
         await transact((database) =>
@@ -332,29 +332,29 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
             { topic, message: 'now' },
           ]),
         )
-        const told = deferred<string>()
-        await using relay = startOutboxRelay({ engine: queueEngine, transact, onError: (error) => told.resolve(error.code) })
-        assert.equal(await told.promise, 'topic-unknown')
+        const reportedCode = deferred<string>()
+        await using relay = startOutboxRelay({ engine: queueEngine, transact, onError: (error) => reportedCode.resolve(error.code) })
+        assert.equal(await reportedCode.promise, 'topic-unknown')
         await until('both messages are published', () => relay.published >= 2)
         assert.ok(Date.now() - start >= 150, 'too early')
         assert.equal(await depth(queueEngine, topic), 2)
-        assert.equal(await rows(transact, missing), 1)
-        assert.equal(await rows(transact, topic), 0)
+        assert.equal(await countRows(transact, missing), 1)
+        assert.equal(await countRows(transact, topic), 0)
         await relay.close()
         await transact((database) => database.deleteIn('message_outbox', 'topic', [missing]))
       }))
 
     it('sets aside what can never go out, until it is redriven or dropped', () =>
-      stage(async (topic, queueEngine, transact) => {
+      withTopic(async (topic, queueEngine, transact) => {
         const ids = await transact((database) =>
           addToOutbox(
             database,
             [1, 2].map((message) => ({ topic: 'Not Valid', message, key: 'k' })),
           ),
         )
-        const told = deferred<string>()
-        await using relay = startOutboxRelay({ engine: queueEngine, transact, onError: (error) => told.resolve(error.code) })
-        assert.equal(await told.promise, 'topic-invalid')
+        const reportedCode = deferred<string>()
+        await using relay = startOutboxRelay({ engine: queueEngine, transact, onError: (error) => reportedCode.resolve(error.code) })
+        assert.equal(await reportedCode.promise, 'topic-invalid')
         const dead = await relay.deadLetters()
         assert.deepEqual(
           dead.map(({ id, key, code }) => [id, key, code]),
@@ -368,7 +368,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       }))
 
     it('publishes again under the same id what was durable but not dropped when a relay died', () =>
-      stage(async (topic, queueEngine, transact) => {
+      withTopic(async (topic, queueEngine, transact) => {
         const [id] = await transact((database) => addToOutbox(database, [{ topic, message: 1, key: 'k' }]))
         const row = await transact((database) => database.selectIn('message_outbox', 'topic', [topic]))
         {
@@ -376,8 +376,8 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
           await until('a message is published', () => relay.published >= 1)
         }
         // As a crash between the append and the drop leaves it.
-        const [{ n: _, ...again } = {}] = row
-        await transact((database) => database.insertMany('message_outbox', [again]))
+        const [{ n: _, ...restoredRow } = {}] = row
+        await transact((database) => database.insertMany('message_outbox', [restoredRow]))
         await using relay = startOutboxRelay({ engine: queueEngine, transact })
         await until('a message is published', () => relay.published >= 1)
         const queueTopic = await queueEngine.open(topic)
@@ -386,7 +386,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       }))
 
     it('takes over at once from a relay whose lease has ended by the clock of the database', () =>
-      stage(async (topic, queueEngine, transact) => {
+      withTopic(async (topic, queueEngine, transact) => {
         await transact(async (database) => {
           await database.upsertMany('message_outbox_owner', 'scope', [{ scope: 'relay', owner: 'killed', until_ms: Date.now() - 600_000 }])
           await addToOutbox(database, [{ topic, message: 1 }])
@@ -396,7 +396,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       }))
 
     it('lets one relay work at a time, and the next one go on when it ends', () =>
-      stage(async (topic, queueEngine, transact) => {
+      withTopic(async (topic, queueEngine, transact) => {
         const first = startOutboxRelay({ engine: queueEngine, transact })
         await transact((database) => addToOutbox(database, [{ topic, message: 1 }]))
         await until('a message is published', () => first.published >= 1)

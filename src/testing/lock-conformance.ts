@@ -6,8 +6,8 @@
  */
 import assert from 'node:assert/strict'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { late, within } from '../std/async/timeout.ts'
-import { type LockAnswer, type LockEngine, type LockRequest, wholeLimit } from '../lock/contract.ts'
+import { timedOut, withTimeout } from '../std/async/timeout.ts'
+import { type LockAnswer, type LockEngine, type LockRequest, readWriteLimit } from '../lock/contract.ts'
 import { createLocks, type Locks } from '../lock/locks.ts'
 import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { createRandom } from '../std/random.ts'
@@ -57,32 +57,32 @@ class Client {
     return `${this.engine.client}/${this.#count++}`
   }
 
-  async take(key: string, options: Partial<LockRequest> = {}): Promise<{ readonly id: string; readonly answer: LockAnswer }> {
+  async acquire(key: string, options: Partial<LockRequest> = {}): Promise<{ readonly id: string; readonly result: LockAnswer }> {
     const id = options.id ?? this.id()
-    const answer = await this.engine.acquire({
+    const result = await this.engine.acquire({
       key,
       id,
-      permits: wholeLimit,
-      limit: wholeLimit,
+      permits: readWriteLimit,
+      limit: readWriteLimit,
       ttlMs: longMs,
       waitMs: longMs,
       tokenFloor: 0,
       ...options,
     })
-    return { id, answer }
+    return { id, result }
   }
 
   /** Takes a key that must be free. */
   async hold(key: string, options: Partial<LockRequest> = {}): Promise<{ readonly id: string; readonly token: number }> {
-    const { id, answer } = await this.take(key, options)
-    assert.equal(answer.state, 'granted')
-    return { id, token: (answer as { token: number }).token }
+    const { id, result } = await this.acquire(key, options)
+    assert.equal(result.state, 'granted')
+    return { id, token: (result as { token: number }).token }
   }
 
   /** Queues for a key that must be held. */
   async queue(key: string, options: Partial<LockRequest> = {}): Promise<string> {
-    const { id, answer } = await this.take(key, options)
-    assert.equal(answer.state, 'queued')
+    const { id, result } = await this.acquire(key, options)
+    assert.equal(result.state, 'queued')
     return id
   }
 
@@ -96,15 +96,15 @@ class Client {
   }
 
   #push(id: string): Deferred<number> {
-    return entry(this.#pushes, id, deferred<number>)
+    return getOrCreate(this.#pushes, id, deferred<number>)
   }
 
   #break(id: string): Deferred<void> {
-    return entry(this.#breaks, id, deferred<void>)
+    return getOrCreate(this.#breaks, id, deferred<void>)
   }
 }
 
-function entry<V>(map: Map<string, V>, key: string, make: () => V): V {
+function getOrCreate<V>(map: Map<string, V>, key: string, make: () => V): V {
   const known = map.get(key)
   if (known !== undefined) return known
   const value = make()
@@ -116,8 +116,8 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
   const { describe } = runner
 
   /** A test with its clients: opened before, closed after. */
-  const it = (promise: string, clients: number, run: (...clients: Client[]) => Promise<void>): void =>
-    runner.it(promise, async () => {
+  const it = (title: string, clients: number, run: (...clients: Client[]) => Promise<void>): void =>
+    runner.it(title, async () => {
       const opened = await Promise.all(Array.from({ length: clients }, () => harness.open()))
       try {
         await run(...opened.map((engine) => new Client(engine)))
@@ -133,10 +133,10 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       const [a] = all as [Client]
       const key = newKey()
       const first = await a.hold(key)
-      const again = await a.take(key, { id: first.id })
-      assert.equal(again.answer.state, 'granted')
-      assert.equal((again.answer as { token: number }).token, first.token)
-      const { remainingMs } = again.answer as { remainingMs: number }
+      const again = await a.acquire(key, { id: first.id })
+      assert.equal(again.result.state, 'granted')
+      assert.equal((again.result as { token: number }).token, first.token)
+      const { remainingMs } = again.result as { remainingMs: number }
       assert.ok(remainingMs > longMs - 5_000 && remainingMs <= longMs, `remaining ${remainingMs}`)
     })
 
@@ -144,8 +144,8 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       const [a, b] = all as Two
       const key = newKey()
       const held = await a.hold(key)
-      const { answer } = await b.take(key, { waitMs: 0 })
-      assert.equal(answer.state, 'refused')
+      const { result } = await b.acquire(key, { waitMs: 0 })
+      assert.equal(result.state, 'refused')
       assert.equal((await a.engine.release(key, held.id)).held, true)
       assert.deepEqual(await a.engine.list(10_000).then((found) => found.filter((lock) => lock.key === key)), [])
       await b.hold(key)
@@ -155,20 +155,20 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       const [a, b, c] = all as Three
       const key = newKey()
       let current = { client: a, id: (await a.hold(key)).id }
-      const line: { client: Client; id: string }[] = []
+      const queue: { client: Client; id: string }[] = []
       for (let round = 0; round < 4; round++) {
-        for (const client of [c, a, b]) line.push({ client, id: await client.queue(key) })
+        for (const client of [c, a, b]) queue.push({ client, id: await client.queue(key) })
       }
-      for (const next of line) {
+      for (const next of queue) {
         await current.client.engine.release(key, current.id)
         await next.client.granted(next.id)
-        const others = line.filter((other) => line.indexOf(other) > line.indexOf(next))
+        const others = queue.filter((other) => queue.indexOf(other) > queue.indexOf(next))
         for (const other of others) assert.ok(!other.client.pushed.includes(other.id), 'somebody overtook')
         current = next
       }
       await current.client.engine.release(key, current.id)
       for (const client of [a, b, c]) assert.equal(new Set(client.pushed).size, client.pushed.length, 'a push came twice')
-      assert.equal(a.pushed.length + b.pushed.length + c.pushed.length, line.length)
+      assert.equal(a.pushed.length + b.pushed.length + c.pushed.length, queue.length)
     })
 
     it('gives tokens that strictly grow, across owners, clients, kinds of lock and floors', 2, async (...all) => {
@@ -210,8 +210,8 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       const id = await b.queue(key)
       const start = performance.now()
       assert.equal((await a.engine.extend(key, old.id, old.token, shortMs)).held, true)
-      const { answer } = await b.take(key, { id })
-      if (answer.state === 'queued') assert.ok(answer.endsInMs > 0 && answer.endsInMs <= shortMs, `ends in ${answer.endsInMs}`)
+      const { result } = await b.acquire(key, { id })
+      if (result.state === 'queued') assert.ok(result.endsInMs > 0 && result.endsInMs <= shortMs, `ends in ${result.endsInMs}`)
       const token = await untilGranted(b, key, id)
       const tookMs = performance.now() - start
       assert.ok(tookMs >= shortMs - 5, `granted after ${tookMs} ms of ${shortMs}`)
@@ -251,7 +251,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       const [alone, together] = [newKey(), newKey()]
       await a.hold(together, { permits: 1 })
       for (const [key, permits] of [
-        [alone, wholeLimit],
+        [alone, readWriteLimit],
         [together, 1],
       ] as const) {
         const { id, token } = await a.hold(key, { permits, ttlMs: 50 })
@@ -267,9 +267,9 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       const next = await b.queue(key, { ttlMs: longMs / 3 })
       await a.engine.release(key, first.id)
       await b.granted(next)
-      const { answer } = await a.take(key, { waitMs: 0 })
-      assert.equal(answer.state, 'refused')
-      const { endsInMs } = answer as { endsInMs: number }
+      const { result } = await a.acquire(key, { waitMs: 0 })
+      assert.equal(result.state, 'refused')
+      const { endsInMs } = result as { endsInMs: number }
       assert.ok(endsInMs > 0 && endsInMs <= longMs / 3, `ends in ${endsInMs} ms of ${longMs / 3}`)
     })
 
@@ -279,7 +279,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       assert.equal((await a.engine.release(key, a.id())).held, false)
       const held = await a.hold(key)
       assert.equal((await b.engine.release(key, b.id())).held, false)
-      assert.equal((await b.take(key, { waitMs: 0 })).answer.state, 'refused')
+      assert.equal((await b.acquire(key, { waitMs: 0 })).result.state, 'refused')
       assert.equal((await a.engine.release(key, held.id)).held, true)
       assert.equal((await a.engine.release(key, held.id)).held, false)
     })
@@ -306,9 +306,9 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
     it('never has more permits of a semaphore out than its limit', 3, async (...all) => {
       const random = createRandom(seed)
       const [key, limit] = [newKey(), 5]
-      const parts = await Promise.all([2, 3].map((permits, place) => (all[place] as Client).hold(key, { permits, limit })))
-      assert.equal((await (all[2] as Client).take(key, { permits: 1, limit, waitMs: 0 })).answer.state, 'refused')
-      for (const [place, { id }] of parts.entries()) await (all[place] as Client).engine.release(key, id)
+      const parts = await Promise.all([2, 3].map((permits, index) => (all[index] as Client).hold(key, { permits, limit })))
+      assert.equal((await (all[2] as Client).acquire(key, { permits: 1, limit, waitMs: 0 })).result.state, 'refused')
+      for (const [index, { id }] of parts.entries()) await (all[index] as Client).engine.release(key, id)
       let out = 0
       try {
         await Promise.all(
@@ -316,9 +316,9 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
             const client = all[worker % 3] as Client
             for (let turn = 0; turn < 4; turn++) {
               const permits = random.between(1, 3)
-              const { id, answer } = await client.take(key, { permits, limit })
-              assert.notEqual(answer.state, 'refused')
-              if (answer.state === 'queued') await client.granted(id)
+              const { id, result } = await client.acquire(key, { permits, limit })
+              assert.notEqual(result.state, 'refused')
+              if (result.state === 'queued') await client.granted(id)
               out += permits
               assert.ok(out <= limit, `${out} permits of ${limit} are out`)
               await new Promise((resolve) => setImmediate(resolve))
@@ -337,7 +337,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       const key = newKey()
       const held = await a.hold(key, { permits: 2, limit: 3 })
       const large = await b.queue(key, { permits: 3, limit: 3 })
-      assert.equal((await a.take(key, { permits: 1, limit: 3, waitMs: 0 })).answer.state, 'refused')
+      assert.equal((await a.acquire(key, { permits: 1, limit: 3, waitMs: 0 })).result.state, 'refused')
       const small = await a.queue(key, { permits: 1, limit: 3 })
       await a.engine.release(key, held.id)
       await b.granted(large)
@@ -350,8 +350,8 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       const [a, b] = all as Two
       const key = newKey()
       const held = await a.hold(key, { permits: 1, limit: 3 })
-      const { answer } = await b.take(key, { permits: 1, limit: 4 })
-      assert.deepEqual(answer, { state: 'limit-differs', limit: 3 })
+      const { result } = await b.acquire(key, { permits: 1, limit: 4 })
+      assert.deepEqual(result, { state: 'limit-differs', limit: 3 })
       await a.engine.release(key, held.id)
       await b.hold(key, { permits: 4, limit: 4 })
     })
@@ -381,9 +381,9 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       await a.hold(key, { permits: 1 })
       await c.queue(key)
       await harness.crash(c.engine)
-      const { id, answer } = await b.take(key, { permits: 1 })
-      if (answer.state === 'queued') await b.granted(id)
-      else assert.equal(answer.state, 'granted')
+      const { id, result } = await b.acquire(key, { permits: 1 })
+      if (result.state === 'queued') await b.granted(id)
+      else assert.equal(result.state, 'granted')
     })
 
     it('skips waiters past their deadline', 2, async (...all) => {
@@ -427,7 +427,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
         await a.hold(key)
         const first = await a.queue(key)
         await a.queue(key)
-        assert.equal((await a.take(key)).answer.state, 'full')
+        assert.equal((await a.acquire(key)).result.state, 'full')
         await engine.release(key, first)
         await a.queue(key)
       } finally {
@@ -491,14 +491,14 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       assert.equal(await b.engine.break(newKey()), 0)
     })
 
-    locksPromises(runner, harness)
+    createLocksConformance(runner, harness)
   })
 }
 
 /** What holds for `createLocks` on this engine. */
-function locksPromises(runner: TestRunner, harness: LockHarness): void {
-  const it = (promise: string, clients: number, run: (engines: readonly LockEngine[]) => Promise<void>): void =>
-    runner.it(promise, async () => {
+function createLocksConformance(runner: TestRunner, harness: LockHarness): void {
+  const it = (title: string, clients: number, run: (engines: readonly LockEngine[]) => Promise<void>): void =>
+    runner.it(title, async () => {
       const opened = await Promise.all(Array.from({ length: clients }, () => harness.open()))
       try {
         await run(opened)
@@ -507,10 +507,10 @@ function locksPromises(runner: TestRunner, harness: LockHarness): void {
       }
     })
 
-  const patient = { ttlMs: 2 * longMs, waitMs: 2 * longMs }
+  const longTimeouts = { ttlMs: 2 * longMs, waitMs: 2 * longMs }
 
   it('lets one caller in at a time, whatever number of callers and clients, and everybody in the end', 3, async (engines) => {
-    const locks = engines.map((engine) => createLocks(engine, patient))
+    const locks = engines.map((engine) => createLocks(engine, longTimeouts))
     const key = newKey()
     let inside = 0
     let last = 0
@@ -537,7 +537,7 @@ function locksPromises(runner: TestRunner, harness: LockHarness): void {
   })
 
   it('stops waiting in time or when the signal aborts, and leaves nothing in the queue', 2, async (engines) => {
-    const [mine, theirs] = engines.map((engine) => createLocks(engine, patient)) as [Locks, Locks]
+    const [mine, theirs] = engines.map((engine) => createLocks(engine, longTimeouts)) as [Locks, Locks]
     const key = newKey()
     const held = await theirs.acquire(key)
     const start = performance.now()
@@ -575,7 +575,7 @@ function locksPromises(runner: TestRunner, harness: LockHarness): void {
   })
 
   it('takes no lease for held that was not extended when another caller gets the lock, and aborts its signal', 2, async (engines) => {
-    const [mine, theirs] = engines.map((engine) => createLocks(engine, patient)) as [Locks, Locks]
+    const [mine, theirs] = engines.map((engine) => createLocks(engine, longTimeouts)) as [Locks, Locks]
     const key = newKey()
     const lease = await mine.acquire(key, { ttlMs: shortMs, extend: false })
     const aborted = new Promise((resolve) => lease.signal.addEventListener('abort', resolve))
@@ -590,7 +590,7 @@ function locksPromises(runner: TestRunner, harness: LockHarness): void {
   })
 
   it('takes several keys all or none, in one order, so that nobody waits in a circle', 3, async (engines) => {
-    const locks = engines.map((engine) => createLocks(engine, patient))
+    const locks = engines.map((engine) => createLocks(engine, longTimeouts))
     const [a, b, c] = [newKey(), newKey(), newKey()]
     const orders = [
       [a, b, c],
@@ -629,10 +629,10 @@ function locksPromises(runner: TestRunner, harness: LockHarness): void {
 async function untilGranted(client: Client, key: string, id: string): Promise<number> {
   for (;;) {
     const push = client.granted(id)
-    const { answer } = await client.take(key, { id })
-    if (answer.state === 'granted') return answer.token
-    const first = await within(push, (answer as { endsInMs: number }).endsInMs + 2)
-    if (first !== late) return first
+    const { result } = await client.acquire(key, { id })
+    if (result.state === 'granted') return result.token
+    const first = await withTimeout(push, (result as { endsInMs: number }).endsInMs + 2)
+    if (first !== timedOut) return first
   }
 }
 
@@ -640,9 +640,9 @@ const queued = (locks: { readonly counts: { readonly waiting: number } }, waitin
   until(async () => locks.counts.waiting === waiting)
 
 /** Polls what nothing tells of. */
-async function until(holds: () => Promise<boolean>): Promise<void> {
+async function until(condition: () => Promise<boolean>): Promise<void> {
   const deadline = performance.now() + longMs
-  while (!(await holds())) {
+  while (!(await condition())) {
     assert.ok(performance.now() < deadline, `it did not happen within ${longMs} ms`)
     await new Promise((resolve) => setTimeout(resolve, 5))
   }

@@ -24,12 +24,12 @@ export interface SagaLogRunner {
 
 const writers = 4
 const writesEach = 25
-const unique = `${process.pid.toString(36)}${Date.now().toString(36)}`
-let names = 0
-const next = (what: string): string => `${what}-${unique}-${names++}`
+const uniqueSuffix = `${process.pid.toString(36)}${Date.now().toString(36)}`
+let nameCount = 0
+const uniqueId = (what: string): string => `${what}-${uniqueSuffix}-${nameCount++}`
 
 export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: string, harness: SagaLogHarness): void {
-  const promise = (name: string, test: (open: () => Promise<SagaLog>) => Promise<void>): void =>
+  const testCase = (name: string, test: (open: () => Promise<SagaLog>) => Promise<void>): void =>
     it(name, async () => {
       const opened: SagaLog[] = []
       try {
@@ -44,91 +44,101 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
     })
 
   describe(`the saga log ${engine}`, () => {
-    promise('keeps a run as it was started, and knows it by its id ever after', async (open) => {
+    testCase('keeps a run as it was started, and knows it by its id ever after', async (open) => {
       const [one, other] = [await open(), await open()]
-      const run = aRun({ input: '{"text":"ä 𝄞 \\u0000"}' })
+      const run = newRun({ input: '{"text":"ä 𝄞 \\u0000"}' })
       const started = await one.start(run)
       assert.equal(started.created, true)
       const again = await other.start({ ...run, input: '"another"', owner: 'somebody' })
       assert.equal(again.created, false)
-      for (const { run: kept } of [started, again]) {
-        assert.deepEqual(shape(kept), { ...run, status: 'running', epoch: 1, records: 0, error: null })
+      for (const { run: stored } of [started, again]) {
+        assert.deepEqual(withoutTimestamps(stored), { ...run, status: 'running', epoch: 1, records: 0, error: null })
       }
-      assert.deepEqual((await other.read([run.id, next('nobody')])).map(shape), [shape(started.run)])
+      assert.deepEqual((await other.read([run.id, uniqueId('nobody')])).map(withoutTimestamps), [withoutTimestamps(started.run)])
       assert.deepEqual(await other.records(run.id), [])
-      assert.equal((await one.start(aRun({ owner: '' }))).run.epoch, 0)
+      assert.equal((await one.start(newRun({ owner: '' }))).run.epoch, 0)
     })
 
-    promise('lets one of many start an id', async (open) => {
+    testCase('lets one of many start an id', async (open) => {
       const logs = await Promise.all(Array.from({ length: writers }, open))
-      const run = aRun()
+      const run = newRun()
       const starts = await Promise.all(logs.flatMap((log) => [log.start(run), log.start(run)]))
       assert.equal(starts.filter(({ created }) => created).length, 1)
     })
 
-    promise('keeps records in order, as a whole, with the end', async (open) => {
+    testCase('keeps records in order, as a whole, with the end', async (open) => {
       const [one, other] = [await open(), await open()]
-      const run = aRun()
+      const run = newRun()
       await one.start(run)
       await one.append({ id: run.id, epoch: 1, after: 0, records: ['"a"', '"ä𝄞"'] })
       await one.append({ id: run.id, epoch: 1, after: 2, records: [] })
       await one.append({ id: run.id, epoch: 1, after: 2, records: ['"c"'], end: { status: 'undone', error: '{"code":"x"}' } })
       assert.deepEqual(await other.records(run.id), ['"a"', '"ä𝄞"', '"c"'])
-      const [kept] = await other.read([run.id])
-      assert.deepEqual(shape(kept as StoredRun), { ...run, owner: '', status: 'undone', epoch: 1, records: 3, error: '{"code":"x"}' })
+      const [stored] = await other.read([run.id])
+      assert.deepEqual(withoutTimestamps(stored as StoredRun), {
+        ...run,
+        owner: '',
+        status: 'undone',
+        epoch: 1,
+        records: 3,
+        error: '{"code":"x"}',
+      })
     })
 
-    promise('refuses a writer of another epoch, with another count of records, or after the end, and keeps nothing of it', async (open) => {
-      const [one, other] = [await open(), await open()]
-      const run = aRun()
-      await one.start(run)
-      const write = { id: run.id, epoch: 1, after: 0, records: ['"a"'] }
-      assert.equal(await codeOf(one.append({ ...write, epoch: 2 })), 'saga-taken')
-      assert.equal(await codeOf(one.append({ ...write, after: 1 })), 'saga-taken')
-      const owner = next('other')
-      const [claimed] = await other.claim({ owner, from: [run.owner], names: [run.name], limit: 5 })
-      assert.equal(claimed?.epoch, 2)
-      assert.equal(claimed?.owner, owner)
-      assert.equal(await codeOf(one.append(write)), 'saga-taken')
-      assert.deepEqual(await one.records(run.id), [])
-      await other.append({ ...write, epoch: 2, end: { status: 'completed', error: null } })
-      assert.equal(await codeOf(other.append({ ...write, epoch: 2, after: 1 })), 'saga-taken')
-      assert.equal(await codeOf(other.append({ ...write, id: next('nobody') })), 'saga-taken')
-      assert.deepEqual(await one.records(run.id), ['"a"'])
-    })
+    testCase(
+      'refuses a writer of another epoch, with another count of records, or after the end, and keeps nothing of it',
+      async (open) => {
+        const [one, other] = [await open(), await open()]
+        const run = newRun()
+        await one.start(run)
+        const write = { id: run.id, epoch: 1, after: 0, records: ['"a"'] }
+        assert.equal(await codeOf(one.append({ ...write, epoch: 2 })), 'saga-taken')
+        assert.equal(await codeOf(one.append({ ...write, after: 1 })), 'saga-taken')
+        const owner = uniqueId('other')
+        const [claimed] = await other.claim({ owner, from: [run.owner], names: [run.name], limit: 5 })
+        assert.equal(claimed?.epoch, 2)
+        assert.equal(claimed?.owner, owner)
+        assert.equal(await codeOf(one.append(write)), 'saga-taken')
+        assert.deepEqual(await one.records(run.id), [])
+        await other.append({ ...write, epoch: 2, end: { status: 'completed', error: null } })
+        assert.equal(await codeOf(other.append({ ...write, epoch: 2, after: 1 })), 'saga-taken')
+        assert.equal(await codeOf(other.append({ ...write, id: uniqueId('nobody') })), 'saga-taken')
+        assert.deepEqual(await one.records(run.id), ['"a"'])
+      },
+    )
 
-    promise('gives a run to one of many who claim it, and only runs that were asked for', async (open) => {
+    testCase('gives a run to one of many who claim it, and only runs that were asked for', async (open) => {
       const logs = await Promise.all(Array.from({ length: writers }, open))
       const [first] = logs as [SagaLog]
-      const name = aName()
-      const runs = await Promise.all(Array.from({ length: 20 }, () => first.start(aRun({ name, owner: '' }))))
-      await first.start(aRun({ owner: '' }))
-      await first.start(aRun({ name, owner: next('else') }))
+      const name = newName()
+      const runs = await Promise.all(Array.from({ length: 20 }, () => first.start(newRun({ name, owner: '' }))))
+      await first.start(newRun({ owner: '' }))
+      await first.start(newRun({ name, owner: uniqueId('else') }))
       const won = await Promise.all(logs.map(async (log) => claimAll(log, name)))
       const ids = won.flat().map(({ id }) => id)
       assert.deepEqual([...ids].sort(), runs.map(({ run }) => run.id).sort())
       assert.ok(won.flat().every(({ epoch }) => epoch === 1))
-      const [kept] = won.find((each) => each.length > 0) as StoredRun[]
-      const owner = (kept as StoredRun).owner
-      const except = ids.filter((id) => id !== kept?.id)
+      const [claimedRun] = won.find((each) => each.length > 0) as StoredRun[]
+      const owner = (claimedRun as StoredRun).owner
+      const except = ids.filter((id) => id !== claimedRun?.id)
       const again = await first.claim({ owner, from: [owner], names: [name], limit: 50, except })
       assert.deepEqual(
         again.map(({ id, epoch }) => [id, epoch]),
-        [[kept?.id, 2]],
+        [[claimedRun?.id, 2]],
       )
     })
 
-    promise('never lets two write under the same count, however they race', async (open) => {
+    testCase('never lets two write under the same count, however they race', async (open) => {
       const logs = await Promise.all(Array.from({ length: writers }, open))
-      const run = aRun()
+      const run = newRun()
       await (logs[0] as SagaLog).start(run)
       const done: string[] = []
       await Promise.all(
         logs.map(async (log, index) => {
           for (let number = 0; number < writesEach; number += 1) {
-            const [kept] = await log.read([run.id])
+            const [stored] = await log.read([run.id])
             const body = JSON.stringify(`${index}.${number}`)
-            const code = await codeOf(log.append({ id: run.id, epoch: 1, after: kept?.records ?? 0, records: [body] }))
+            const code = await codeOf(log.append({ id: run.id, epoch: 1, after: stored?.records ?? 0, records: [body] }))
             if (code === 'nothing') done.push(body)
             else assert.equal(code, 'saga-taken')
           }
@@ -139,9 +149,9 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
       assert.equal((await (logs[0] as SagaLog).read([run.id]))[0]?.records, records.length)
     })
 
-    promise('takes many writes at once, each for itself', async (open) => {
+    testCase('takes many writes at once, each for itself', async (open) => {
       const log = await open()
-      const runs = Array.from({ length: 40 }, () => aRun())
+      const runs = Array.from({ length: 40 }, () => newRun())
       await Promise.all(runs.map((run) => log.start(run)))
       const codes = await Promise.all(
         runs.map((run, index) => codeOf(log.append({ id: run.id, epoch: index % 3 === 0 ? 9 : 1, after: 0, records: ['1', '2'] }))),
@@ -152,23 +162,23 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
       }
     })
 
-    promise('redrives what is parked, under a higher epoch and nobody, and nothing else', async (open) => {
+    testCase('redrives what is parked, under a higher epoch and nobody, and nothing else', async (open) => {
       const [one, other] = [await open(), await open()]
-      const run = aRun()
+      const run = newRun()
       await one.start(run)
       assert.equal(await other.redrive(run.id, '"again"'), false)
       await one.append({ id: run.id, epoch: 1, after: 0, records: ['"a"'], end: { status: 'parked', error: '{}' } })
       assert.equal((await Promise.all([other.redrive(run.id, '"again"'), one.redrive(run.id, '"again"')])).filter(Boolean).length, 1)
-      const [kept] = await one.read([run.id])
-      assert.deepEqual(shape(kept as StoredRun), { ...run, owner: '', status: 'running', epoch: 2, records: 2, error: null })
+      const [stored] = await one.read([run.id])
+      assert.deepEqual(withoutTimestamps(stored as StoredRun), { ...run, owner: '', status: 'running', epoch: 2, records: 2, error: null })
       assert.deepEqual(await one.records(run.id), ['"a"', '"again"'])
-      assert.equal(await other.redrive(next('nobody'), '1'), false)
+      assert.equal(await other.redrive(uniqueId('nobody'), '1'), false)
     })
 
-    promise('lists by status and name, page by page', async (open) => {
+    testCase('lists by status and name, page by page', async (open) => {
       const log = await open()
-      const name = aName()
-      const runs = await Promise.all(Array.from({ length: 7 }, () => log.start(aRun({ name })).then(({ run }) => run)))
+      const name = newName()
+      const runs = await Promise.all(Array.from({ length: 7 }, () => log.start(newRun({ name })).then(({ run }) => run)))
       const parked = runs.slice(0, 5).map(({ id }) => id)
       for (const id of parked) await log.append({ id, epoch: 1, after: 0, records: [], end: { status: 'parked', error: null } })
       const found: string[] = []
@@ -186,43 +196,43 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
       assert.equal((await log.list({ names: [name], limit: 100 })).length, 7)
     })
 
-    promise('counts what goes on and what is parked, by name, with the start of the oldest', async (open) => {
+    testCase('counts what goes on and what is parked, by name, with the start of the oldest', async (open) => {
       const [one, other] = [await open(), await open()]
-      const [name, quiet] = [aName(), aName()]
+      const [name, unusedName] = [newName(), newName()]
       const runs: StoredRun[] = []
-      for (let number = 0; number < 5; number += 1) runs.push((await one.start(aRun({ name }))).run)
-      await one.start(aRun())
+      for (let number = 0; number < 5; number += 1) runs.push((await one.start(newRun({ name }))).run)
+      await one.start(newRun())
       const ends = ['parked', 'completed', 'undone'] as const
       for (const [index, status] of ends.entries())
         await one.append({ id: (runs[index] as StoredRun).id, epoch: 1, after: 0, records: [], end: { status, error: null } })
-      const counted = await other.census([name, quiet])
+      const counted = await other.census([name, unusedName])
       assert.deepEqual(counted.map((each) => `${each.name} ${each.status} ${each.count}`).sort(), [`${name} parked 1`, `${name} running 2`])
-      const kept = await other.read(runs.map(({ id }) => id))
+      const stored = await other.read(runs.map(({ id }) => id))
       for (const { status, oldestStartedAt } of counted)
-        assert.equal(oldestStartedAt, Math.min(...kept.filter((run) => run.status === status).map(({ startedAt }) => startedAt)))
+        assert.equal(oldestStartedAt, Math.min(...stored.filter((run) => run.status === status).map(({ startedAt }) => startedAt)))
       const all = await other.census()
       assert.equal(all.find((each) => each.name === name && each.status === 'running')?.count, 2)
       assert.ok(all.some((each) => each.name !== name))
     })
 
-    promise('counts the beats of owners, and names those that never gave one', async (open) => {
+    testCase('counts the beats of owners, and names those that never gave one', async (open) => {
       const [one, other] = [await open(), await open()]
-      const [a, silent] = [next('a'), next('silent')]
-      await one.start(aRun({ owner: silent }))
-      const beats = async (log: SagaLog, owner: string, of: string): Promise<number | undefined> =>
+      const [a, silent] = [uniqueId('a'), uniqueId('silent')]
+      await one.start(newRun({ owner: silent }))
+      const heartbeatCount = async (log: SagaLog, owner: string, of: string): Promise<number | undefined> =>
         (await log.beat(owner)).find((each) => each.owner === of)?.beats
-      assert.equal(await beats(one, a, a), 1)
-      assert.equal(await beats(other, a, a), 2)
-      assert.equal(await beats(other, a, silent), 0)
+      assert.equal(await heartbeatCount(one, a, a), 1)
+      assert.equal(await heartbeatCount(other, a, a), 2)
+      assert.equal(await heartbeatCount(other, a, silent), 0)
       await one.leave(a)
-      const b = next('b')
-      assert.equal(await beats(one, b, a), undefined)
+      const b = uniqueId('b')
+      assert.equal(await heartbeatCount(one, b, a), undefined)
       await one.leave(b)
     })
 
-    promise('gives the runs of an owner free who leaves', async (open) => {
+    testCase('gives the runs of an owner free who leaves', async (open) => {
       const [one, other] = [await open(), await open()]
-      const run = aRun()
+      const run = newRun()
       await one.start(run)
       await other.leave(run.owner)
       assert.deepEqual(
@@ -231,14 +241,14 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
       )
       // Until somebody claims it, the owner may still write: its epoch holds.
       await one.append({ id: run.id, epoch: 1, after: 0, records: ['1'] })
-      const [claimed] = await other.claim({ owner: next('b'), from: [''], names: [run.name], limit: 1 })
+      const [claimed] = await other.claim({ owner: uniqueId('b'), from: [''], names: [run.name], limit: 1 })
       assert.equal(claimed?.epoch, 2)
     })
 
-    promise('prunes what ended before a moment, with its records, and nothing else', async (open) => {
+    testCase('prunes what ended before a moment, with its records, and nothing else', async (open) => {
       const log = await open()
       const ends = ['completed', 'undone', 'parked', null] as const
-      const runs = await Promise.all(ends.map(() => log.start(aRun()).then(({ run }) => run)))
+      const runs = await Promise.all(ends.map(() => log.start(newRun()).then(({ run }) => run)))
       for (const [index, status] of ends.entries()) {
         const { id } = runs[index] as StoredRun
         await log.append({ id, epoch: 1, after: 0, records: ['1'], ...(status === null ? {} : { end: { status, error: null } }) })
@@ -252,34 +262,34 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
       assert.deepEqual(await log.records(ids[2] as string), ['1'])
     })
 
-    promise('prunes only runs of the names that it is given', async (open) => {
+    testCase('prunes only runs of the names that it is given', async (open) => {
       const log = await open()
-      const [other, own] = [aRun(), aRun()]
+      const [other, own] = [newRun(), newRun()]
       for (const run of [other, own]) {
         await log.start(run)
         await log.append({ id: run.id, epoch: 1, after: 0, records: [], end: { status: 'completed', error: null } })
       }
       assert.equal(await log.prune(Date.now() + 1_000, 1, []), 0)
-      assert.equal(await log.prune(Date.now() + 1_000, 1, [aName(), own.name]), 1)
+      assert.equal(await log.prune(Date.now() + 1_000, 1, [newName(), own.name]), 1)
       assert.deepEqual(
         (await log.read([other.id, own.id])).map(({ id }) => id),
         [other.id],
       )
     })
 
-    promise('prunes no run that was started anew under the id of an old one, however many prune at once', async (open) => {
+    testCase('prunes no run that was started anew under the id of an old one, however many prune at once', async (open) => {
       const [log, ...pruners] = await Promise.all([open(), open(), open(), open()])
-      const ids = Array.from({ length: 20 }, () => next('again'))
+      const ids = Array.from({ length: 20 }, () => uniqueId('again'))
       for (let round = 0; round < 10; round += 1) {
         let waiting = ids.length
         const prune = async (pruner: SagaLog): Promise<void> => {
           while (waiting > 0) await pruner.prune(Date.now() + 1_000, 50)
         }
-        const startAnew = async (id: string): Promise<void> => {
-          while (!(await log.start(aRun({ id }))).created);
+        const restart = async (id: string): Promise<void> => {
+          while (!(await log.start(newRun({ id }))).created);
           waiting -= 1
         }
-        await Promise.all([...ids.map(startAnew), ...pruners.map(prune)])
+        await Promise.all([...ids.map(restart), ...pruners.map(prune)])
         assert.equal((await log.read(ids)).length, ids.length)
         await Promise.all(
           ids.map((id) => log.append({ id, epoch: 1, after: 0, records: ['1'], end: { status: 'completed', error: null } })),
@@ -287,33 +297,33 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
       }
     })
 
-    promise('answers random calls of many clients as one list of runs would', async (open) => {
+    testCase('answers random calls of many clients as one list of runs would', async (open) => {
       const random = createRandom(seed)
       const logs = await Promise.all(Array.from({ length: 3 }, open))
-      const name = aName()
+      const name = newName()
       const model = new Map<string, { epoch: number; records: string[]; owner: string; status: string }>()
-      const ids = Array.from({ length: 4 }, () => next('m'))
-      const owners = ['', next('x'), next('y')]
+      const ids = Array.from({ length: 4 }, () => uniqueId('m'))
+      const owners = ['', uniqueId('x'), uniqueId('y')]
       for (let step = 0; step < 120; step += 1) {
         const log = random.pick(logs)
         const id = random.pick(ids)
         const known = model.get(id)
         const what = random.int(5)
-        const told = `seed ${seed}, step ${step}`
+        const context = `seed ${seed}, step ${step}`
         if (what === 0) {
           const owner = random.pick(owners)
-          const { created } = await log.start(aRun({ id, name, owner }))
-          assert.equal(created, known === undefined, told)
+          const { created } = await log.start(newRun({ id, name, owner }))
+          assert.equal(created, known === undefined, context)
           if (created) model.set(id, { epoch: owner === '' ? 0 : 1, records: [], owner, status: 'running' })
         } else if (what === 1) {
           const [from, owner] = [random.pick(owners), random.pick(owners.slice(1))]
           const claimed = await log.claim({ owner, from: [from], names: [name], limit: 10 })
           const wanted = [...model].filter(([, run]) => run.owner === from && run.status === 'running')
-          assert.deepEqual(claimed.map((run) => run.id).sort(), wanted.map(([each]) => each).sort(), told)
+          assert.deepEqual(claimed.map((run) => run.id).sort(), wanted.map(([each]) => each).sort(), context)
           for (const [, run] of wanted) Object.assign(run, { owner, epoch: run.epoch + 1 })
         } else if (what === 2) {
           const redriven = await log.redrive(id, '"r"')
-          assert.equal(redriven, known?.status === 'parked', told)
+          assert.equal(redriven, known?.status === 'parked', context)
           if (redriven && known !== undefined) {
             known.records.push('"r"')
             Object.assign(known, { status: 'running', owner: '', epoch: known.epoch + 1 })
@@ -324,15 +334,15 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
           const end = random.chance(0.3) ? { status: 'parked' as const, error: null } : undefined
           const records = Array.from({ length: random.int(3) }, (_, index) => `"${step}.${index}"`)
           const code = await codeOf(log.append({ id, epoch, after, records, ...(end === undefined ? {} : { end }) }))
-          const right = known !== undefined && known.status === 'running' && known.epoch === epoch && known.records.length === after
-          assert.equal(code, right ? 'nothing' : 'saga-taken', told)
-          if (right) {
+          const shouldSucceed = known !== undefined && known.status === 'running' && known.epoch === epoch && known.records.length === after
+          assert.equal(code, shouldSucceed ? 'nothing' : 'saga-taken', context)
+          if (shouldSucceed) {
             known.records.push(...records)
             if (end !== undefined) Object.assign(known, { status: 'parked', owner: '' })
           }
         }
         const now = model.get(id)
-        if (now !== undefined) assert.deepEqual(await random.pick(logs).records(id), now.records, told)
+        if (now !== undefined) assert.deepEqual(await random.pick(logs).records(id), now.records, context)
       }
       for (const owner of owners.slice(1)) await (logs[0] as SagaLog).leave(owner)
     })
@@ -340,7 +350,7 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
 }
 
 async function claimAll(log: SagaLog, name: string): Promise<StoredRun[]> {
-  const owner = next('claimer')
+  const owner = uniqueId('claimer')
   const claimed: StoredRun[] = []
   // One who loses a race may try again, as it would at its next look.
   for (let empty = 0; empty < 3; ) {
@@ -351,16 +361,16 @@ async function claimAll(log: SagaLog, name: string): Promise<StoredRun[]> {
   return claimed
 }
 
-function aName(): string {
-  names += 1
-  return `saga/n${unique}x${names}`
+function newName(): string {
+  nameCount += 1
+  return `saga/n${uniqueSuffix}x${nameCount}`
 }
 
-function aRun(given: Partial<NewRun> = {}): NewRun {
-  return { id: next('run'), name: aName(), gid: 'test_1', input: '{"a":1}', owner: next('owner'), ...given }
+function newRun(overrides: Partial<NewRun> = {}): NewRun {
+  return { id: uniqueId('run'), name: newName(), gid: 'test_1', input: '{"a":1}', owner: uniqueId('owner'), ...overrides }
 }
 
-function shape({ startedAt, changedAt, ...run }: StoredRun): Omit<StoredRun, 'startedAt' | 'changedAt'> {
+function withoutTimestamps({ startedAt, changedAt, ...run }: StoredRun): Omit<StoredRun, 'startedAt' | 'changedAt'> {
   assert.ok(startedAt > 1_600_000_000_000 && changedAt >= startedAt)
   return run
 }

@@ -6,14 +6,14 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
 
-type Way = 'up' | 'down'
+type Direction = 'up' | 'down'
 
 export class TcpProxy {
   readonly #server: Server
   readonly #pairs = new Set<{ readonly client: Socket; readonly target: Socket }>()
-  readonly #forgotten = new WeakSet<object>()
-  readonly #held = new Set<Way>()
-  #beforePiece: (() => unknown) | null = null
+  readonly #blackholed = new WeakSet<object>()
+  readonly #heldDirections = new Set<Direction>()
+  #beforeChunk: (() => unknown) | null = null
   #targetPort: number
   #refusing = false
 
@@ -26,7 +26,7 @@ export class TcpProxy {
   static async to(targetPort: number): Promise<TcpProxy> {
     const server = createServer()
     const proxy = new TcpProxy(server, targetPort)
-    server.on('connection', (client) => proxy.#pass(client))
+    server.on('connection', (client) => proxy.#forward(client))
     server.listen(0, '127.0.0.1')
     await once(server, 'listening')
     return proxy
@@ -41,9 +41,9 @@ export class TcpProxy {
   }
 
   /** Holds everything back: connections stay open and nothing arrives. `up` is towards the server. */
-  hold(...ways: readonly Way[]): void {
-    for (const way of ways.length === 0 ? (['up', 'down'] as const) : ways) this.#held.add(way)
-    this.#flow()
+  hold(...directions: readonly Direction[]): void {
+    for (const direction of directions.length === 0 ? (['up', 'down'] as const) : directions) this.#heldDirections.add(direction)
+    this.#updateFlow()
   }
 
   /** Cuts all connections and refuses new ones. */
@@ -63,8 +63,8 @@ export class TcpProxy {
   /** The connections there are fall silent for good, as when a firewall forgets them; new ones work, and lead to `targetPort`. */
   forget(targetPort = this.#targetPort): void {
     this.#targetPort = targetPort
-    for (const pair of this.#pairs) this.#forgotten.add(pair)
-    this.#flow()
+    for (const pair of this.#pairs) this.#blackholed.add(pair)
+    this.#updateFlow()
   }
 
   /** Leads to another port from now on, as an address does that moves to another server. */
@@ -75,16 +75,16 @@ export class TcpProxy {
 
   /** Calls `step` before each piece is passed on, either way: a fault that it makes holds for that piece. Returns what ends this. */
   beforeEachPiece(step: () => unknown): () => void {
-    this.#beforePiece = step
+    this.#beforeChunk = step
     return () => {
-      this.#beforePiece = null
+      this.#beforeChunk = null
     }
   }
 
   heal(): void {
-    this.#held.clear()
+    this.#heldDirections.clear()
     this.#refusing = false
-    this.#flow()
+    this.#updateFlow()
   }
 
   async close(): Promise<void> {
@@ -93,7 +93,7 @@ export class TcpProxy {
     await once(this.#server, 'close')
   }
 
-  #pass(client: Socket): void {
+  #forward(client: Socket): void {
     if (this.#refusing) {
       client.resetAndDestroy()
       return
@@ -103,39 +103,42 @@ export class TcpProxy {
     this.#pairs.add(pair)
     for (const socket of [client, target]) {
       socket.setNoDelay(true)
-      socket.on('error', () => this.#flow())
-      socket.on('close', () => this.#flow())
+      socket.on('error', () => this.#updateFlow())
+      socket.on('close', () => this.#updateFlow())
     }
-    client.on('data', (piece) => this.#send(piece, client, target, 'up'))
-    target.on('data', (piece) => this.#send(piece, target, client, 'down'))
-    this.#flow()
+    client.on('data', (chunk) => this.#send(chunk, client, target, 'up'))
+    target.on('data', (chunk) => this.#send(chunk, target, client, 'down'))
+    this.#updateFlow()
   }
 
-  #send(piece: Buffer, from: Socket, to: Socket, way: Way): void {
-    this.#beforePiece?.()
-    if (from.destroyed || !this.#held.has(way)) to.write(piece)
-    else from.unshift(piece)
+  #send(chunk: Buffer, from: Socket, to: Socket, direction: Direction): void {
+    this.#beforeChunk?.()
+    if (from.destroyed || !this.#heldDirections.has(direction)) to.write(chunk)
+    else from.unshift(chunk)
   }
 
-  #flow(): void {
+  #updateFlow(): void {
     for (const pair of this.#pairs) {
       const { client, target } = pair
-      if (this.#forgotten.has(pair)) {
+      if (this.#blackholed.has(pair)) {
         if (client.destroyed && target.destroyed) this.#pairs.delete(pair)
         client.pause()
         target.pause()
         continue
       }
       // An end is held back, too.
-      if ((client.destroyed && (target.destroyed || !this.#held.has('up'))) || (target.destroyed && !this.#held.has('down'))) {
+      if (
+        (client.destroyed && (target.destroyed || !this.#heldDirections.has('up'))) ||
+        (target.destroyed && !this.#heldDirections.has('down'))
+      ) {
         this.#pairs.delete(pair)
         client.destroy()
         target.destroy()
         continue
       }
-      if (this.#held.has('up')) client.pause()
+      if (this.#heldDirections.has('up')) client.pause()
       else client.resume()
-      if (this.#held.has('down')) target.pause()
+      if (this.#heldDirections.has('down')) target.pause()
       else target.resume()
     }
   }

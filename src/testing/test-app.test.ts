@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { describe, expect, test, vi } from 'vitest'
 import { z } from 'zod'
 import { codeOf, temporaryFolder } from '../../test/support/apps.ts'
-import { nowhere } from '../../test/support/nowhere.ts'
+import { refusingAddress } from '../../test/support/nowhere.ts'
 import { postgres } from '../entries/postgres.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { type App, accept, command, type DatabaseHandle, defineApp, reject, table } from '../index.ts'
@@ -24,7 +24,7 @@ const put = (notes: DatabaseHandle) =>
     },
   })
 
-async function started(app: App, use: (test: TestApp) => Promise<void>): Promise<void> {
+async function withTestApp(app: App, use: (test: TestApp) => Promise<void>): Promise<void> {
   const test = await createTestApp(app, { now: () => 42 })
   try {
     await use(test)
@@ -40,7 +40,7 @@ describe('a test app', () => {
   const app = defineApp({ name: 'notes', commands: [command], events: { topics: { notes: {} } } })
 
   test('shows rows, events and outcomes by its own clock, also of a command that failed', async () => {
-    await started(app, async (test) => {
+    await withTestApp(app, async (test) => {
       await test.submit(command, { id: 'a', does: 'keep' })
       await test.submit(command, { id: 'b', does: 'refuse' })
       expect(await test.submit(command, { id: 'c', does: 'fail' })).toMatchObject({ status: 'failed' })
@@ -63,8 +63,8 @@ describe('a test app', () => {
     const folder = temporaryFolder()
     vi.stubEnv('TMPDIR', folder)
     onTestFinished(() => void vi.unstubAllEnvs())
-    await started(app, (one) =>
-      started(app, async (other) => {
+    await withTestApp(app, (one) =>
+      withTestApp(app, async (other) => {
         await one.submit(command, { id: 'a', does: 'keep' }, { id: 'same' })
         expect(await other.submit(command, { id: 'b', does: 'keep' }, { id: 'same' })).toMatchObject({ position: 1 })
         expect(await other.database(notes).sql`select id from note`).toEqual([{ id: 'b' }])
@@ -76,14 +76,14 @@ describe('a test app', () => {
   })
 
   test('is refused with databases on servers', async () => {
-    const remote = defineApp({ name: 'remote', commands: [put(postgres('notes', { url: `postgres://${nowhere}/notes` }))] })
+    const remote = defineApp({ name: 'remote', commands: [put(postgres('notes', { url: `postgres://${refusingAddress}/notes` }))] })
     expect(await codeOf(createTestApp(remote))).toBe('option-invalid')
   })
 })
 
 test('a test app has SQLite files in the place of several servers, when it is told to', async ({ onTestFinished }) => {
   const on = (name: string) =>
-    postgres(name, { url: `postgres://${nowhere}/${name}`, schema: 'create table t (id text primary key not null)' })
+    postgres(name, { url: `postgres://${refusingAddress}/${name}`, schema: 'create table t (id text primary key not null)' })
   const databases = { a: on('a'), b: on('b') }
   const both = command('both.put', {
     input: z.string(),
@@ -100,7 +100,7 @@ test('a test app has SQLite files in the place of several servers, when it is to
 
 test('a test app runs the tables of a database on a server in SQLite', async () => {
   const schema = 'create table post (id text primary key not null, likes integer not null)'
-  const server = postgres('social', { url: `postgres://${nowhere}/social`, schema })
+  const server = postgres('social', { url: `postgres://${refusingAddress}/social`, schema })
   const like = command('post.like', {
     input: z.object({ id: z.string() }),
     key: ({ id }) => id,

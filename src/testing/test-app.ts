@@ -11,9 +11,9 @@ import { openDatabase } from '../connections/sqlite/file.ts'
 import type { Database, DatabaseHandle } from '../databases/contract.ts'
 import { type SqliteOptions, sqlite } from '../databases/sqlite/database.ts'
 import { writeHandle } from '../databases/sqlite/handle.ts'
-import { Verbs } from '../databases/sqlite/methods/methods.ts'
+import { DatabaseMethods } from '../databases/sqlite/methods/methods.ts'
 import type { BatchRecord, Home, OpenHome } from '../home/contract.ts'
-import { whenFree } from '../home/sqlite/file.ts'
+import { retryWhileLocked } from '../home/sqlite/file.ts'
 import { HeadraceApp } from '../process/define-app.ts'
 import { sqliteQueue } from '../queue/sqlite/engine.ts'
 import { checkNames } from '../std/options/bounds.ts'
@@ -55,12 +55,12 @@ const retryMs = 1
  * files that it names are not touched. Throws 'option-unknown', and 'option-invalid' for an app with
  * databases on servers, unless `onSqlite` is set.
  */
-export async function createTestApp(app: App, given: TestAppOptions = {}): Promise<TestApp> {
-  checkNames('createTestApp', given, ['now', 'onSqlite'])
-  const { onSqlite = false, ...options } = given
+export async function createTestApp(app: App, testOptions: TestAppOptions = {}): Promise<TestApp> {
+  checkNames('createTestApp', testOptions, ['now', 'onSqlite'])
+  const { onSqlite = false, ...options } = testOptions
   if (!onSqlite) refuseServers(app.definition)
   const folder = makeTemporaryFolder(join(tmpdir(), 'headrace-test-'))
-  const test = new AppInTest(inFolder(app.definition, folder), folder, options)
+  const test = new RunningTestApp(withSqliteInFolder(app.definition, folder), folder, options)
   try {
     await test.start({ dataDir: folder })
     return test
@@ -70,38 +70,38 @@ export async function createTestApp(app: App, given: TestAppOptions = {}): Promi
   }
 }
 
-class AppInTest extends HeadraceApp implements TestApp {
+class RunningTestApp extends HeadraceApp implements TestApp {
   readonly outcomes: Outcome[]
   readonly events: TestEvent[]
   readonly #folder: string
-  readonly #life = new Lifetime(() => new HeadraceError('stopping', 'The app of this test is stopped, and its databases are gone.'))
+  readonly #lifetime = new Lifetime(() => new HeadraceError('stopping', 'The app of this test is stopped, and its databases are gone.'))
   readonly #databases = new Map<string, { readonly database: Database; close(): void }>()
 
   constructor(definition: Definition, folder: string, options: TestAppOptions) {
     const [outcomes, events]: [Outcome[], TestEvent[]] = [[], []]
-    const note = (record: BatchRecord): void => {
+    const onCommit = (record: BatchRecord): void => {
       outcomes.push(...record.outcomes.map(({ body }) => JSON.parse(body) as Outcome))
       for (const { topic, key, headers, body } of record.events)
         events.push({ topic, key, message: JSON.parse(body), headers: JSON.parse(headers) as TestEvent['headers'] })
     }
-    super(definition, { ...options, seen: (open) => noting(open, note) })
+    super(definition, { ...options, wrapOpenHome: (open) => withCommitListener(open, onCommit) })
     this.outcomes = outcomes
     this.events = events
     this.#folder = folder
   }
 
   database({ name }: DatabaseHandle): Database {
-    this.#life.check()
-    const known = this.#databases.get(name)
-    if (known !== undefined) return known.database
+    this.#lifetime.throwIfClosed()
+    const cached = this.#databases.get(name)
+    if (cached !== undefined) return cached.database
     if (!this.definition.databases.some((each) => each.name === name))
       throw new HeadraceError('app-invalid', `The app '${this.name}' has no database '${name}'.`)
     const file = openDatabase(name, join(this.#folder, `${name}.sqlite`), { synchronous: 'normal', busyTimeoutMs: 0 })
-    const verbs = new Verbs(name, file)
-    const database = writeHandle((verb) =>
-      whenFree(name, () => {
-        this.#life.check()
-        return verbs.run(verb)
+    const methods = new DatabaseMethods(name, file)
+    const database = writeHandle((call) =>
+      retryWhileLocked(name, () => {
+        this.#lifetime.throwIfClosed()
+        return methods.run(call)
       }),
     )
     this.#databases.set(name, { database, close: () => file.close() })
@@ -109,7 +109,7 @@ class AppInTest extends HeadraceApp implements TestApp {
   }
 
   override stop(): Promise<void> {
-    return this.#life.close(() =>
+    return this.#lifetime.close(() =>
       super.stop().finally(() => {
         for (const { close } of this.#databases.values()) close()
         rmSync(this.#folder, { recursive: true, force: true })
@@ -128,7 +128,7 @@ function refuseServers({ databases }: Definition): void {
 }
 
 /** The same app, with every database a file in this folder, and no queue in front. */
-function inFolder(definition: Definition, folder: string): Definition {
+function withSqliteInFolder(definition: Definition, folder: string): Definition {
   const { databases, events, options } = definition
   return {
     ...definition,
@@ -143,18 +143,18 @@ function inFolder(definition: Definition, folder: string): Definition {
 }
 
 /** Home, but that it says what each batch has made true. */
-function noting(open: OpenHome, note: (record: BatchRecord) => void): OpenHome {
+function withCommitListener(open: OpenHome, onCommit: (record: BatchRecord) => void): OpenHome {
   return async (options) => {
     const home: Home = await open(options)
     const begin = home.begin.bind(home)
     return Object.assign(home, {
-      async begin(...given: Parameters<Home['begin']>) {
-        const batch = await begin(...given)
+      async begin(...args: Parameters<Home['begin']>) {
+        const batch = await begin(...args)
         const commit = batch.commit.bind(batch)
         return Object.assign(batch, {
           async commit(record: BatchRecord) {
             const committed = await commit(record)
-            note(record)
+            onCommit(record)
             return committed
           },
         })

@@ -1,35 +1,35 @@
 /** Time as the coordinator uses it: for bounds and pauses, never to decide anything. A simulation hands in its own. */
-import { answerLimit } from '../std/async/io-timeout.ts'
+import { ioTimeout } from '../std/async/io-timeout.ts'
 import { pause } from '../std/async/backoff.ts'
 import { detach } from '../std/async/detach.ts'
-import { bounded } from '../std/async/timeout.ts'
+import { withCancellation } from '../std/async/timeout.ts'
 
 export interface TransactionClock {
   /** Milliseconds since some moment in the past; monotonic. */
   now(): number
   /** Resolves after `ms`, or at once when the signal aborts; never rejects. */
   pause(ms: number, signal?: AbortSignal): Promise<void>
-  /** What `limitOn` does, where the clock has a better way than `pause`. */
-  readonly limit?: ((ms: number, late: () => void) => () => void) | undefined
+  /** What `startTimeout` does, where the clock has a better way than `pause`. */
+  readonly limit?: ((ms: number, onTimeout: () => void) => () => void) | undefined
 }
 
-export const processClock: TransactionClock = { now: () => performance.now(), pause, limit: answerLimit }
+export const processClock: TransactionClock = { now: () => performance.now(), pause, limit: ioTimeout }
 
-/** `answerLimit` on any clock: calls `late` after `ms`. Returns what ends the limit. */
-export function limitOn(clock: TransactionClock, ms: number, late: () => void): () => void {
-  if (clock.limit !== undefined) return clock.limit(ms, late)
+/** `ioTimeout` on any clock: calls `late` after `ms`. Returns what ends the limit. */
+export function startTimeout(clock: TransactionClock, ms: number, onTimeout: () => void): () => void {
+  if (clock.limit !== undefined) return clock.limit(ms, onTimeout)
   const stop = new AbortController()
-  detach(clock.pause(ms, stop.signal).then(() => (stop.signal.aborted ? undefined : late())))
+  detach(clock.pause(ms, stop.signal).then(() => (stop.signal.aborted ? undefined : onTimeout())))
   // With a reason: without one, an error with its stack is made.
   return () => stop.abort(null)
 }
 
 /** `within` on any clock: the value, or `late` when it is not there in time. */
-export function inTime<T, L>(clock: TransactionClock, value: Promise<T>, ms: number, late: L): Promise<T | L> {
-  return bounded(
+export function withClockTimeout<T, L>(clock: TransactionClock, value: Promise<T>, ms: number, fallback: L): Promise<T | L> {
+  return withCancellation(
     value,
-    (cut) => limitOn(clock, ms, cut),
-    () => late,
+    (cancel) => startTimeout(clock, ms, cancel),
+    () => fallback,
   )
 }
 
@@ -37,18 +37,18 @@ export function inTime<T, L>(clock: TransactionClock, value: Promise<T>, ms: num
 const closeGraceMs = 1_000
 
 /** The time of one `close()`. Work that is not waited for any more goes on by itself. */
-export class ClosingTime {
+export class CloseDeadline {
   readonly #clock: TransactionClock
-  readonly #until: number
+  readonly #deadline: number
 
   constructor(clock: TransactionClock, timeoutMs: number) {
     this.#clock = clock
-    this.#until = clock.now() + timeoutMs
+    this.#deadline = clock.now() + timeoutMs
   }
 
   /** Waits for `work` as long as there is time left. */
   async wait(work: Promise<unknown>, msMin = 0): Promise<void> {
-    await inTime(this.#clock, work, Math.max(msMin, this.#until - this.#clock.now()), undefined)
+    await withClockTimeout(this.#clock, work, Math.max(msMin, this.#deadline - this.#clock.now()), undefined)
   }
 
   /** Waits for what tidies up, also when no time is left. */

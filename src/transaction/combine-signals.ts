@@ -4,7 +4,7 @@ import type { TransactionClock } from './clock.ts'
 type Signals = readonly (AbortSignal | undefined)[]
 
 /** Aborts with the first of the signals, and with its reason; `unlink` ends that. */
-export function linked(signals: Signals): { readonly controller: AbortController; unlink(): void } {
+export function combineSignals(signals: Signals): { readonly controller: AbortController; unlink(): void } {
   const controller = new AbortController()
   const links = signals.flatMap((signal) => (signal === undefined ? [] : [{ signal, abort: () => controller.abort(signal.reason) }]))
   for (const { signal, abort } of links) {
@@ -20,8 +20,8 @@ export function linked(signals: Signals): { readonly controller: AbortController
 }
 
 /** Resolves after `ms`, or when one of the signals aborts. */
-export async function pauseUnless(clock: TransactionClock, ms: number, signals: Signals): Promise<void> {
-  const over = linked(signals)
-  await clock.pause(ms, over.controller.signal)
-  over.unlink()
+export async function pauseUnlessAborted(clock: TransactionClock, ms: number, signals: Signals): Promise<void> {
+  const combined = combineSignals(signals)
+  await clock.pause(ms, combined.controller.signal)
+  combined.unlink()
 }

@@ -1,12 +1,12 @@
 /** A transaction, struck at every step, is in all of its databases or in none, and its caller is told the truth. */
 import { randomBytes } from 'node:crypto'
 import { expect, test } from 'vitest'
-import { type Engine, isServer, newFile, sampledCases, serverDatabase, skipped } from '../../test/support/faulty-databases.ts'
+import { type Engine, isServer, newFile, sampledCases, serverDatabase, skipSuffix } from '../../test/support/faulty-databases.ts'
 import type { ParticipantHandle } from '../databases/participant-contract.ts'
 import { memory } from '../entries/memory.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { fieldOf } from '../std/errors/thrown.ts'
-import { atEveryStep, type Ending, type Scene } from '../../test/support/every-step.ts'
+import { injectAtEveryStep, type CallResult, type Scenario } from '../../test/support/every-step.ts'
 import { createCoordinator } from './coordinator/coordinator.ts'
 
 const schema = 'create table if not exists item (id varchar(40) primary key)'
@@ -26,14 +26,14 @@ async function shopOn(engine: Engine): Promise<{ readonly port?: number; handle(
   return { handle: () => handle }
 }
 
-async function sceneOf(engine: Engine, role: Role): Promise<Scene> {
+async function sceneOf(engine: Engine, role: Role): Promise<Scenario> {
   const shop = await shopOn(engine)
   const other = memory('other', { tables })
   const { databases, home } = roles[role]
   const deployment = `d${randomBytes(4).toString('hex')}`
   let count = 0
 
-  const check = async (id: string, ending: Ending): Promise<void> => {
+  const check = async (id: string, ending: CallResult): Promise<void> => {
     await using next = await createCoordinator({ deployment, databases: [shop.handle(), other], recovery: false, graceMs: 0 })
     const doubts = () => next.recover().then(() => next.doubts())
     await expect.poll(doubts, { timeout: 30_000 }).toEqual([])
@@ -64,14 +64,14 @@ async function sceneOf(engine: Engine, role: Role): Promise<Scene> {
   }
 }
 
-const cases = sampledCases((struck) =>
+const cases = sampledCases((faultCase) =>
   (Object.keys(roles) as Role[])
-    .filter((role) => !(struck.engine === 'sqlite' && role === 'prepared'))
-    .map((role) => ({ ...struck, role })),
+    .filter((role) => !(faultCase.engine === 'sqlite' && role === 'prepared'))
+    .map((role) => ({ ...faultCase, role })),
 )
-for (const { engine, role, strike } of cases) {
-  const name = `a coordinator bears '${strike}' at every step, with ${engine} ${role}${skipped(engine)}`
-  test.skipIf(skipped(engine) !== '')(name, { timeout: 900_000 }, async () => {
-    await atEveryStep(strike, await sceneOf(engine, role))
+for (const { engine, role, fault } of cases) {
+  const name = `a coordinator bears '${fault}' at every step, with ${engine} ${role}${skipSuffix(engine)}`
+  test.skipIf(skipSuffix(engine) !== '')(name, { timeout: 900_000 }, async () => {
+    await injectAtEveryStep(fault, await sceneOf(engine, role))
   })
 }

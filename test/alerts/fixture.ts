@@ -20,7 +20,7 @@ const rules = (times: number): string =>
     .replace(/\b(\d+)s\b/g, (_, seconds) => `${(Number(seconds) * 1_000) / times}ms`)
     .replace(/(_seconds\b[^>]*> )([2-9]|\d\d+)\b/g, (_, before, seconds) => `${before}${Number(seconds) / times}`)
 
-export interface Setting {
+export interface StackOptions {
   /** So many nodes on PostgreSQL. Default: one, on SQLite. */
   readonly nodes?: number
   readonly dataDir?: string
@@ -43,17 +43,17 @@ export function processesOf({ node }: Member): number[] {
   return [pid, ...partsOf(pid, 'owner'), ...partsOf(pid, 'reader')]
 }
 
-export class Stage {
+export class MonitoredStack {
   readonly members: Member[] = []
   readonly folder = temporaryFolder()
   readonly eventsFile = join(this.folder, 'events.sqlite')
   postgres: Server | null = null
-  readonly #setting: Setting
+  readonly #options: StackOptions
   readonly #times: number
   #prometheus = ''
 
-  private constructor(setting: Setting) {
-    this.#setting = setting
+  private constructor(setting: StackOptions) {
+    this.#options = setting
     this.#times = setting.times ?? 5
   }
 
@@ -62,23 +62,23 @@ export class Stage {
   }
 
   /** Resolves when Prometheus knows all nodes. The first of them is the owner. */
-  static async open(setting: Setting): Promise<Stage> {
-    const stage = new Stage(setting)
-    const { members, folder } = stage
+  static async open(setting: StackOptions): Promise<MonitoredStack> {
+    const stack = new MonitoredStack(setting)
+    const { members, folder } = stack
     const ports = await Promise.all(Array.from({ length: setting.nodes ?? 1 }, () => freePort()))
     const targets = ports.map((port) => `127.0.0.1:${port}`)
-    if (setting.nodes !== undefined) await stage.#startPostgres()
+    if (setting.nodes !== undefined) await stack.#startPostgres()
     for (const [place, operationsPort] of ports.entries()) {
       const member = { name: `node-${place + 1}`, operationsPort, brokenBy: join(folder, `broken-${place}`) }
-      members.push({ ...member, node: await stage.#startNode(member) })
+      members.push({ ...member, node: await stack.#startNode(member) })
     }
-    const scrapeMs = stage.scaledMs(15)
-    const prometheus = await startPrometheus({ rules: rules(stage.#times), targets, scrapeMs, scrapeTimeoutMs: scrapeMs })
+    const scrapeMs = stack.scaledMs(15)
+    const prometheus = await startPrometheus({ rules: rules(stack.#times), targets, scrapeMs, scrapeTimeoutMs: scrapeMs })
     afterTest(() => prometheus.stop())
-    stage.#prometheus = prometheus.url
-    await expect.poll(() => stage.#ask('headrace:node'), { timeout: 60_000 }).toHaveLength(members.length)
-    stage.keepSending('counter.add', { name: 'hot' }, 250)
-    return stage
+    stack.#prometheus = prometheus.url
+    await expect.poll(() => stack.#query('headrace:node'), { timeout: 60_000 }).toHaveLength(members.length)
+    stack.keepSending('counter.add', { name: 'hot' }, 250)
+    return stack
   }
 
   get first(): Member {
@@ -110,7 +110,7 @@ export class Stage {
   }
 
   async #startNode({ name, operationsPort, brokenBy }: Omit<Member, 'node'>): Promise<Node> {
-    const { dataDir = join(this.folder, 'data'), flags = [], hasEvents } = this.#setting
+    const { dataDir = join(this.folder, 'data'), flags = [], hasEvents } = this.#options
     const environment = {
       HEADRACE_NODE_NAME: name,
       BROKEN_BY: brokenBy,
@@ -132,18 +132,18 @@ export class Stage {
     const headers = { 'content-type': 'application/json', 'idempotency-key': randomUUID(), 'x-tenant': tenant, 'prefer': 'wait=1' }
     const options = { method: 'POST', headers, body: JSON.stringify(input), signal: AbortSignal.timeout(3_000) }
     await fetch(`${this.first.node.url}/commands/${command}`, options)
-      .then((answer) => answer.text())
+      .then((response) => response.text())
       .catch(() => undefined)
   }
 
   /** Returns what ends it. */
   keepSending(command: string, input: unknown, pauseMs: number, tenant?: string): () => Promise<void> {
-    let goes = true
+    let isSending = true
     const sending = (async () => {
-      for (; goes; await pause(pauseMs)) await this.send(command, input, tenant)
+      for (; isSending; await pause(pauseMs)) await this.send(command, input, tenant)
     })()
     const end = (): Promise<void> => {
-      goes = false
+      isSending = false
       return sending
     }
     afterTest(end)
@@ -154,7 +154,7 @@ export class Stage {
     return ((await (await fetch(`${this.#prometheus}/api/v1/${path}`)).json()) as { data: Data }).data
   }
 
-  async #ask(query: string) {
+  async #query(query: string) {
     type Series = { metric: Record<string, string>; values?: [number, string][] }
     return (await this.#get<{ result: Series[] }>(`query?query=${encodeURIComponent(query)}`)).result
   }
@@ -169,10 +169,10 @@ export class Stage {
   }
 
   /** The name of an alert for each time that one has begun to fire. */
-  async rung(): Promise<string[]> {
+  async firedAlerts(): Promise<string[]> {
     // An alert that has ended and begins anew has another time of its beginning.
-    const begun = await this.#ask('ALERTS_FOR_STATE[1h]')
-    return (await this.#ask('ALERTS{alertstate="firing"}[1h]')).flatMap(
+    const begun = await this.#query('ALERTS_FOR_STATE[1h]')
+    return (await this.#query('ALERTS{alertstate="firing"}[1h]')).flatMap(
       ({ metric: { __name__, alertstate: _, ...labels }, values = [] }) => {
         const its = begun.find(({ metric }) => Object.entries(labels).every(([name, value]) => metric[name] === value))
         const beginnings = new Map(its?.values)

@@ -6,29 +6,29 @@ import { connect } from 'node:net'
 import { join } from 'node:path'
 import type pg from 'pg'
 import { describe, expect, test } from 'vitest'
-import { askAdmin } from '../../src/admin/request.ts'
+import { fetchAdmin } from '../../src/admin/request.ts'
 import { sqliteQueue } from '../../src/entries/sqlite.ts'
 import { createQueue } from '../../src/queue/index.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { because, fill, smallDisk, whyNoSmallDisk, whyNoStrace } from '../crash/disk.ts'
+import { skipSuffix, fill, smallDisk, whyNoSmallDisk, whyNoStrace } from '../crash/disk.ts'
 import { type Part, partsOf } from '../process/processes.ts'
 import { afterTest } from '../support/apps.ts'
 import { sampled } from '../support/sample.ts'
-import { type Member, processesOf, type Setting, Stage } from './fixture.ts'
+import { type Member, processesOf, type StackOptions, MonitoredStack } from './fixture.ts'
 
-interface Trouble {
+interface ProblemCase {
   readonly name: string
   /** The alert with its summary; null for what is no trouble. */
-  readonly rings: RegExp | null
-  readonly setting?: () => Setting
-  readonly whyNot?: () => string | null
+  readonly expectedAlert: RegExp | null
+  readonly setting?: () => StackOptions
+  readonly skipReason?: () => string | null
   /** Begins it, and resolves with what ends it. */
-  begin(stage: Stage): Promise<() => unknown>
+  begin(stack: MonitoredStack): Promise<() => unknown>
 }
 
-const three = (): Setting => ({ nodes: 3 })
-const two = (): Setting => ({ nodes: 2 })
+const three = (): StackOptions => ({ nodes: 3 })
+const two = (): StackOptions => ({ nodes: 2 })
 const partOf = ({ node }: Member, part: Part): number => partsOf(node.child.pid as number, part)[0] as number
 
 function freeze(pids: readonly number[]): () => void {
@@ -43,7 +43,7 @@ function freeze(pids: readonly number[]): () => void {
 }
 
 /** Each fsync of the owner takes so long. */
-async function delaySyncs({ first }: Stage, ms: number): Promise<() => void> {
+async function delaySyncs({ first }: MonitoredStack, ms: number): Promise<() => void> {
   const syncs = 'fsync,fdatasync'
   const args = ['-f', '-o', '/dev/null', '-p', String(partOf(first, 'owner')), '-e', `trace=${syncs}`]
   const strace = spawn('strace', [...args, '-e', `inject=${syncs}:delay_enter=${ms * 1_000}`], { stdio: 'ignore' })
@@ -53,89 +53,89 @@ async function delaySyncs({ first }: Stage, ms: number): Promise<() => void> {
 }
 
 /** The process that is started in the place of this one cannot read the app, and the node gives up. */
-const breakFile = (part: Part) => async (stage: Stage) => {
-  const { last } = stage
+const breakFile = (part: Part) => async (stack: MonitoredStack) => {
+  const { last } = stack
   writeFileSync(last.brokenBy, '')
   process.kill(partOf(last, part), 'SIGKILL')
   await last.node.ended
   return () => {
     rmSync(last.brokenBy)
-    return stage.restart(last)
+    return stack.restart(last)
   }
 }
 
-const troubles: readonly Trouble[] = [
+const problemCases: readonly ProblemCase[] = [
   {
     name: 'a node that is killed, until another takes its place',
-    rings: /^HeadraceNodeDown: The node node-3 /,
+    expectedAlert: /^HeadraceNodeDown: The node node-3 /,
     setting: three,
-    begin: async (stage) => {
-      await stage.last.node.stop('SIGKILL')
-      return () => stage.restart(stage.last, 'another')
+    begin: async (stack) => {
+      await stack.last.node.stop('SIGKILL')
+      return () => stack.restart(stack.last, 'another')
     },
   },
   {
     name: 'an owner whose node is frozen',
-    rings: /^HeadraceNodeDown: The node node-1 /,
+    expectedAlert: /^HeadraceNodeDown: The node node-1 /,
     setting: three,
     begin: async ({ first }) => freeze(processesOf(first)),
   },
   {
     name: 'a node whose edge alone is frozen',
-    rings: /^HeadraceNodeDown: The node node-2 /,
+    expectedAlert: /^HeadraceNodeDown: The node node-2 /,
     setting: two,
     begin: async ({ last }) => freeze([last.node.child.pid as number]),
   },
   {
     name: 'an app file that the next owner cannot read',
-    rings: /^HeadraceNodeDown: The node node-2 /,
+    expectedAlert: /^HeadraceNodeDown: The node node-2 /,
     setting: two,
     begin: breakFile('owner'),
   },
   {
     name: 'an app file that the next reader cannot read',
-    rings: /^HeadraceNodeDown: The node node-2 /,
+    expectedAlert: /^HeadraceNodeDown: The node node-2 /,
     setting: two,
     begin: breakFile('reader'),
   },
   {
     name: 'an app file that a node cannot read after it was stopped in order',
-    rings: /^HeadraceNodeDown: The node node-2 /,
+    expectedAlert: /^HeadraceNodeDown: The node node-2 /,
     setting: two,
-    begin: async (stage) => {
-      const { last } = stage
+    begin: async (stack) => {
+      const { last } = stack
       await last.node.stop()
       writeFileSync(last.brokenBy, '')
-      await expect(stage.restart(last)).rejects.toThrow()
+      await expect(stack.restart(last)).rejects.toThrow()
       return () => {
         rmSync(last.brokenBy)
-        return stage.restart(last)
+        return stack.restart(last)
       }
     },
   },
   {
     name: 'a rolling restart',
-    rings: null,
+    expectedAlert: null,
     setting: () => ({ nodes: 2, times: 2 }),
-    begin: async (stage) => {
-      for (const member of stage.members) {
+    begin: async (stack) => {
+      for (const member of stack.members) {
         await member.node.stop()
-        await stage.restart(member)
+        await stack.restart(member)
       }
       return () => {}
     },
   },
   {
     name: 'the only node, which is dead',
-    rings: /^HeadraceNoOwner: No node of counters /,
-    begin: async (stage) => {
-      await stage.first.node.stop('SIGKILL')
-      return () => stage.restart(stage.first)
+    expectedAlert: /^HeadraceNoOwner: No node of counters /,
+    begin: async (stack) => {
+      await stack.first.node.stop('SIGKILL')
+      return () => stack.restart(stack.first)
     },
   },
   {
     name: 'a PostgreSQL that is gone',
-    rings: /^HeadraceDatabaseAway/,
+    expectedAlert: /^HeadraceDatabaseAway/,
     setting: two,
     begin: async ({ postgres }) => {
       await postgres?.kill()
@@ -144,7 +144,7 @@ const troubles: readonly Trouble[] = [
   },
   {
     name: 'a PostgreSQL that is silent',
-    rings: /^HeadraceDatabaseAway/,
+    expectedAlert: /^HeadraceDatabaseAway/,
     setting: two,
     begin: async ({ postgres }) => {
       postgres?.pause()
@@ -153,15 +153,15 @@ const troubles: readonly Trouble[] = [
   },
   {
     name: 'a PostgreSQL without a connection left',
-    rings: /^HeadraceDatabaseConnections/,
+    expectedAlert: /^HeadraceDatabaseConnections/,
     setting: two,
-    begin: async (stage) => {
+    begin: async (stack) => {
       const sessions: pg.Client[] = []
       let goes = true
       // Also those that the nodes give back meanwhile.
       const taking = (async () => {
         while (goes)
-          await stage.session().then(
+          await stack.session().then(
             (session) => sessions.push(session),
             () => pause(100),
           )
@@ -178,7 +178,7 @@ const troubles: readonly Trouble[] = [
   },
   {
     name: 'an edge without a connection left',
-    rings: /^HeadraceHttpConnections/,
+    expectedAlert: /^HeadraceHttpConnections/,
     setting: () => ({ flags: ['--connections-max', '20', '--headers-timeout-ms', '30000'] }),
     begin: async ({ first }) => {
       const port = Number(new URL(first.node.url).port)
@@ -191,56 +191,56 @@ const troubles: readonly Trouble[] = [
   },
   {
     name: 'a full disk',
-    rings: /^HeadraceDiskFull/,
-    whyNot: whyNoSmallDisk,
+    expectedAlert: /^HeadraceDiskFull/,
+    skipReason: whyNoSmallDisk,
     setting: () => ({ dataDir: smallDisk(16 * 1024 ** 2, afterTest) }),
     begin: async ({ first }) => fill(String(first.node.ready['dataDir']), 0),
   },
-  { name: 'a slow disk', rings: /^HeadraceDiskSlow/, whyNot: whyNoStrace, begin: (stage) => delaySyncs(stage, 700) },
-  { name: 'a disk that hangs', rings: /^HeadraceDiskSlow/, whyNot: whyNoStrace, begin: (stage) => delaySyncs(stage, 600_000) },
+  { name: 'a slow disk', expectedAlert: /^HeadraceDiskSlow/, skipReason: whyNoStrace, begin: (stack) => delaySyncs(stack, 700) },
+  { name: 'a disk that hangs', expectedAlert: /^HeadraceDiskSlow/, skipReason: whyNoStrace, begin: (stack) => delaySyncs(stack, 600_000) },
   {
     name: 'a held row',
-    rings: /^HeadraceRowHeld: .* a row of counter\.$/,
+    expectedAlert: /^HeadraceRowHeld: .* a row of counter\.$/,
     setting: two,
-    begin: async (stage) => {
-      await stage.send('counter.add', { name: 'hot' })
-      const session = await stage.session()
+    begin: async (stack) => {
+      await stack.send('counter.add', { name: 'hot' })
+      const session = await stack.session()
       await session.query("begin; select from counter where name = 'hot' for update")
       return () => session.query('commit')
     },
   },
   {
     name: 'a command without an outcome',
-    rings: /^HeadraceNoOutcomes/,
-    begin: async (stage) => {
-      const name = join(stage.folder, 'in-the-way')
+    expectedAlert: /^HeadraceNoOutcomes/,
+    begin: async (stack) => {
+      const name = join(stack.folder, 'in-the-way')
       writeFileSync(name, '')
-      await stage.send('stuck', { name })
+      await stack.send('stuck', { name })
       return () => rmSync(name)
     },
   },
   {
     name: 'a flood',
-    rings: /^HeadraceFlood: .* from the tenant gr"eedy\.$/,
+    expectedAlert: /^HeadraceFlood: .* from the tenant gr"eedy\.$/,
     setting: () => ({ flags: ['--in-flight-max', '2'] }),
-    begin: async (stage) => {
-      const ends = Array.from({ length: 8 }, () => stage.keepSending('slow', { name: '' }, 50, 'gr"eedy'))
+    begin: async (stack) => {
+      const ends = Array.from({ length: 8 }, () => stack.keepSending('slow', { name: '' }, 50, 'gr"eedy'))
       return () => Promise.all(ends.map((end) => end()))
     },
   },
   {
     name: 'a tenant over its rate',
-    rings: /^HeadraceRateLimited: .* from the tenant gr"eedy\.$/,
-    begin: async (stage) => stage.keepSending('limited', { name: '' }, 10, 'gr"eedy'),
+    expectedAlert: /^HeadraceRateLimited: .* from the tenant gr"eedy\.$/,
+    begin: async (stack) => stack.keepSending('limited', { name: '' }, 10, 'gr"eedy'),
   },
   {
     name: 'a topic that nobody reads',
-    rings: /^HeadraceTopicUnread: Messages of the topic counted /,
+    expectedAlert: /^HeadraceTopicUnread: Messages of the topic counted /,
     setting: () => ({ hasEvents: true }),
-    begin: async (stage) => {
-      stage.keepSending('emits', { name: '' }, 250)
+    begin: async (stack) => {
+      stack.keepSending('emits', { name: '' }, 250)
       return () => {
-        const queue = createQueue({ engine: sqliteQueue({ file: stage.eventsFile }) })
+        const queue = createQueue({ engine: sqliteQueue({ file: stack.eventsFile }) })
         afterTest(() => queue.close())
         return queue.consumer.run('counted', () => {})
       }
@@ -248,15 +248,15 @@ const troubles: readonly Trouble[] = [
   },
   {
     name: 'a dead letter that blocks its key, over a change of the owner',
-    rings: /^HeadraceDeadLetters/,
+    expectedAlert: /^HeadraceDeadLetters/,
     setting: () => ({ nodes: 2, times: 2 }),
-    begin: async (stage) => {
+    begin: async (stack) => {
       const admin = (path: string, method: 'GET' | 'POST' = 'GET') =>
-        askAdmin(`http://127.0.0.1:${stage.last.operationsPort}/admin/${path}`, { method })
-      await stage.send('fails', { name: '' })
-      await expect.poll(() => stage.firing(), { timeout: 60_000 }).toHaveLength(1)
-      await stage.first.node.stop()
-      await stage.restart(stage.first)
+        fetchAdmin(`http://127.0.0.1:${stack.last.operationsPort}/admin/${path}`, { method })
+      await stack.send('fails', { name: '' })
+      await expect.poll(() => stack.firing(), { timeout: 60_000 }).toHaveLength(1)
+      await stack.first.node.stop()
+      await stack.restart(stack.first)
       return async () => {
         const [, position] = /"position":(\d+)/.exec(await (await admin('dead-letters')).text()) ?? []
         expect((await admin(`dead-letters/${position}/drop`, 'POST')).ok).toBe(true)
@@ -268,23 +268,23 @@ const troubles: readonly Trouble[] = [
 const missing = serverMissing('prometheus') ?? serverMissing('postgres')
 const patiently = { timeout: 90_000, interval: 250 }
 
-describe.skipIf(missing !== null)(`Prometheus${because(missing)}`, () => {
-  for (const { name, rings, setting, whyNot, begin } of sampled(troubles, 1)) {
-    const why = whyNot?.() ?? null
-    const promise = rings === null ? `rings nothing for ${name}` : `rings once for ${name}, and stops when that is over`
-    test.skipIf(why !== null)(promise + because(why), { timeout: 600_000 }, async () => {
-      const stage = await Stage.open(setting?.() ?? {})
+describe.skipIf(missing !== null)(`Prometheus${skipSuffix(missing)}`, () => {
+  for (const { name, expectedAlert, setting, skipReason, begin } of sampled(problemCases, 1)) {
+    const why = skipReason?.() ?? null
+    const promise = expectedAlert === null ? `rings nothing for ${name}` : `rings once for ${name}, and stops when that is over`
+    test.skipIf(why !== null)(promise + skipSuffix(why), { timeout: 600_000 }, async () => {
+      const stack = await MonitoredStack.open(setting?.() ?? {})
 
-      const end = await begin(stage)
-      const expected = rings === null ? [] : [expect.stringMatching(rings)]
-      await expect.poll(() => stage.firing(), patiently).toEqual(expected)
+      const end = await begin(stack)
+      const expected = expectedAlert === null ? [] : [expect.stringMatching(expectedAlert)]
+      await expect.poll(() => stack.firing(), patiently).toEqual(expected)
       // Symptoms have their time to ring, too.
-      await pause(stage.scaledMs(rings === null ? 60 : 35))
-      expect(await stage.firing()).toEqual(expected)
+      await pause(stack.scaledMs(expectedAlert === null ? 60 : 35))
+      expect(await stack.firing()).toEqual(expected)
       await end()
-      await expect.poll(() => stage.firing(), patiently).toEqual([])
+      await expect.poll(() => stack.firing(), patiently).toEqual([])
 
-      expect(await stage.rung()).toEqual(rings === null ? [] : [/\w+/.exec(rings.source)?.[0]])
+      expect(await stack.firedAlerts()).toEqual(expectedAlert === null ? [] : [/\w+/.exec(expectedAlert.source)?.[0]])
     })
   }
 })

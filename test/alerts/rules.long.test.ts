@@ -10,7 +10,7 @@ import { describe, expect, test } from 'vitest'
 import { parse } from 'yaml'
 import { programPath } from '../../src/dev-servers/binaries.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { because } from '../crash/disk.ts'
+import { skipSuffix } from '../crash/disk.ts'
 import { root } from '../structure/tree.ts'
 import { temporaryFolder } from '../support/apps.ts'
 
@@ -40,7 +40,7 @@ interface Story {
 }
 
 const upOf = (name: string): string => `headrace_node_up{node_name="${name}"}`
-const trouble = (kind: string): string => `headrace_storage_trouble{trouble="${kind}"}`
+const storageProblem = (kind: string): string => `headrace_storage_trouble{trouble="${kind}"}`
 
 function standby(name: string, more: Scrape = {}, seen = ['a', 'b', 'c']): Scrape {
   return {
@@ -104,7 +104,7 @@ const stories: readonly Story[] = [
     during: (seconds) => ({ ['cba'[Math.floor(seconds / 30)] ?? 'none']: seconds % 30 < 15 ? null : edgeOnly }),
   },
   { name: 'restarted-alone', rings: null, isAlone: true, during: (seconds) => (seconds < 15 ? { a: null } : {}) },
-  { name: 'one-bad-moment', rings: null, during: (seconds) => (seconds < 15 ? all({ ...symptoms(14), [trouble('away')]: 1 }) : {}) },
+  { name: 'one-bad-moment', rings: null, during: (seconds) => (seconds < 15 ? all({ ...symptoms(14), [storageProblem('away')]: 1 }) : {}) },
   {
     name: 'dead-over-a-deploy',
     ...cDown,
@@ -131,8 +131,8 @@ const stories: readonly Story[] = [
     rings: 'HeadraceDatabaseAway',
     during: (seconds) => all({ ...symptoms(seconds), ...edgeOnly, headrace_home_silent_seconds: seconds }),
   },
-  { name: 'full', rings: 'HeadraceDiskFull', during: (seconds) => all(symptoms(seconds), { [trouble('full')]: 1 }) },
-  { name: 'locked', rings: 'HeadraceDatabaseLocked', during: (seconds) => all(symptoms(seconds), { [trouble('locked')]: 1 }) },
+  { name: 'full', rings: 'HeadraceDiskFull', during: (seconds) => all(symptoms(seconds), { [storageProblem('full')]: 1 }) },
+  { name: 'locked', rings: 'HeadraceDatabaseLocked', during: (seconds) => all(symptoms(seconds), { [storageProblem('locked')]: 1 }) },
   { name: 'slow', rings: 'HeadraceDiskSlow', during: (seconds) => all({}, { ...symptoms(seconds), headrace_recent_commit_seconds: 0.8 }) },
   {
     name: 'hanging',
@@ -144,7 +144,7 @@ const stories: readonly Story[] = [
   {
     name: 'refused-a-connection',
     rings: 'HeadraceDatabaseConnections',
-    during: () => ({ a: owner('a', misses), c: standby('c', { [trouble('crowded')]: 1 }) }),
+    during: () => ({ a: owner('a', misses), c: standby('c', { [storageProblem('crowded')]: 1 }) }),
   },
   { name: 'no-http-connections', rings: 'HeadraceHttpConnections', during: () => all({ headrace_http_connections_left: 0 }) },
   {
@@ -225,11 +225,13 @@ const stories: readonly Story[] = [
 function scraped(job: string, app: string, everySeconds: number, at: (second: number) => Nodes): { series: string; values: string }[] {
   const scrapes = Array.from({ length: last / everySeconds + 1 }, (_, index) => at(index * everySeconds))
   return [...new Set(scrapes.flatMap((nodes) => Object.keys(nodes)))].flatMap((node) => {
-    const told = scrapes.map((nodes): NonNullable<Scrape> => (node in nodes ? { up: Number(nodes[node] !== null), ...nodes[node] } : {}))
-    return [...new Set(told.flatMap((each) => Object.keys(each)))].map((name) => {
+    const nodeScrapes = scrapes.map(
+      (nodes): NonNullable<Scrape> => (node in nodes ? { up: Number(nodes[node] !== null), ...nodes[node] } : {}),
+    )
+    return [...new Set(nodeScrapes.flatMap((each) => Object.keys(each)))].map((name) => {
       const [metric, labels = '}'] = name.replace('APP', app).split('{')
       const series = `${metric}{job="${job}",instance="${app}-${node}"${labels === '}' ? '' : ','}${labels}`
-      return { series, values: told.map((each) => each[name] ?? 'stale').join(' ') }
+      return { series, values: nodeScrapes.map((each) => each[name] ?? 'stale').join(' ') }
     })
   })
 }
@@ -265,7 +267,7 @@ test('each alert says in one sentence what to do, and is in the table of the man
   }
 })
 
-describe.skipIf(missing !== null)(`the rules${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`the rules${skipSuffix(missing)}`, () => {
   test('are valid', () => {
     expect(promtool('check', 'rules', '--lint-fatal', file)).toBe('')
   })
@@ -277,7 +279,7 @@ describe.skipIf(missing !== null)(`the rules${because(missing)}`, () => {
       stories.flatMap(({ name, rings, labels = '' }) =>
         rings === null ? [] : [{ labels: `{alertname="${rings}",app_name="${name}"${labels}}`, value }],
       )
-    const said = (alertname: string, app: string, summary: string, severity = 'warning') => ({
+    const expectedAlert = (alertname: string, app: string, summary: string, severity = 'warning') => ({
       eval_time: `${ringsBy}s`,
       alertname,
       exp_alerts: [{ exp_labels: { job: 'apps', app_name: app, severity }, exp_annotations: { summary, action: actionOf(alertname) } }],
@@ -291,9 +293,18 @@ describe.skipIf(missing !== null)(`the rules${because(missing)}`, () => {
         { expr: firing, eval_time: `${end + 60}s`, exp_samples: [] },
       ],
       alert_rule_test: [
-        said('HeadraceFlood', 'flood', 'The app flood receives more commands than it can accept, most of them from the tenant greedy.'),
-        said('HeadraceRateLimited', 'limited', 'A rate limit of limited refuses commands, most of them from the tenant greedy.', 'info'),
-        said('HeadraceRowHeld', 'held', 'Commands of held wait for another transaction, which has locked a row of stock.'),
+        expectedAlert(
+          'HeadraceFlood',
+          'flood',
+          'The app flood receives more commands than it can accept, most of them from the tenant greedy.',
+        ),
+        expectedAlert(
+          'HeadraceRateLimited',
+          'limited',
+          'A rate limit of limited refuses commands, most of them from the tenant greedy.',
+          'info',
+        ),
+        expectedAlert('HeadraceRowHeld', 'held', 'Commands of held wait for another transaction, which has locked a row of stock.'),
       ],
     })
 
@@ -305,7 +316,7 @@ describe.skipIf(missing !== null)(`the rules${because(missing)}`, () => {
   })
 
   /** Plays each for the second half of the time, after `before`; and expects what has fired, and what still does. */
-  function rung(
+  function firedAlerts(
     everySeconds: number,
     cases: Readonly<Record<string, [before: Nodes, after: (seconds: number) => Nodes, ...rings: string[]]>>,
   ) {
@@ -332,7 +343,12 @@ describe.skipIf(missing !== null)(`the rules${because(missing)}`, () => {
       RowHeld: { 'headrace_held_row_age_seconds{table="stock"}': 60 },
       DeadLetters: { headrace_dead_letters: 1, headrace_parked_commands: 1 },
     }
-    const beside = (name: keyof typeof lesser, series: string, value: number, rings: string): Parameters<typeof rung>[1][string] => [
+    const withLesserAlert = (
+      name: keyof typeof lesser,
+      series: string,
+      value: number,
+      rings: string,
+    ): Parameters<typeof firedAlerts>[1][string] => [
       { a: single(lesser[name]) },
       () => ({ a: single({ ...lesser[name], [series]: value }) }),
       name,
@@ -340,14 +356,14 @@ describe.skipIf(missing !== null)(`the rules${because(missing)}`, () => {
     ]
 
     expect(
-      rung(scrapeEvery, {
-        'flood-failing': beside('Flood', 'headrace_http_failing_seconds', 60, 'NoOutcomes'),
-        'limited-waiting': beside('RateLimited', 'headrace_oldest_waiting_age_seconds', 60, 'NoOutcomes'),
-        'held-unready': beside('RowHeld', 'headrace_ready', 0, 'TakesNoCommands'),
-        'held-failing': beside('RowHeld', 'headrace_http_failing_seconds', 60, 'NoOutcomes'),
-        'held-stuck': beside('RowHeld', 'headrace_batch_age_seconds', 60, 'NoOutcomes'),
-        'held-waiting': beside('RowHeld', 'headrace_oldest_unparked_age_seconds', 60, 'NoOutcomes'),
-        'dead-waiting': beside('DeadLetters', 'headrace_oldest_unparked_age_seconds', 60, 'NoOutcomes'),
+      firedAlerts(scrapeEvery, {
+        'flood-failing': withLesserAlert('Flood', 'headrace_http_failing_seconds', 60, 'NoOutcomes'),
+        'limited-waiting': withLesserAlert('RateLimited', 'headrace_oldest_waiting_age_seconds', 60, 'NoOutcomes'),
+        'held-unready': withLesserAlert('RowHeld', 'headrace_ready', 0, 'TakesNoCommands'),
+        'held-failing': withLesserAlert('RowHeld', 'headrace_http_failing_seconds', 60, 'NoOutcomes'),
+        'held-stuck': withLesserAlert('RowHeld', 'headrace_batch_age_seconds', 60, 'NoOutcomes'),
+        'held-waiting': withLesserAlert('RowHeld', 'headrace_oldest_unparked_age_seconds', 60, 'NoOutcomes'),
+        'dead-waiting': withLesserAlert('DeadLetters', 'headrace_oldest_unparked_age_seconds', 60, 'NoOutcomes'),
       }),
     ).toBe('')
   })
@@ -356,7 +372,7 @@ describe.skipIf(missing !== null)(`the rules${because(missing)}`, () => {
     const two = { a: owner('a', {}, ['a', 'b']), b: standby('b', {}, ['a', 'b']) }
 
     expect(
-      rung(scrapeEvery, {
+      firedAlerts(scrapeEvery, {
         dropped: [{ a: single() }, () => ({}), 'NoOwner'],
         moved: [{ a: single() }, () => ({ d: null }), 'NoOwner'],
         deployed: [all({}), () => ({ ...two, d: null }), 'NodeDown'],
@@ -368,7 +384,7 @@ describe.skipIf(missing !== null)(`the rules${because(missing)}`, () => {
   test.each([15, 5, 1])('ring nothing for a few seconds of failed requests, with a scrape each %i s', (every) => {
     const blip = (seconds: number): Nodes => ({ a: single({ headrace_http_failing_seconds: seconds < 23 ? Math.min(seconds + 1, 8) : 0 }) })
 
-    expect(rung(every, { blip: [{ a: single() }, blip] })).toBe('')
+    expect(firedAlerts(every, { blip: [{ a: single() }, blip] })).toBe('')
   })
 
   test('ring for a limit that stays near, also while a new owner has no forecast, and not for a moment', () => {

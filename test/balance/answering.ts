@@ -6,7 +6,7 @@ import { afterTest } from '../support/apps.ts'
 
 export type State = 'ready' | 'draining' | 'gone'
 
-export interface Answering {
+export interface FakeNode {
   readonly url: string
   /** host:port, which it answers with. */
   readonly address: string
@@ -20,22 +20,22 @@ export interface Answering {
   stop(): void
 }
 
-export class Answerers {
-  readonly all: Answering[] = []
-  readonly states = new Map<Answering, State>()
+export class FakeCluster {
+  readonly all: FakeNode[] = []
+  readonly states = new Map<FakeNode, State>()
   /** As nodes inside Fastify tell it. */
   pluginPrefix: string | undefined
   headerBytesMax: number | undefined
   /** Does not tell its address, as a node whose process was just started anew. */
-  unnamed: Answering | null = null
+  unnamed: FakeNode | null = null
 
-  static async start(count: number): Promise<Answerers> {
-    const answerers = new Answerers()
-    for (let index = 0; index < count; index++) await answerers.add()
-    return answerers
+  static async start(count: number): Promise<FakeCluster> {
+    const cluster = new FakeCluster()
+    for (let index = 0; index < count; index++) await cluster.add()
+    return cluster
   }
 
-  async add(state: State = 'ready'): Promise<Answering> {
+  async add(state: State = 'ready'): Promise<FakeNode> {
     const server: Server = createServer({ maxHeaderSize: this.headerBytesMax }, ({ url, headers }, response) => {
       response.setHeader('content-type', 'application/json')
       if (node.held !== null && url !== '/admin/nodes') {
@@ -54,7 +54,7 @@ export class Answerers {
     server.listen(0, '127.0.0.1')
     await once(server, 'listening')
     const address = `127.0.0.1:${(server.address() as AddressInfo).port}`
-    const node: Answering = {
+    const node: FakeNode = {
       address,
       url: `http://${address}`,
       ready: true,
@@ -87,7 +87,7 @@ export class Answerers {
 }
 
 /** Which servers answer so many requests, each over a connection of its own, and how many each. */
-export async function answersOf(
+export async function countResponders(
   url: string,
   requests: number,
   headers: Readonly<Record<string, string>> = {},
@@ -95,8 +95,8 @@ export async function answersOf(
   const counts = new Map<string, number>()
   for (let index = 0; index < requests; index++) {
     const response = await fetch(url, { headers: { connection: 'close', ...headers } })
-    const answer = response.ok ? ((await response.json()) as string) : `status ${response.status}`
-    counts.set(answer, (counts.get(answer) ?? 0) + 1)
+    const responder = response.ok ? ((await response.json()) as string) : `status ${response.status}`
+    counts.set(responder, (counts.get(responder) ?? 0) + 1)
   }
   return counts
 }

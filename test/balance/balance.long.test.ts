@@ -2,19 +2,19 @@
 import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
-import { Nodes } from '../../src/balance/node-discovery.ts'
+import { NodeDiscovery } from '../../src/balance/node-discovery.ts'
 import { findProgram } from '../../src/balance/balancer-process.ts'
-import { type Balance, configurationOf, startBalancer } from '../../src/balance/start.ts'
+import { type RunningBalancer, configurationOf, startBalancer } from '../../src/balance/start.ts'
 import type { HeadraceError } from '../../src/std/errors/errors.ts'
 import { freePort, type Server, serverMissing, startBalancerProgram } from '../../src/dev-servers/test-support/servers.ts'
 import { afterTest, codeOf, temporaryFolder } from '../support/apps.ts'
-import { Answerers, answersOf } from './answering.ts'
-import { balanced, describeInFront, urls } from './in-front.ts'
+import { FakeCluster, countResponders } from './answering.ts'
+import { startTestBalancer, describeBalancer, urls } from './in-front.ts'
 
-describeInFront('haproxy')
+describeBalancer('haproxy')
 
 describe.skipIf(serverMissing('haproxy') !== null)(['a HAProxy that runs', serverMissing('haproxy') ?? []].flat().join('; '), () => {
-  async function haproxy(nodes: Answerers, level = 'admin'): Promise<{ server: Server; socket: string }> {
+  async function haproxy(nodes: FakeCluster, level = 'admin'): Promise<{ server: Server; socket: string }> {
     const text = await configurationOf(
       { program: 'haproxy', nodes: [], running: { socket: 'SOCKET' } },
       { host: '127.0.0.1', port: 54_321 },
@@ -25,38 +25,38 @@ describe.skipIf(serverMissing('haproxy') !== null)(['a HAProxy that runs', serve
       return text.replace('54321', String(port)).replace('SOCKET', socket).replace('level admin', `level ${level}`)
     })
     afterTest(() => server.stop())
-    expect((await answersOf(server.url, 1)).has('status 503')).toBe(true)
+    expect((await countResponders(server.url, 1)).has('status 503')).toBe(true)
     expect(nodes.all.length).toBeGreaterThan(0)
     return { server, socket }
   }
 
   it('is followed by its socket, and has its nodes back after a restart', async () => {
-    const nodes = await Answerers.start(2)
+    const nodes = await FakeCluster.start(2)
     const { server, socket } = await haproxy(nodes)
-    const troubles: (string | null)[] = []
+    const problems: (string | null)[] = []
     const balance = await startBalancer({
       program: 'haproxy',
       nodes: urls(nodes),
       running: { socket },
-      onTrouble: (trouble) => troubles.push((trouble as HeadraceError | null)?.code ?? null),
+      onProblem: (problem) => problems.push((problem as HeadraceError | null)?.code ?? null),
     })
     afterTest(() => balance.close())
     expect(balance.url).toBe(null)
-    expect((await answersOf(server.url, 20)).size).toBe(2)
+    expect((await countResponders(server.url, 20)).size).toBe(2)
     await server.kill('SIGTERM')
     // A trouble is reported again when its reason changes, such as from a closed connection to a refused one.
-    const changes = (): unknown[] => troubles.filter((code, index) => code !== troubles[index - 1])
+    const changes = (): unknown[] => problems.filter((code, index) => code !== problems[index - 1])
     await expect.poll(changes).toEqual(['balancer-unreachable'])
     await server.restart()
-    await expect.poll(async () => (await answersOf(server.url, 20)).size).toBe(2)
+    await expect.poll(async () => (await countResponders(server.url, 20)).size).toBe(2)
     await expect.poll(changes).toEqual(['balancer-unreachable', null])
     // Nobody follows it any more: it goes on with what it has.
     await balance.close()
-    expect((await answersOf(server.url, 20)).size).toBe(2)
+    expect((await countResponders(server.url, 20)).size).toBe(2)
   })
 
   it('says why it refuses its configuration', async () => {
-    const nodes = await Answerers.start(1)
+    const nodes = await FakeCluster.start(1)
     const deep = join(temporaryFolder(), 'x'.repeat(120))
     mkdirSync(deep)
     vi.stubEnv('TMPDIR', deep)
@@ -65,22 +65,22 @@ describe.skipIf(serverMissing('haproxy') !== null)(['a HAProxy that runs', serve
   })
 
   it('leaves requests with the only node when that is too slow for its checks', async () => {
-    const nodes = await Answerers.start(1)
-    const { url } = await balanced({ program: 'haproxy', nodes: urls(nodes) })
-    const only = nodes.all[0] as Answerers['all'][0]
+    const nodes = await FakeCluster.start(1)
+    const { url } = await startTestBalancer({ program: 'haproxy', nodes: urls(nodes) })
+    const only = nodes.all[0] as FakeCluster['all'][0]
     const held: (() => void)[] = []
     only.held = held
-    const answers = answersOf(url, 1)
+    const responders = countResponders(url, 1)
     // The request comes again when the checks have failed.
     await expect.poll(() => held.length).toBe(2)
-    for (const answer of held) answer()
-    expect(await answers).toEqual(new Map([[only.address, 1]]))
+    for (const respond of held) respond()
+    expect(await responders).toEqual(new Map([[only.address, 1]]))
   })
 
   it('is left alone when its socket may not change it, or has no such backend, or is none', async () => {
-    const nodes = await Answerers.start(1)
+    const nodes = await FakeCluster.start(1)
     const { server, socket } = await haproxy(nodes, 'operator')
-    const follow = (running: { readonly socket: string }, name?: string): Promise<Balance> =>
+    const follow = (running: { readonly socket: string }, name?: string): Promise<RunningBalancer> =>
       startBalancer({ program: 'haproxy', nodes: urls(nodes), running, name })
     await expect(follow({ socket })).rejects.toMatchObject({
       code: 'balancer-refused',
@@ -91,13 +91,13 @@ describe.skipIf(serverMissing('haproxy') !== null)(['a HAProxy that runs', serve
       message: expect.stringContaining("no backend 'shop'") as string,
     })
     await expect(follow({ socket: `${socket}.other` })).rejects.toMatchObject({ code: 'balancer-unreachable' })
-    expect((await answersOf(server.url, 1)).has('status 503')).toBe(true)
+    expect((await countResponders(server.url, 1)).has('status 503')).toBe(true)
   })
 })
 
 describe.skipIf(serverMissing('nginx') !== null)(['an nginx that runs', serverMissing('nginx') ?? []].flat().join('; '), () => {
   /** Its configuration can be broken by `more`, a file that it includes as well. */
-  async function nginx(nodes: Answerers, includes = true): Promise<{ server: Server; include: string; config: string; more: string }> {
+  async function nginx(nodes: FakeCluster, includes = true): Promise<{ server: Server; include: string; config: string; more: string }> {
     const folder = temporaryFolder()
     const [include, more] = [join(folder, 'nodes.conf'), join(folder, 'more.conf')]
     const first = `# The last good one.\nupstream headrace { server ${nodes.all[0]?.address}; }\n`
@@ -114,14 +114,14 @@ describe.skipIf(serverMissing('nginx') !== null)(['an nginx that runs', serverMi
   }
 
   it('is followed by a file that it includes', async () => {
-    const nodes = await Answerers.start(2)
+    const nodes = await FakeCluster.start(2)
     const { server, include, config } = await nginx(nodes)
     const starting = startBalancer({ program: 'nginx', nodes: urls(nodes), running: { include, config } })
     // Workers that cache open files must be able to open the mark.
     await expect.poll(() => statSync(`${include}.loading`).mode & 0o777).toBe(0o644)
     const balance = await starting
     afterTest(() => balance.close())
-    await expect.poll(async () => (await answersOf(server.url, 20)).size).toBe(2)
+    await expect.poll(async () => (await countResponders(server.url, 20)).size).toBe(2)
     const second = startBalancer({ program: 'nginx', nodes: urls(nodes), running: { include, config } })
     await expect(second).rejects.toMatchObject({ code: 'balancer-taken' })
     await balance.close()
@@ -130,7 +130,7 @@ describe.skipIf(serverMissing('nginx') !== null)(['an nginx that runs', serverMi
   })
 
   it('keeps the last good file while its configuration is broken, and gets the new one when that is mended', async () => {
-    const nodes = await Answerers.start(1)
+    const nodes = await FakeCluster.start(1)
     const { server, include, config, more } = await nginx(nodes)
     const good = readFileSync(include, 'utf8')
     writeFileSync(more, 'no_such_directive on;')
@@ -140,30 +140,30 @@ describe.skipIf(serverMissing('nginx') !== null)(['an nginx that runs', serverMi
       message: expect.stringContaining('no_such_directive') as string,
     })
     expect(readFileSync(include, 'utf8')).toBe(good)
-    expect((await answersOf(server.url, 5)).has(nodes.all[0]?.address ?? '')).toBe(true)
+    expect((await countResponders(server.url, 5)).has(nodes.all[0]?.address ?? '')).toBe(true)
 
     writeFileSync(more, '')
-    const troubles: (string | null)[] = []
+    const problems: (string | null)[] = []
     const balance = await startBalancer({
       program: 'nginx',
       nodes: urls(nodes),
       running,
-      onTrouble: (trouble) => troubles.push(trouble?.message ?? null),
+      onProblem: (problem) => problems.push(problem?.message ?? null),
     })
     afterTest(() => balance.close())
     const followed = readFileSync(include, 'utf8')
     writeFileSync(more, 'no_such_directive on;')
     await nodes.add()
-    await expect.poll(() => troubles.length).toBe(1)
-    expect(troubles[0]).toContain('no_such_directive')
+    await expect.poll(() => problems.length).toBe(1)
+    expect(problems[0]).toContain('no_such_directive')
     expect(readFileSync(include, 'utf8')).toBe(followed)
     writeFileSync(more, '')
-    await expect.poll(async () => (await answersOf(server.url, 20)).size).toBe(2)
-    await expect.poll(() => troubles).toEqual([troubles[0], null])
+    await expect.poll(async () => (await countResponders(server.url, 20)).size).toBe(2)
+    await expect.poll(() => problems).toEqual([problems[0], null])
   })
 
   it('is told when it does not include the file', async () => {
-    const nodes = await Answerers.start(1)
+    const nodes = await FakeCluster.start(1)
     const { include, config } = await nginx(nodes, false)
     await expect(startBalancer({ program: 'nginx', nodes: urls(nodes), running: { include, config } })).rejects.toMatchObject({
       message: expect.stringContaining(`include ${include};`) as string,
@@ -176,8 +176,8 @@ it('says how to get a program that is missing', async () => {
 })
 
 it('remembers where a node is that does not tell its address for a moment', async () => {
-  const nodes = await Answerers.start(2)
-  const followed = new Nodes(urls(nodes), undefined)
+  const nodes = await FakeCluster.start(2)
+  const followed = new NodeDiscovery(urls(nodes), undefined)
   const before = await followed.list()
   nodes.unnamed = nodes.all[1] ?? null
   expect(before.nodes).toHaveLength(2)

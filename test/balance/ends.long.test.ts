@@ -7,14 +7,14 @@ import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
 import type { Endpoint } from '../../src/balance/contract.ts'
 import { startHaproxy } from '../../src/balance/haproxy/engine.ts'
-import { Nodes } from '../../src/balance/node-discovery.ts'
+import { NodeDiscovery } from '../../src/balance/node-discovery.ts'
 import { configurationOf, startBalancer } from '../../src/balance/start.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import { freePort, serverMissing, startBalancerProgram } from '../../src/dev-servers/test-support/servers.ts'
 import { spawnHeadrace } from '../cli/headrace.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
-import { Answerers, type Answering, answersOf } from './answering.ts'
-import { balanced, urls } from './in-front.ts'
+import { FakeCluster, type FakeNode, countResponders } from './answering.ts'
+import { startTestBalancer, urls } from './in-front.ts'
 
 const host = '127.0.0.1'
 
@@ -32,7 +32,7 @@ describe.skipIf(serverMissing('haproxy') !== null)(['HAProxy', serverMissing('ha
   it('has ended when it does not take its nodes', async () => {
     const port = await freePort()
     const node = await freePort()
-    const targets = Array.from({ length: 200 }, () => ({ host, port: node, open: true, weight: 1 }))
+    const targets = Array.from({ length: 200 }, () => ({ host, port: node, acceptsRequests: true, weight: 1 }))
     await expect(
       startHaproxy({ name: 'headrace', algorithm: 'round-robin', headerBytesMax: 16_384 }, { host, port }, targets),
     ).rejects.toThrow()
@@ -40,32 +40,32 @@ describe.skipIf(serverMissing('haproxy') !== null)(['HAProxy', serverMissing('ha
   })
 
   it('keeps no port for checks of a node that was in the slot before', async () => {
-    const [node, other] = (await Answerers.start(2)).all.map(({ url }) => ({ host, port: Number(new URL(url).port) })) as [
+    const [node, other] = (await FakeCluster.start(2)).all.map(({ url }) => ({ host, port: Number(new URL(url).port) })) as [
       Endpoint,
       Endpoint,
     ]
     const place = { host, port: await freePort() }
-    const sick = await Answerers.start(1)
-    const [{ url }] = sick.all as [Answering]
+    const sick = await FakeCluster.start(1)
+    const [{ url }] = sick.all as [FakeNode]
     for (const each of sick.all) each.ready = false
-    const steady = { ...other, open: true, weight: 1 }
-    const checked = { ...node, open: true, weight: 1 }
+    const steady = { ...other, acceptsRequests: true, weight: 1 }
+    const checked = { ...node, acceptsRequests: true, weight: 1 }
     const check = { host, port: Number(new URL(url).port) }
     const balancer = await startHaproxy({ name: 'headrace', algorithm: 'round-robin', headerBytesMax: 16_384 }, place, [
       steady,
       { ...checked, check },
     ])
     afterTest(() => balancer.close())
-    const answering = (count: number) =>
-      vi.waitFor(async () => expect((await answersOf(`http://${host}:${place.port}`, 6)).size).toBe(count), { timeout: 15_000 })
-    await answering(1)
-    await balancer.follow([steady, checked])
-    await answering(2)
+    const waitForResponders = (count: number) =>
+      vi.waitFor(async () => expect((await countResponders(`http://${host}:${place.port}`, 6)).size).toBe(count), { timeout: 15_000 })
+    await waitForResponders(1)
+    await balancer.setTargets([steady, checked])
+    await waitForResponders(2)
   })
 
   it('checks a node that is listed twice where its living process is', async () => {
-    const nodes = await Answerers.start(1)
-    const [{ url }] = nodes.all as [Answering]
+    const nodes = await FakeCluster.start(1)
+    const [{ url }] = nodes.all as [FakeNode]
     const gone = { name: 'old', url, operationsUrl: `http://${host}:1`, ownServer: true, state: 'gone' }
     nodes.document = () => ({ nodes: [{ name: 'new', url, state: 'ready' }, gone] })
     expect(await configurationOf({ program: 'haproxy', nodes: [url] }, { host, port: 8080 })).not.toContain(`addr ${host}`)
@@ -77,7 +77,7 @@ describe.skipIf(serverMissing('haproxy') !== null)(['HAProxy', serverMissing('ha
       throw new Error('no')
     }
     await expect(
-      startBalancer({ program: 'haproxy', nodes: urls(await Answerers.start(1)), place: { host, port }, onNodes }),
+      startBalancer({ program: 'haproxy', nodes: urls(await FakeCluster.start(1)), endpoint: { host, port }, onNodes }),
     ).rejects.toThrow('no')
     expect(await listens(port)).toBe(false)
   })
@@ -88,7 +88,7 @@ describe.skipIf(serverMissing('nginx') !== null)(['nginx', serverMissing('nginx'
     const folder = temporaryFolder()
     vi.stubEnv('TMPDIR', folder)
     afterTest(() => vi.unstubAllEnvs())
-    const { url, failure } = await balanced({ program: 'nginx', nodes: urls(await Answerers.start(1)) })
+    const { url, failure } = await startTestBalancer({ program: 'nginx', nodes: urls(await FakeCluster.start(1)) })
     await (await fetch(url)).text()
     process.kill(Number(readFileSync(join(folder, readdirSync(folder)[0] ?? '', 'nginx.pid'), 'utf8')), 'SIGKILL')
     await failure
@@ -96,7 +96,7 @@ describe.skipIf(serverMissing('nginx') !== null)(['nginx', serverMissing('nginx'
   })
 
   it('keeps connections again when headrace balance is killed during a reload', async () => {
-    const nodes = await Answerers.start(1)
+    const nodes = await FakeCluster.start(1)
     const include = join(temporaryFolder(), 'nodes.conf')
     writeFileSync(include, `upstream headrace { server ${nodes.all[0]?.address}; }\n`)
     const text = await configurationOf({ program: 'nginx', nodes: [], running: { include } }, { host, port: 54_321 })
@@ -115,7 +115,7 @@ it('a signal ends headrace balance while its program does not come up', async ()
   const folder = temporaryFolder()
   const started = join(folder, 'started')
   writeFileSync(join(folder, 'haproxy'), `#!/bin/sh\n[ "$1" = -c ] && exit\n: >'${started}'\nexec sleep 600\n`, { mode: 0o755 })
-  const { child, ended } = spawnHeadrace(['balance', '--node', ...urls(await Answerers.start(1))], {
+  const { child, ended } = spawnHeadrace(['balance', '--node', ...urls(await FakeCluster.start(1))], {
     environment: { PATH: `${folder}:${process.env['PATH']}`, TMPDIR: folder },
   })
   await expect.poll(() => existsSync(started)).toBe(true)
@@ -124,14 +124,14 @@ it('a signal ends headrace balance while its program does not come up', async ()
 })
 
 it('a node that answers after another one is not taken for the source of the list', async () => {
-  const nodes = await Answerers.start(1)
+  const nodes = await FakeCluster.start(1)
   const slow = createServer().listen(0, host)
   await once(slow, 'listening')
   afterTest(() => slow.close().closeAllConnections())
-  const asked = once(slow, 'request')
-  const list = new Nodes([...urls(nodes), `http://${host}:${(slow.address() as AddressInfo).port}`], undefined)
+  const requestArrived = once(slow, 'request')
+  const list = new NodeDiscovery([...urls(nodes), `http://${host}:${(slow.address() as AddressInfo).port}`], undefined)
   const first = await list.list()
-  const [, response] = await asked
+  const [, response] = await requestArrived
   response.end('{"nodes":[]}')
   slow.on('request', (_request, again) => again.end('{"nodes":[]}'))
   // Nothing tells that the late answer has arrived.
@@ -140,10 +140,10 @@ it('a node that answers after another one is not taken for the source of the lis
 })
 
 it('a node that has lost its database tells the list only while no other one knows better', async () => {
-  const [lost, well] = [await Answerers.start(1), await Answerers.start(1)]
-  const other = well.all[0] as Answering
+  const [lost, well] = [await FakeCluster.start(1), await FakeCluster.start(1)]
+  const other = well.all[0] as FakeNode
   lost.states.set(other, 'ready')
-  const list = new Nodes(urls(lost), undefined)
+  const list = new NodeDiscovery(urls(lost), undefined)
   const states = async (): Promise<string[]> => (await list.list()).nodes.map(({ state }) => state)
   await list.list()
   for (const node of lost.states.keys()) lost.states.set(node, 'gone')

@@ -1,27 +1,27 @@
 /** Real nodes behind real balancers, under load, while nodes come, go, die and hang. */
 import { describe, expect, it } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { because } from '../crash/disk.ts'
-import { rounds, sampled } from '../support/sample.ts'
+import { skipSuffix } from '../crash/disk.ts'
+import { repeatCount, sampled } from '../support/sample.ts'
 import { Fleet, Load, timeoutMs } from './fleet.ts'
 
 const balancers = [
-  { program: 'haproxy', restarts: rounds({ some: 2, all: 20 }) },
+  { program: 'haproxy', restarts: repeatCount({ some: 2, all: 20 }) },
   // Each change takes it seconds.
-  { program: 'nginx', restarts: rounds({ some: 2, all: 5 }) },
+  { program: 'nginx', restarts: repeatCount({ some: 2, all: 5 }) },
 ] as const
 
 describe.each(sampled(balancers, 1))('behind $program', ({ program, restarts }) => {
   const missing = serverMissing(program) ?? serverMissing('postgres')
 
   /** Every request had its outcome, and every command was applied once. */
-  async function expectAll(fleet: Fleet, { answered, failed }: Load): Promise<void> {
+  async function expectAll(fleet: Fleet, { committed, failed }: Load): Promise<void> {
     expect(failed).toEqual([])
-    expect((await fleet.applied()).sort()).toEqual(answered.toSorted())
+    expect((await fleet.applied()).sort()).toEqual(committed.toSorted())
   }
 
   it.skipIf(missing !== null)(
-    `${restarts} rolling restarts fail no request, and lose or double no command${because(missing)}`,
+    `${restarts} rolling restarts fail no request, and lose or double no command${skipSuffix(missing)}`,
     async () => {
       const fleet = await Fleet.open()
       const members = [await fleet.join(), await fleet.join()]
@@ -40,7 +40,7 @@ describe.each(sampled(balancers, 1))('behind $program', ({ program, restarts }) 
   )
 
   it.skipIf(missing !== null)(
-    `nodes that join, die and hang fail no request, and lose or double no command${because(missing)}`,
+    `nodes that join, die and hang fail no request, and lose or double no command${skipSuffix(missing)}`,
     async () => {
       const fleet = await Fleet.open()
       const [first, second] = [await fleet.join(), await fleet.join()]

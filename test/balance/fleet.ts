@@ -2,11 +2,11 @@
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { Agent } from 'undici'
-import { askAdmin } from '../../src/admin/request.ts'
+import { fetchAdmin } from '../../src/admin/request.ts'
 import { postgres } from '../../src/entries/postgres.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import { freePort } from '../../src/dev-servers/test-support/servers.ts'
-import { get, type Node, type Running, spawnHeadrace, startNode } from '../cli/headrace.ts'
+import { get, type Node, type CliProcess, spawnHeadrace, startNode } from '../cli/headrace.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 
@@ -25,7 +25,7 @@ export interface GroupNode {
 
 export class Fleet {
   readonly #database: string
-  #running: Running | null = null
+  #running: CliProcess | null = null
 
   private constructor(database: string) {
     this.#database = database
@@ -46,24 +46,24 @@ export class Fleet {
     const node = await startNode(app, join(temporaryFolder(), 'data'), ['--port', String(chosen), '--drain-delay-ms', '1000'], options)
     afterTest(() => node.stop('SIGKILL'))
     // It tells its address when it listens, so it may be listed a moment later.
-    const name = await until(async () => {
+    const name = await pollUntilDefined(async () => {
       const { nodes = [] } = (await get(`${node.url}/admin/nodes`)).body as { nodes?: { name: string; url: string; state: string }[] }
       return nodes.find(({ url, state }) => url === node.url && state === 'ready')?.name
     })
-    await this.#taken(name, 'ready')
+    await this.#waitForBalancerState(name, 'ready')
     return { name, node, port: chosen }
   }
 
   /** Sends new requests elsewhere, and then stops the node. */
   async leave({ name, node }: GroupNode): Promise<void> {
     // It is refused while the others seem to be gone, as on a busy machine.
-    await until(async () => (await askAdmin(`${node.url}/admin/nodes/${name}/drain`, { method: 'POST' })).ok || undefined)
-    await this.#taken(name, 'draining')
+    await pollUntilDefined(async () => (await fetchAdmin(`${node.url}/admin/nodes/${name}/drain`, { method: 'POST' })).ok || undefined)
+    await this.#waitForBalancerState(name, 'draining')
     const { code, stderr } = await node.stop()
     if (code !== 0) throw new Error(`${name} ended with ${code}:\n${stderr}`)
   }
 
-  async #taken(name: string, state: string): Promise<void> {
+  async #waitForBalancerState(name: string, state: string): Promise<void> {
     await this.#running?.line(new RegExp(`"name":"${name}","url":"[^"]*","state":"${state}"`))
   }
 
@@ -87,22 +87,22 @@ export class Fleet {
 }
 
 /** Asks until there is an answer; the time of the test is the limit. */
-async function until<T>(ask: () => Promise<T | undefined>): Promise<T> {
+async function pollUntilDefined<T>(probe: () => Promise<T | undefined>): Promise<T> {
   for (;;) {
-    const answer = await ask()
-    if (answer !== undefined) return answer
-    await pause(lookMs)
+    const result = await probe()
+    if (result !== undefined) return result
+    await pause(pollIntervalMs)
   }
 }
 
 /** Between two looks at the nodes, in milliseconds. */
-const lookMs = 100
+const pollIntervalMs = 100
 /** Between two commands of one client, in milliseconds. */
 const clientPauseMs = 10
 
 /** Clients that send one command after the other, over connections that they keep. */
 export class Load {
-  readonly answered: string[] = []
+  readonly committed: string[] = []
   /** Requests without an outcome, and why. */
   readonly failed: string[] = []
   readonly #agent: Agent
@@ -127,12 +127,12 @@ export class Load {
           body: '{}',
         })
         const text = await body.text()
-        if (statusCode === 200 && text.includes('"committed"')) this.answered.push(id)
+        if (statusCode === 200 && text.includes('"committed"')) this.committed.push(id)
         else this.failed.push(`${id}: ${statusCode} ${text}`)
       } catch (error) {
         this.failed.push(`${id}: ${String(error)}`)
       }
-      for (const look of this.#waiting) look()
+      for (const checkProgress of this.#waiting) checkProgress()
       // Enough to meet every moment of a change.
       await pause(clientPauseMs)
     }
@@ -140,16 +140,16 @@ export class Load {
 
   /** Resolves when so many more commands have their outcome. Rejects when one has none. */
   progress(count: number): Promise<void> {
-    const goal = this.answered.length + count
+    const goal = this.committed.length + count
     return new Promise((resolve, reject) => {
-      const look = (): void => {
-        if (this.answered.length < goal && this.failed.length === 0) return
-        this.#waiting.delete(look)
+      const checkProgress = (): void => {
+        if (this.committed.length < goal && this.failed.length === 0) return
+        this.#waiting.delete(checkProgress)
         if (this.failed.length === 0) resolve()
         else reject(new Error(this.failed.join('\n')))
       }
-      this.#waiting.add(look)
-      look()
+      this.#waiting.add(checkProgress)
+      checkProgress()
     })
   }
 

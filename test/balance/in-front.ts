@@ -1,21 +1,21 @@
 /** What each balancer promises in front of nodes, as tests. */
 import { describe, expect, it } from 'vitest'
 import { poll, trackConcurrentTests } from '../support/concurrent.ts'
-import { type Balance, type BalanceOptions, configurationOf, startBalancer } from '../../src/balance/start.ts'
+import { type RunningBalancer, type BalanceOptions, configurationOf, startBalancer } from '../../src/balance/start.ts'
 import { freePort, serverMissing, startBalancerProgram } from '../../src/dev-servers/test-support/servers.ts'
 import { spawnHeadrace } from '../cli/headrace.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
-import { Answerers, answersOf } from './answering.ts'
+import { FakeCluster, countResponders } from './answering.ts'
 
-export async function balanced(options: BalanceOptions): Promise<Balance & { readonly url: string }> {
+export async function startTestBalancer(options: BalanceOptions): Promise<RunningBalancer & { readonly url: string }> {
   const balance = await startBalancer(options)
   afterTest(() => balance.close())
-  return balance as Balance & { readonly url: string }
+  return balance as RunningBalancer & { readonly url: string }
 }
 
-export const urls = (nodes: Answerers): string[] => nodes.all.map(({ url }) => url)
+export const urls = (nodes: FakeCluster): string[] => nodes.all.map(({ url }) => url)
 
-export function describeInFront(program: 'haproxy' | 'nginx'): void {
+export function describeBalancer(program: 'haproxy' | 'nginx'): void {
   describe(program, () => {
     const missing = serverMissing(program)
 
@@ -23,96 +23,96 @@ export function describeInFront(program: 'haproxy' | 'nginx'): void {
 
     describe.skipIf(missing !== null).concurrent(['in front of nodes', ...(missing === null ? [] : [missing])].join('; '), () => {
       it('sends requests to the nodes that are listed as ready, as the list changes', async () => {
-        const nodes = await Answerers.start(3)
-        const [first, second, third] = nodes.all as [Answerers['all'][0], Answerers['all'][0], Answerers['all'][0]]
+        const nodes = await FakeCluster.start(3)
+        const [first, second, third] = nodes.all as [FakeCluster['all'][0], FakeCluster['all'][0], FakeCluster['all'][0]]
         nodes.states.delete(third)
         // Only the first is named, and it tells of the others.
-        const { url } = await balanced({ program, nodes: [first.url] })
-        expect([...(await answersOf(url, 20)).keys()].sort()).toEqual([first.address, second.address].sort())
+        const { url } = await startTestBalancer({ program, nodes: [first.url] })
+        expect([...(await countResponders(url, 20)).keys()].sort()).toEqual([first.address, second.address].sort())
 
         nodes.states.set(third, 'ready')
         nodes.states.set(second, 'draining')
-        await poll(async () => [...(await answersOf(url, 20)).keys()].sort()).toEqual([first.address, third.address].sort())
+        await poll(async () => [...(await countResponders(url, 20)).keys()].sort()).toEqual([first.address, third.address].sort())
 
         // The one that was named is gone for good: the others go on telling.
         nodes.states.delete(first)
         first.stop()
         nodes.states.set(second, 'ready')
-        await poll(async () => [...(await answersOf(url, 20)).keys()].sort()).toEqual([second.address, third.address].sort())
+        await poll(async () => [...(await countResponders(url, 20)).keys()].sort()).toEqual([second.address, third.address].sort())
       })
 
       it('leaves a node out that dies or is not ready, before the list says so', async () => {
-        const nodes = await Answerers.start(3)
-        const [first, second, third] = nodes.all as [Answerers['all'][0], Answerers['all'][0], Answerers['all'][0]]
-        const { url } = await balanced({ program, nodes: urls(nodes) })
+        const nodes = await FakeCluster.start(3)
+        const [first, second, third] = nodes.all as [FakeCluster['all'][0], FakeCluster['all'][0], FakeCluster['all'][0]]
+        const { url } = await startTestBalancer({ program, nodes: urls(nodes) })
         first.stop()
-        expect((await answersOf(url, 20)).has('status 502')).toBe(false)
+        expect((await countResponders(url, 20)).has('status 502')).toBe(false)
         second.ready = false
-        await poll(async () => [...(await answersOf(url, 20)).keys()]).toEqual([third.address])
+        await poll(async () => [...(await countResponders(url, 20)).keys()]).toEqual([third.address])
         second.ready = true
-        await poll(async () => (await answersOf(url, 20)).size).toBe(2)
+        await poll(async () => (await countResponders(url, 20)).size).toBe(2)
       })
 
       it.sequential('gives nodes their weights', async () => {
-        const nodes = await Answerers.start(2)
-        const [first, second] = nodes.all as [Answerers['all'][0], Answerers['all'][0]]
-        const { url } = await balanced({ program, nodes: urls(nodes), algorithm: 'round-robin', weights: { [first.address]: 3 } })
-        const answers = await answersOf(url, 200)
+        const nodes = await FakeCluster.start(2)
+        const [first, second] = nodes.all as [FakeCluster['all'][0], FakeCluster['all'][0]]
+        const { url } = await startTestBalancer({ program, nodes: urls(nodes), algorithm: 'round-robin', weights: { [first.address]: 3 } })
+        const responders = await countResponders(url, 200)
         // Workers of nginx and threads of HAProxy may begin anew in the middle.
-        expect((answers.get(first.address) ?? 0) / (answers.get(second.address) ?? 1)).toBeCloseTo(3, 0)
+        expect((responders.get(first.address) ?? 0) / (responders.get(second.address) ?? 1)).toBeCloseTo(3, 0)
       })
 
       it.sequential('leads the same value of a header to the same node, and those without it to all', async () => {
-        const nodes = await Answerers.start(3)
-        const { url } = await balanced({ program, nodes: urls(nodes), algorithm: 'hash:X-Tenant' })
+        const nodes = await FakeCluster.start(3)
+        const { url } = await startTestBalancer({ program, nodes: urls(nodes), algorithm: 'hash:X-Tenant' })
         // HAProxy passes a request on when its node seems to have more than its share, as when the last one is still being closed.
         const nodeOf = async (tenant: string): Promise<string> => {
-          const answers = await answersOf(url, 6, { 'x-tenant': tenant })
-          const usual = [...answers].filter(([, count]) => count > 3).map(([address]) => address)
+          const responders = await countResponders(url, 6, { 'x-tenant': tenant })
+          const usual = [...responders].filter(([, count]) => count > 3).map(([address]) => address)
           expect(usual).toHaveLength(1)
           return usual[0] as string
         }
         const found = new Map<string, string>()
         for (let tenant = 0; tenant < 30; tenant++) found.set(`t${tenant}`, await nodeOf(`t${tenant}`))
         expect(new Set(found.values()).size).toBe(3)
-        expect((await answersOf(url, 60)).size).toBe(3)
+        expect((await countResponders(url, 60)).size).toBe(3)
 
         // A node more takes keys from the others, and moves none between them.
         const fourth = await nodes.add()
-        await poll(async () => (await answersOf(url, 60)).has(fourth.address)).toBe(true)
+        await poll(async () => (await countResponders(url, 60)).has(fourth.address)).toBe(true)
         for (const [tenant, before] of found) expect([before, fourth.address]).toContain(await nodeOf(tenant))
       })
 
       it('tells nodes who is calling', async () => {
-        const nodes = await Answerers.start(1)
-        const { url } = await balanced({ program, nodes: urls(nodes) })
-        await answersOf(url, 1)
+        const nodes = await FakeCluster.start(1)
+        const { url } = await startTestBalancer({ program, nodes: urls(nodes) })
+        await countResponders(url, 1)
         expect(nodes.all[0]?.headers['x-forwarded-for']).toBe('127.0.0.1')
       })
 
       it.each([undefined, 100_000])('lets header fields through that a node takes, with headerBytesMax %s', async (headerBytesMax) => {
-        const nodes = Object.assign(new Answerers(), { headerBytesMax })
+        const nodes = Object.assign(new FakeCluster(), { headerBytesMax })
         const node = await nodes.add()
-        const { url } = await balanced({ program, nodes: [node.url] })
+        const { url } = await startTestBalancer({ program, nodes: [node.url] })
         const many = Object.fromEntries(Array.from({ length: 500 }, (_, index) => [`f${index}`, 'v']))
         for (const headers of [{ cookie: 'x'.repeat((headerBytesMax ?? 16_384) - 400), 'x_api.key': 'k' }, many]) {
-          expect(await answersOf(url, 1, headers)).toEqual(new Map([[node.address, 1]]))
+          expect(await countResponders(url, 1, headers)).toEqual(new Map([[node.address, 1]]))
           expect(node.headers).toMatchObject(headers)
         }
       })
 
       it('refuses a port that is taken, and says so', async () => {
-        const nodes = await Answerers.start(1)
-        const place = { host: '127.0.0.1', port: await freePort() }
-        await balanced({ program, nodes: urls(nodes), place })
-        await expect(startBalancer({ program, nodes: urls(nodes), place })).rejects.toMatchObject({
+        const nodes = await FakeCluster.start(1)
+        const endpoint = { host: '127.0.0.1', port: await freePort() }
+        await startTestBalancer({ program, nodes: urls(nodes), endpoint })
+        await expect(startBalancer({ program, nodes: urls(nodes), endpoint })).rejects.toMatchObject({
           code: 'balancer-refused',
           message: expect.stringMatching(/Address already in use/) as string,
         })
       })
 
       it.each(['least-connections', 'round-robin', 'hash:X-Tenant'] as const)('takes the printed configuration: %s', async (algorithm) => {
-        const nodes = await Answerers.start(2)
+        const nodes = await FakeCluster.start(2)
         const text = await configurationOf({ program, nodes: urls(nodes), algorithm }, { host: '127.0.0.1', port: 54_321 })
         const server = await startBalancerProgram(
           program,
@@ -121,11 +121,11 @@ export function describeInFront(program: 'haproxy' | 'nginx'): void {
             text.replace('54321', String(port)).replace('/run/', `${directory}/`),
         )
         afterTest(() => server.stop())
-        expect((await answersOf(server.url, 40)).size).toBe(2)
+        expect((await countResponders(server.url, 40)).size).toBe(2)
       })
 
       it('ends with the process that started it, however that ends', async () => {
-        const nodes = await Answerers.start(1)
+        const nodes = await FakeCluster.start(1)
         const port = await freePort()
         const running = spawnHeadrace(['balance', '--with', program, '--node', urls(nodes)[0] ?? '', '--port', String(port), '--json'], {
           // Nobody is left to remove what it wrote.
@@ -133,9 +133,9 @@ export function describeInFront(program: 'haproxy' | 'nginx'): void {
         })
         afterTest(() => running.child.kill('SIGKILL'))
         await running.line(/"event":"ready"/)
-        expect((await answersOf(`http://127.0.0.1:${port}`, 1)).size).toBe(1)
+        expect((await countResponders(`http://127.0.0.1:${port}`, 1)).size).toBe(1)
         running.child.kill('SIGKILL')
-        await poll(() => answersOf(`http://127.0.0.1:${port}`, 1).catch(() => 'nobody')).toBe('nobody')
+        await poll(() => countResponders(`http://127.0.0.1:${port}`, 1).catch(() => 'nobody')).toBe('nobody')
       })
     })
   })

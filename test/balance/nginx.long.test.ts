@@ -1,4 +1,4 @@
-import { describeInFront } from './in-front.ts'
+import { describeBalancer } from './in-front.ts'
 
 // It takes a second for each change; HAProxy keeps the same promises in test/balance/balance.long.test.ts.
-describeInFront('nginx')
+describeBalancer('nginx')

@@ -5,19 +5,19 @@ import { fastify as createFastify } from 'fastify'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { poll, trackConcurrentTests } from '../support/concurrent.ts'
-import { Nodes } from '../../src/balance/node-discovery.ts'
+import { NodeDiscovery } from '../../src/balance/node-discovery.ts'
 import { configurationOf } from '../../src/balance/start.ts'
 import { createServer, headrace, serve } from '../../src/edge/index.ts'
 import { postgres } from '../../src/entries/postgres.ts'
 import { type App, accept, command, defineApp } from '../../src/index.ts'
-import { migrated } from '../../src/cluster/test-support/harness.ts'
+import { migrateDatabase } from '../../src/cluster/test-support/harness.ts'
 import { freePort, serverMissing, startBalancerProgram } from '../../src/dev-servers/test-support/servers.ts'
 import { get, social, spawnHeadrace, startNode } from '../cli/headrace.ts'
-import { because } from '../crash/disk.ts'
+import { skipSuffix } from '../crash/disk.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { newDatabase } from '../support/shared-servers.ts'
-import { Answerers, answersOf } from './answering.ts'
-import { balanced } from './in-front.ts'
+import { FakeCluster, countResponders } from './answering.ts'
+import { startTestBalancer } from './in-front.ts'
 
 interface Inside {
   readonly url: string
@@ -51,7 +51,7 @@ function newApp(database?: string): App {
 
 const notes = join(import.meta.dirname, '../process/postgres-app.mjs')
 const session = { cookie: 'session=1' }
-const answering = async (url: string): Promise<string[]> => [...(await answersOf(url, 20, session)).keys()].sort()
+const listResponders = async (url: string): Promise<string[]> => [...(await countResponders(url, 20, session)).keys()].sort()
 const listed = async ({ operations }: Pick<Inside, 'operations'>): Promise<unknown> =>
   (await get(`${operations}/admin/nodes`)).body['nodes']
 
@@ -60,36 +60,41 @@ trackConcurrentTests()
 describe.concurrent.each(['haproxy', 'nginx'] as const)('%s', (program) => {
   const missing = serverMissing(program) ?? serverMissing('postgres')
 
-  it.skipIf(missing !== null)(`follows nodes inside Fastify, and checks them on their port for operators${because(missing)}`, async () => {
-    const database = await migrated(await newDatabase('postgres'))
-    const join = async (): Promise<Inside & { app: App }> => {
-      const app = newApp(database)
-      const node = await inside(app)
-      // After the server listens: the address is told all the same.
-      await app.start()
-      return { ...node, app }
-    }
-    const [first, second] = [await join(), await join()]
-    const { url } = await balanced({ program, nodes: [first.operations] })
-    await poll(() => answering(url)).toEqual([first.url, second.url].sort())
+  it.skipIf(missing !== null)(
+    `follows nodes inside Fastify, and checks them on their port for operators${skipSuffix(missing)}`,
+    async () => {
+      const database = await migrateDatabase(await newDatabase('postgres'))
+      const join = async (): Promise<Inside & { app: App }> => {
+        const app = newApp(database)
+        const node = await inside(app)
+        // After the server listens: the address is told all the same.
+        await app.start()
+        return { ...node, app }
+      }
+      const [first, second] = [await join(), await join()]
+      const { url } = await startTestBalancer({ program, nodes: [first.operations] })
+      await poll(() => listResponders(url)).toEqual([first.url, second.url].sort())
 
-    // The one that was named goes: the other one tells of a third.
-    await first.close()
-    await first.app.stop()
-    const third = await join()
-    await poll(() => answering(url)).toEqual([second.url, third.url].sort())
+      // The one that was named goes: the other one tells of a third.
+      await first.close()
+      await first.app.stop()
+      const third = await join()
+      await poll(() => listResponders(url)).toEqual([second.url, third.url].sort())
 
-    // Nobody tells this configuration anything: only a check can find that a node is not ready.
-    if (program === 'nginx') return
-    const text = await configurationOf({ program, nodes: [second.operations] }, { host: '127.0.0.1', port: 54_321 })
-    const fixed = await startBalancerProgram(program, (folder, port) => text.replace('54321', String(port)).replace('/run/', `${folder}/`))
-    afterTest(() => fixed.stop())
-    await third.app.stop()
-    await poll(() => answering(fixed.url)).toEqual([second.url])
-  })
+      // Nobody tells this configuration anything: only a check can find that a node is not ready.
+      if (program === 'nginx') return
+      const text = await configurationOf({ program, nodes: [second.operations] }, { host: '127.0.0.1', port: 54_321 })
+      const fixed = await startBalancerProgram(program, (folder, port) =>
+        text.replace('54321', String(port)).replace('/run/', `${folder}/`),
+      )
+      afterTest(() => fixed.stop())
+      await third.app.stop()
+      await poll(() => listResponders(fixed.url)).toEqual([second.url])
+    },
+  )
 
-  it.skipIf(missing !== null)(`leaves a node out whose port for operators says that it is not ready${because(missing)}`, async () => {
-    const [nodes, ports] = [await Answerers.start(2), await Answerers.start(2)]
+  it.skipIf(missing !== null)(`leaves a node out whose port for operators says that it is not ready${skipSuffix(missing)}`, async () => {
+    const [nodes, ports] = [await FakeCluster.start(2), await FakeCluster.start(2)]
     nodes.pluginPrefix = ''
     for (const [index, node] of nodes.all.entries()) {
       node.operationsUrl = ports.all[index]?.url
@@ -97,20 +102,20 @@ describe.concurrent.each(['haproxy', 'nginx'] as const)('%s', (program) => {
       node.ready = false
     }
     const [first, second] = nodes.all.map(({ address }) => address)
-    const { url } = await balanced({ program, nodes: nodes.all.map((node) => node.url) })
+    const { url } = await startTestBalancer({ program, nodes: nodes.all.map((node) => node.url) })
     Object.assign(ports.all[0] ?? {}, { ready: false })
-    await poll(() => answering(url)).toEqual([second])
+    await poll(() => listResponders(url)).toEqual([second])
 
     // It was started anew, with another port for operators.
     Object.assign(nodes.all[0] ?? {}, { operationsUrl: (await ports.add()).url })
-    await poll(() => answering(url)).toEqual([first, second].sort())
+    await poll(() => listResponders(url)).toEqual([first, second].sort())
   })
 })
 
 it.skipIf(serverMissing('postgres') !== null)(
-  `nodes of our own and nodes inside Fastify on one home get no requests of each other${because(serverMissing('postgres'))}`,
+  `nodes of our own and nodes inside Fastify on one home get no requests of each other${skipSuffix(serverMissing('postgres'))}`,
   async () => {
-    const database = await migrated(await newDatabase('postgres'))
+    const database = await migrateDatabase(await newDatabase('postgres'))
     const own = await startNode(notes, temporaryFolder(), [], { environment: { NOTES_URL: database } })
     afterTest(() => own.stop())
     const app = newApp(database)
@@ -118,22 +123,22 @@ it.skipIf(serverMissing('postgres') !== null)(
     const other = await inside(app, undefined, '')
     await poll(() => listed(other)).toMatchObject([{ url: own.url }, { url: other.url }])
     await poll(() => listed({ operations: own.url })).toMatchObject([{ url: own.url }, { url: other.url }])
-    expect((await new Nodes([own.url], undefined).list()).nodes).toMatchObject([{ url: own.url }])
-    expect((await new Nodes([other.operations], undefined).list()).nodes).toMatchObject([{ url: other.url }])
+    expect((await new NodeDiscovery([own.url], undefined).list()).nodes).toMatchObject([{ url: own.url }])
+    expect((await new NodeDiscovery([other.operations], undefined).list()).nodes).toMatchObject([{ url: other.url }])
   },
 )
 
 it('a node that comes back under another prefix is followed, also beside a plugin without a port for operators', async () => {
   const [app, port] = [newApp(), await freePort()]
   await app.start()
-  const nodes = new Nodes([`http://127.0.0.1:${port}`], undefined)
+  const nodes = new NodeDiscovery([`http://127.0.0.1:${port}`], undefined)
   for (const prefix of ['/v1', '/bücher']) {
     const server = createFastify()
     afterTest(() => server.close())
     await server.register(headrace, { app, prefix: '/old' })
     await server.register(headrace, { app, prefix, operations: { port } })
     const url = await server.listen({ host: '127.0.0.1', port: 0 })
-    expect(await nodes.list()).toMatchObject({ nodes: [{ url: url + prefix }], trouble: null })
+    expect(await nodes.list()).toMatchObject({ nodes: [{ url: url + prefix }], problem: null })
     await server.close()
   }
 })
@@ -177,14 +182,14 @@ describe('a node tells where it listens', () => {
     const { port } = new URL(node.url)
     const operations = `http://127.0.0.1:${port}`
     await poll(() => listed({ operations })).toMatchObject([{ url: `http://0.0.0.0:${port}` }])
-    expect(await new Nodes([operations], undefined).list()).toMatchObject({ nodes: [{ host: '127.0.0.1' }], trouble: null })
+    expect(await new NodeDiscovery([operations], undefined).list()).toMatchObject({ nodes: [{ host: '127.0.0.1' }], problem: null })
   })
 })
 
 describe('headrace balance says why', () => {
   const missing = serverMissing('haproxy')
 
-  it.skipIf(missing !== null)(`it has no node${because(missing)}`, async () => {
+  it.skipIf(missing !== null)(`it has no node${skipSuffix(missing)}`, async () => {
     const app = newApp()
     await app.start()
     const { operations } = await inside(app, { path: join(temporaryFolder(), 'server.sock') })
@@ -206,11 +211,11 @@ describe('headrace balance says why', () => {
     [{ url: 'http://127.0.0.1:3000/other', operationsUrl: 'http://127.0.0.1:9090' }, 'routes differ'],
     [{ url: 'http://127.0.0.1:3000' }, 'routes differ'],
   ])('it cannot use %j', async (urls, why) => {
-    const nodes = await Answerers.start(1)
+    const nodes = await FakeCluster.start(1)
     nodes.document = () => ({ pluginPrefix: '/notes', nodes: [{ name: 'web-1', state: 'ready', ...urls }] })
-    const { nodes: usable, trouble } = await new Nodes([nodes.all[0]?.url ?? ''], undefined).list()
+    const { nodes: usable, problem } = await new NodeDiscovery([nodes.all[0]?.url ?? ''], undefined).list()
     expect(usable).toEqual([])
-    expect(trouble?.message).toMatch(/^web-1 at http/)
-    expect(trouble?.message).toContain(why)
+    expect(problem?.message).toMatch(/^web-1 at http/)
+    expect(problem?.message).toContain(why)
   })
 })

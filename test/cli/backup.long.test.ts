@@ -50,7 +50,7 @@ const move = (node: Node, n: number): ReturnType<typeof post> =>
 const run = (...args: string[]): ReturnType<typeof headrace> => headrace([...args, '--data', dataDir, '--json'])
 
 /** Moves that were answered: in all, and before the backup began. */
-const answered: number[] = []
+const acknowledged: number[] = []
 let before: readonly number[] = []
 
 beforeAll(async () => {
@@ -61,12 +61,12 @@ beforeAll(async () => {
     [1, 2, 3, 4].map(async (first) => {
       for (let n = first; goesOn; n += 4) {
         expect((await move(node, n)).status).toBe(200)
-        answered.push(n)
+        acknowledged.push(n)
       }
     }),
   )
-  while (answered.length < 50) await new Promise(setImmediate)
-  before = [...answered]
+  while (acknowledged.length < 50) await new Promise(setImmediate)
+  before = [...acknowledged]
   const made = await run('backup', backup)
   expect(made).toMatchObject({ code: 0 })
   expect(onlyDocument(made)).toMatchObject({ files: [{ name: 'book' }, { name: 'bank' }], waiting: 0, dead: 0, queue: null })
@@ -88,14 +88,14 @@ async function stateFound(): Promise<{ readonly moves: number }> {
   return { moves }
 }
 
-const atCopy = (moves: number): boolean => moves >= before.length && moves < answered.length
+const atCopy = (moves: number): boolean => moves >= before.length && moves < acknowledged.length
 
 describe('headrace restore', () => {
   test('keeps what is there unless it is told otherwise', async () => {
     const refused = await run('restore', backup)
     expect(refused.code).toBe(2)
     expect(onlyDocument(refused)).toMatchObject({ error: { code: 'files-taken', message: expect.stringContaining(environment.BOOK) } })
-    expect(await stateFound()).toEqual({ moves: answered.length })
+    expect(await stateFound()).toEqual({ moves: acknowledged.length })
   })
 
   test('fills empty folders with what was true at one moment of the backup', async () => {

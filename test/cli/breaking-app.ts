@@ -19,7 +19,7 @@ export const breakingApp = `
   const all = query('log.all', { input: any, databases: { log }, load: async (_, { log }) => (await log.sql\`select id from log order by n\`).map((row) => row.id) })
   export default defineApp({ name: 'log', commands: [write], queries: [all], retryBaseMs: 1, retryMaxMs: 10 })`
 
-export interface Letter {
+export interface ListedDeadLetter {
   readonly position: number
   readonly id: string
   readonly key: string
@@ -29,12 +29,12 @@ export interface Letter {
 }
 
 /** What `headrace dlq ls` lists, of a node or of a data directory. */
-export async function lettersAt(...where: string[]): Promise<Letter[]> {
+export async function listDeadLetters(...where: string[]): Promise<ListedDeadLetter[]> {
   const { stdout } = await headrace(['dlq', 'ls', '--json', ...where])
   return stdout === ''
     ? []
     : stdout
         .trimEnd()
         .split('\n')
-        .map((line) => JSON.parse(line) as Letter)
+        .map((line) => JSON.parse(line) as ListedDeadLetter)
 }

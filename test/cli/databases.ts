@@ -5,7 +5,7 @@ import { fileURLToPath } from 'node:url'
 import { createConnection } from 'mysql2/promise'
 import { Client } from 'pg'
 import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
-import { endByHand } from '../support/mysql-client.ts'
+import { endBranchManually } from '../support/mysql-client.ts'
 
 /** Two databases on servers, and one in a file. Their urls come from the environment. */
 export const appText = `
@@ -57,14 +57,14 @@ export async function onMysql(url: string, ...statements: readonly string[]): Pr
 export async function endOnMysql(url: string, text: string): Promise<void> {
   const connection = await createConnection(url)
   try {
-    await endByHand(connection, text)
+    await endBranchManually(connection, text)
   } finally {
     await connection.end()
   }
 }
 
 /** The url with another account. */
-export function as(url: string, user: string, password: string): string {
+export function withAccount(url: string, user: string, password: string): string {
   const other = new URL(url)
   other.username = user
   other.password = password
@@ -72,7 +72,7 @@ export function as(url: string, user: string, password: string): string {
 }
 
 /** Runs `use` with a url of the same server at which connections are taken, and nothing is answered. */
-export async function whereNothingAnswers<T>(url: string, use: (url: string) => Promise<T>): Promise<T> {
+export async function withUnresponsiveServer<T>(url: string, use: (url: string) => Promise<T>): Promise<T> {
   const { port } = new URL(url)
   const proxy = await TcpProxy.to(Number(port))
   proxy.hold()
@@ -84,7 +84,7 @@ export async function whereNothingAnswers<T>(url: string, use: (url: string) => 
 }
 
 /** Runs the command 'move' of the app in a process that is killed at a point of its transaction. A node would start its owner anew. */
-export async function appKilledAt(
+export async function runAppKilledAt(
   point: string,
   { file, dataDir, id, environment }: { file: string; dataDir: string; id: string; environment: Readonly<Record<string, string>> },
 ): Promise<void> {
@@ -103,7 +103,11 @@ export async function appKilledAt(
 }
 
 /** Does one transfer between 'stock' and 'wallet' in a process that is killed at a point of its transaction. */
-export async function killedAt(point: string, number: number, urls: { readonly stock: string; readonly wallet: string }): Promise<void> {
+export async function runTransferKilledAt(
+  point: string,
+  number: number,
+  urls: { readonly stock: string; readonly wallet: string },
+): Promise<void> {
   const work = {
     mode: 'work',
     from: number,

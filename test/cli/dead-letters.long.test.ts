@@ -2,7 +2,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { breakingApp, lettersAt } from './breaking-app.ts'
+import { breakingApp, listDeadLetters } from './breaking-app.ts'
 import { headrace, onlyDocument, post, startNode, temporaryFolder } from './headrace.ts'
 
 const folder = temporaryFolder()
@@ -16,9 +16,9 @@ describe('headrace dlq', () => {
     const stopped = await startNode(file, other, [], { environment: { SWITCH: join(folder.path, 'never') } })
     await post(stopped.url, 'log.write', 'bad-1', { key: 'a', poison: true })
     await stopped.stop()
-    const [letter] = await lettersAt('--data', other)
-    expect(letter).toMatchObject({ id: 'bad-1', key: 'a', input: { key: 'a', poison: true } })
-    expect((await headrace(['dlq', 'show', String(letter?.position), '--data', other])).stdout).toContain('no such luck')
+    const [deadLetter] = await listDeadLetters('--data', other)
+    expect(deadLetter).toMatchObject({ id: 'bad-1', key: 'a', input: { key: 'a', poison: true } })
+    expect((await headrace(['dlq', 'show', String(deadLetter?.position), '--data', other])).stdout).toContain('no such luck')
     expect((await headrace(['dlq', 'show', '1000', '--data', other])).code).toBe(1)
     expect(onlyDocument(await headrace(['outcomes', 'get', 'log.write', 'bad-1', '--data', other, '--json']))).toMatchObject({
       status: 'failed',

@@ -6,13 +6,13 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { headrace as plugin, serve } from '../../src/edge/index.ts'
 import { sqliteQueue } from '../../src/entries/sqlite.ts'
-import { commitOf, deadOf, entryOf } from '../../src/home/test-support/harness.ts'
+import { commitOf, deadLetterOf, entryOf } from '../../src/home/test-support/harness.ts'
 import { openHome } from '../../src/home/open.ts'
 import { accept, command, defineApp } from '../../src/index.ts'
 import { freePort } from '../../src/dev-servers/test-support/servers.ts'
 import { afterTest } from '../support/apps.ts'
-import { nowhere } from '../support/nowhere.ts'
-import { breakingApp, type Letter, lettersAt } from './breaking-app.ts'
+import { refusingAddress } from '../support/nowhere.ts'
+import { breakingApp, type ListedDeadLetter, listDeadLetters } from './breaking-app.ts'
 import { get, headrace, type Node, onlyDocument, post, startNode, temporaryFolder } from './headrace.ts'
 
 const folder = temporaryFolder()
@@ -30,7 +30,7 @@ afterAll(async () => {
   folder.drop()
 })
 
-const letters = (...more: string[]): Promise<Letter[]> => lettersAt(...(more.length > 0 ? more : ['--url', node.url]))
+const deadLetters = (...more: string[]): Promise<ListedDeadLetter[]> => listDeadLetters(...(more.length > 0 ? more : ['--url', node.url]))
 
 const poison = async (key: string, id: string): Promise<void> => {
   expect(await post(node.url, 'log.write', id, { key, poison: true })).toMatchObject({
@@ -41,7 +41,7 @@ const poison = async (key: string, id: string): Promise<void> => {
 
 describe('headrace dlq', () => {
   it('has nothing to list at first, and lists, shows, redrives and drops what failed', async () => {
-    expect(await letters()).toEqual([])
+    expect(await deadLetters()).toEqual([])
     expect((await headrace(['dlq', 'ls', '--url', node.url])).stdout).toContain('No dead letters')
     await poison('a', 'bad-1')
     await poison('b', 'bad-2')
@@ -49,21 +49,21 @@ describe('headrace dlq', () => {
     // Two more wait behind the blocked key of the first.
     const send = () => Promise.all(['good-1', 'good-2'].map((id) => post(node.url, 'log.write', id, { key: 'a' })))
     const waiting = send()
-    const found = await letters()
+    const found = await deadLetters()
     expect(found).toMatchObject([
       { id: 'bad-1', key: 'a', code: 'handler-failed', input: { key: 'a', poison: true } },
       { id: 'bad-2', key: 'b' },
     ])
-    const [first, second] = found as [Letter, Letter]
+    const [first, second] = found as [ListedDeadLetter, ListedDeadLetter]
     expect(first.message).toContain('no such luck')
 
     const table = await headrace(['dlq', 'ls', '--url', node.url])
     expect(table.stdout).toMatch(new RegExp(`${first.position} +log\\.write +a +bad-1 +handler-failed .*blocks its key`))
-    expect(await letters('--url', node.url, '--after', String(first.position))).toMatchObject([{ id: 'bad-2' }])
-    const shown = await headrace(['dlq', 'show', String(first.position), '--url', node.url])
-    expect(shown.code).toBe(0)
-    expect(shown.stdout).toContain('no such luck')
-    expect(shown.stdout).toContain('"poison": true')
+    expect(await deadLetters('--url', node.url, '--after', String(first.position))).toMatchObject([{ id: 'bad-2' }])
+    const showResult = await headrace(['dlq', 'show', String(first.position), '--url', node.url])
+    expect(showResult.code).toBe(0)
+    expect(showResult.stdout).toContain('no such luck')
+    expect(showResult.stdout).toContain('"poison": true')
 
     writeFileSync(environment.SWITCH, '')
     const redriven = await headrace(['dlq', 'redrive', String(first.position), '--url', node.url, '--json'])
@@ -78,7 +78,7 @@ describe('headrace dlq', () => {
 
     expect((await headrace(['dlq', 'drop', String(second.position), '--url', node.url])).code).toBe(0)
     expect(await post(node.url, 'log.write', 'good-3', { key: 'b' })).toMatchObject({ status: 200 })
-    expect(await letters()).toEqual([])
+    expect(await deadLetters()).toEqual([])
   })
 
   it('lists, redrives and drops events that were set aside', async () => {
@@ -107,7 +107,7 @@ describe('headrace dlq', () => {
       stdout: expect.stringMatching(/dropped.*There is no dead event/s),
     })
     await server.close()
-    expect(await letters('--events', '--data', dataDir)).toMatchObject([{ position: 2, key: 'b', code: 'topic-unknown' }])
+    expect(await deadLetters('--events', '--data', dataDir)).toMatchObject([{ position: 2, key: 'b', code: 'topic-unknown' }])
   })
 
   it('ends with 1 for a dead letter that is not there, and goes on with the others', async () => {
@@ -136,7 +136,7 @@ describe('headrace dlq', () => {
     await own.start()
     const url = await server.listen({ host: '127.0.0.1', port: 0 })
     await own.submit(fail, {}, { id: 'bad-1' })
-    expect(await letters('--url', `:${port}`)).toMatchObject([{ id: 'bad-1', message: 'no such luck' }])
+    expect(await deadLetters('--url', `:${port}`)).toMatchObject([{ id: 'bad-1', message: 'no such luck' }])
     // Whoever asks the server itself is told where to go.
     const elsewhere = await headrace(['dlq', 'ls', '--url', `${url}/own`])
     expect([elsewhere.code, elsewhere.stderr]).toEqual([1, expect.stringContaining('operations: { port: 9090 }')])
@@ -156,7 +156,10 @@ describe('headrace dlq', () => {
     })
     // Older versions forgot their outcomes after a day. The second one blocks its key.
     const dead = ['applied', 'waits'].map((id, place) =>
-      deadOf(entryOf(place + 1, { command: 'log.count', id: `log.count/default/${id}`, key: id, input: `{"key":"${id}"}` }), place === 1),
+      deadLetterOf(
+        entryOf(place + 1, { command: 'log.count', id: `log.count/default/${id}`, key: id, input: `{"key":"${id}"}` }),
+        place === 1,
+      ),
     )
     await commitOf(home, { position: 2, dead, blocked: [{ key: 'waits', retryAt: null }] })
     await home.close()
@@ -189,7 +192,7 @@ describe('headrace dlq', () => {
   })
 
   it('ends with 3 when no node answers', async () => {
-    expect((await headrace(['dlq', 'ls', '--url', `http://${nowhere}`])).code).toBe(3)
+    expect((await headrace(['dlq', 'ls', '--url', `http://${refusingAddress}`])).code).toBe(3)
   })
 })
 

@@ -7,13 +7,13 @@ import { fileURLToPath } from 'node:url'
 import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
 import { describe, expect, type TestContext, test, vi } from 'vitest'
-import { askAdmin } from '../../src/admin/request.ts'
+import { fetchAdmin } from '../../src/admin/request.ts'
 import { mysql } from '../../src/entries/mysql.ts'
 import { postgres } from '../../src/entries/postgres.ts'
 import type { Finding, Report } from '../../src/link/finding-contract.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
-import { because } from '../crash/disk.ts'
+import { skipSuffix } from '../crash/disk.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 import { get, headrace, type Node, onlyDocument, post, social, startNode, temporaryFolder } from './headrace.ts'
 
@@ -67,7 +67,7 @@ function cause(node: Node, check: string, found: RegExp): Promise<Finding> {
 const noPostgres = serverMissing('postgres')
 const noMariadb = serverMissing('mariadb')
 
-describe.skipIf(noPostgres !== null).concurrent(`on PostgreSQL${because(noPostgres)}`, () => {
+describe.skipIf(noPostgres !== null).concurrent(`on PostgreSQL${skipSuffix(noPostgres)}`, () => {
   test('a standby names the one session that holds the row, the log tells the beginning and the end, and a dead node is named', async (t) => {
     const url = await migrated('postgres')
     const owner = await started(t, url)
@@ -81,8 +81,8 @@ describe.skipIf(noPostgres !== null).concurrent(`on PostgreSQL${because(noPostgr
     expect(held.details?.['holders']).toMatchObject([
       { session: holder.pid, user: expect.any(String), state: 'idle in transaction', transactionMs: expect.any(Number) },
     ])
-    const told = await headrace(['doctor', '--url', standby.url])
-    expect([told.code, told.stdout.split('\n')[0]]).toEqual([1, expect.stringMatching(/✗ +held-row .*application 'report/)])
+    const doctorResult = await headrace(['doctor', '--url', standby.url])
+    expect([doctorResult.code, doctorResult.stdout.split('\n')[0]]).toEqual([1, expect.stringMatching(/✗ +held-row .*application 'report/)])
     expect(await owner.line(/Trouble began \(held-row\)/)).toContain(`session ${holder.pid} `)
 
     await (await session(t, url, 'operator', /select pg_terminate_backend\(\d+\)/.exec(held.remedy ?? '')?.[0] ?? '')).query('commit')
@@ -144,7 +144,7 @@ describe.skipIf(noPostgres !== null).concurrent(`on PostgreSQL${because(noPostgr
   })
 })
 
-describe.skipIf(noMariadb !== null).concurrent(`on MariaDB${because(noMariadb)}`, () => {
+describe.skipIf(noMariadb !== null).concurrent(`on MariaDB${skipSuffix(noMariadb)}`, () => {
   test('names the session that may hold the row, or the right that it takes', async (t) => {
     const url = await migrated('mariadb')
     const root = await createConnection(url)
@@ -170,15 +170,15 @@ test.concurrent('a node without the route is examined by those that it has, and 
   const node = await started(t, '', {}, social)
   let lacks = /^\/admin\/doctor/
   const older = createServer(({ url = '' }, response) => {
-    askAdmin(node.url + (lacks.test(url) ? '/admin/nothing' : url))
-      .then(async (answer) => response.writeHead(answer.status).end(await answer.text()))
+    fetchAdmin(node.url + (lacks.test(url) ? '/admin/nothing' : url))
+      .then(async (upstream) => response.writeHead(upstream.status).end(await upstream.text()))
       .catch(() => response.destroy())
   })
   t.onTestFinished(() => void older.close())
   await once(older.listen(0, '127.0.0.1'), 'listening')
   const doctor = () => headrace(['doctor', '--json', '--url', `:${(older.address() as AddressInfo).port}`])
-  const told = await doctor()
-  expect([told.code, onlyDocument(told)]).toMatchObject([1, { ok: false, errors: 0, unknown: 1 }])
+  const doctorResult = await doctor()
+  expect([doctorResult.code, onlyDocument(doctorResult)]).toMatchObject([1, { ok: false, errors: 0, unknown: 1 }])
   lacks = /^\/admin/
   expect((await doctor()).stderr).toContain('Specify the operations port')
 })

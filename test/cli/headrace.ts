@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { askAdmin } from '../../src/admin/request.ts'
+import { fetchAdmin } from '../../src/admin/request.ts'
 
 export const main = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
 export const flashSale = fileURLToPath(new URL('../../examples/flash-sale/app.ts', import.meta.url))
@@ -15,7 +15,7 @@ export const wallet = fileURLToPath(new URL('../../examples/wallet/app.ts', impo
 /** Longest time for one run, unless the test says otherwise, in milliseconds. */
 const runMsMax = 300_000
 
-export interface Ended {
+export interface CliResult {
   readonly code: number | null
   readonly signal: NodeJS.Signals | null
   readonly stdout: string
@@ -34,9 +34,9 @@ interface RunOptions {
 /** For two signals in a row: under npm, which runs the tests, they count as one. */
 export const outsideNpm: RunOptions = { environment: { npm_lifecycle_event: '' } }
 
-export interface Running {
+export interface CliProcess {
   readonly child: ChildProcess
-  readonly ended: Promise<Ended>
+  readonly ended: Promise<CliResult>
   /** Resolves with the first line of standard output that matches, or the `nth`; rejects when the process ends before. */
   line(pattern: RegExp, nth?: number): Promise<string>
 }
@@ -46,7 +46,7 @@ export function spawnHeadrace(
   args: readonly string[],
   { input, environment = {}, cwd = tmpdir(), main: file = main, timeoutMs = runMsMax }: RunOptions = {},
   ipc = false,
-): Running {
+): CliProcess {
   const child = spawn(process.execPath, [file, ...args], {
     cwd,
     env: { ...process.env, NO_COLOR: undefined, ...environment },
@@ -59,7 +59,7 @@ export function spawnHeadrace(
   const waiting = new Set<() => void>()
   child.stdout?.setEncoding('utf8').on('data', (text: string) => {
     stdout += text
-    for (const look of waiting) look()
+    for (const checkOutput of waiting) checkOutput()
   })
   child.stderr?.setEncoding('utf8').on('data', (text: string) => {
     stderr += text
@@ -67,14 +67,14 @@ export function spawnHeadrace(
   child.stdin?.end(input ?? '')
   // Not 'close', which does not come when the channel was closed from this side.
   const ended = Promise.all([once(child, 'exit'), streamEnd(child.stdout), streamEnd(child.stderr)]).then(
-    ([[code, signal]]): Ended => ({ code: code as number | null, signal: signal as NodeJS.Signals | null, stdout, stderr }),
+    ([[code, signal]]): CliResult => ({ code: code as number | null, signal: signal as NodeJS.Signals | null, stdout, stderr }),
   )
   return {
     child,
     ended,
     line: (pattern, nth = 1) =>
       new Promise((resolve, reject) => {
-        const look = (): void => {
+        const checkOutput = (): void => {
           // A line that ends with a backslash goes on in the next one, as in a shell.
           const found = stdout
             .replace(/\\\n */g, '')
@@ -82,11 +82,11 @@ export function spawnHeadrace(
             .slice(0, -1)
             .filter((line) => pattern.test(line))[nth - 1]
           if (found === undefined) return
-          waiting.delete(look)
+          waiting.delete(checkOutput)
           resolve(found)
         }
-        waiting.add(look)
-        look()
+        waiting.add(checkOutput)
+        checkOutput()
         void ended.then(({ code }) => reject(new Error(`headrace ended with ${code} before it wrote ${pattern}:\n${stdout}\n${stderr}`)))
       }),
   }
@@ -97,21 +97,21 @@ async function streamEnd(stream: NodeJS.ReadableStream | null): Promise<void> {
 }
 
 /** Runs `headrace …` to its end. */
-export function headrace(args: readonly string[], options: RunOptions = {}): Promise<Ended> {
+export function headrace(args: readonly string[], options: RunOptions = {}): Promise<CliResult> {
   return spawnHeadrace(args, options).ended
 }
 
 /** The only document on standard output. Fails when anything else stands there. */
-export function onlyDocument<T = Record<string, unknown>>({ stdout, stderr }: Ended): T {
+export function onlyDocument<T = Record<string, unknown>>({ stdout, stderr }: CliResult): T {
   const lines = stdout.trimEnd().split('\n')
   if (lines.length !== 1) throw new Error(`expected one line of JSON:\n${stdout}\n${stderr}`)
   return JSON.parse(lines[0] as string) as T
 }
 
-export interface Node extends Running {
+export interface Node extends CliProcess {
   readonly url: string
   readonly ready: Readonly<Record<string, unknown>>
-  stop(signal?: NodeJS.Signals): Promise<Ended>
+  stop(signal?: NodeJS.Signals): Promise<CliResult>
 }
 
 /** Starts a node on a free port and waits until it takes commands. */
@@ -157,6 +157,6 @@ export async function post(
 }
 
 export async function get(url: string): Promise<{ readonly status: number; readonly body: Record<string, unknown> }> {
-  const response = await (url.includes('/admin/') ? askAdmin(url) : fetch(url))
+  const response = await (url.includes('/admin/') ? fetchAdmin(url) : fetch(url))
   return { status: response.status, body: (await response.json()) as Record<string, unknown> }
 }

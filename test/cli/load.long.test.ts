@@ -4,7 +4,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { nowhere } from '../support/nowhere.ts'
+import { refusingAddress } from '../support/nowhere.ts'
 import { get, headrace, onlyDocument, spawnHeadrace } from './headrace.ts'
 import { openSale, type Sale, type Summary } from './loaded-sale.ts'
 
@@ -145,7 +145,7 @@ describe('headrace load', () => {
     })
     for (const wrong of ['{ sku: }', '{ sku: nope(1) }', '{ sku: random.int(0) }'])
       expect(onlyDocument(await sale.load('order.buy', '--input', wrong))).toMatchObject({ error: { code: 'input-invalid' } })
-    const nobody = await headrace(['load', 'order.buy', '--url', `http://${nowhere}`, '--input', '{}', '--json'])
+    const nobody = await headrace(['load', 'order.buy', '--url', `http://${refusingAddress}`, '--input', '{}', '--json'])
     expect(nobody.code).toBe(3)
     expect(onlyDocument(nobody)).toMatchObject({ error: { code: 'node-unreachable' } })
   })

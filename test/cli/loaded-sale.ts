@@ -1,6 +1,6 @@
 /** The flash sale on a node of its own, and `headrace load` that sends to it. */
 import { join } from 'node:path'
-import { type Ended, flashSale, headrace, startNode, temporaryFolder } from './headrace.ts'
+import { type CliResult, flashSale, headrace, startNode, temporaryFolder } from './headrace.ts'
 
 export interface Summary {
   readonly ok: boolean
@@ -16,7 +16,7 @@ export interface Sale {
   /** For files of the test. */
   readonly folder: string
   readonly url: string
-  load(...args: string[]): Promise<Ended>
+  load(...args: string[]): Promise<CliResult>
   close(): Promise<void>
 }
 

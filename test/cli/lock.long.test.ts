@@ -8,9 +8,9 @@ import { redisLocks } from '../../src/entries/redis.ts'
 import { sqliteLocks } from '../../src/entries/sqlite.ts'
 import { createLocks, type LockListing } from '../../src/lock/index.ts'
 import { type Server, serverMissing, startEtcd, startRedis } from '../../src/dev-servers/test-support/servers.ts'
-import { nowhere } from '../support/nowhere.ts'
+import { refusingAddress } from '../support/nowhere.ts'
 import { newDatabase, roleWithPassword } from '../support/shared-servers.ts'
-import { as, onPostgres, whereNothingAnswers } from './databases.ts'
+import { withAccount, onPostgres, withUnresponsiveServer } from './databases.ts'
 import { headrace, onlyDocument, temporaryFolder } from './headrace.ts'
 
 const missing = serverMissing('redis') ?? serverMissing('postgres') ?? serverMissing('etcd')
@@ -71,14 +71,14 @@ describe.skipIf(missing !== null)(`headrace lock${missing === null ? '' : ` (${m
         expect(person.stdout).toMatch(new RegExp(`sku:1 +exclusive +\\S+:${process.pid} +${lease.token} +\\d+\\.\\d s +1\n`))
         expect(person.stdout).toMatch(/seats +semaphore of 3 +\S+ \(2\)/)
         expect((await lock(['ls', '--max', '1'], url())).stdout).toContain('1 lock shown. Raise --max')
-        const shown = onlyDocument<LockListing>(await lock(['show', 'sku:1', '--json'], url()))
-        expect(shown).toMatchObject({ key: 'sku:1', holders: [{ token: lease.token }] })
+        const listing = onlyDocument<LockListing>(await lock(['show', 'sku:1', '--json'], url()))
+        expect(listing).toMatchObject({ key: 'sku:1', holders: [{ token: lease.token }] })
 
         expect((await lock(['break', 'sku:1'], url())).code).toBe(2)
         expect((await lock(['break', 'sku:1', '--id', 'nobody/1', '--yes'], url())).code).toBe(1)
         expect(lease.held).toBe(true)
         const lost = new Promise((resolve) => lease.signal.addEventListener('abort', resolve, { once: true }))
-        const broken = await lock(['break', 'sku:1', '--id', shown.holders[0]?.id ?? '', '--yes', '--json'], url())
+        const broken = await lock(['break', 'sku:1', '--id', listing.holders[0]?.id ?? '', '--yes', '--json'], url())
         expect(broken.code, broken.stderr).toBe(0)
         expect(onlyDocument(broken)).toMatchObject({ key: 'sku:1', broken: 1, from: [{ token: lease.token }] })
         const startedAt = performance.now()
@@ -119,7 +119,7 @@ describe.skipIf(missing !== null)(`headrace lock${missing === null ? '' : ` (${m
 
   it('never prints a password, and ends with 3 when it is wrong', async () => {
     await onPostgres(databaseUrl, roleWithPassword('lock_user', 'right'))
-    for (const url of [redis.url.replace(secret, 'wr0ng'), as(databaseUrl, 'lock_user', 'wr0ng')]) {
+    for (const url of [redis.url.replace(secret, 'wr0ng'), withAccount(databaseUrl, 'lock_user', 'wr0ng')]) {
       for (const args of [['ls'], ['ls', '--json'], ['break', 'a', '--yes']]) {
         const ended = await lock(args, url)
         expect(ended.code, ended.stderr).toBe(3)
@@ -133,8 +133,8 @@ describe.skipIf(missing !== null)(`headrace lock${missing === null ? '' : ` (${m
   it('ends in bounded time with 3 when nothing answers, be it gone or paused', async () => {
     const startedAt = performance.now()
     const all = await Promise.all([
-      ...[`redis://${nowhere}`, `postgres://u@${nowhere}/x`, `etcd://${nowhere}`].map((url) => lock(['ls'], url)),
-      ...[redis.url, databaseUrl].map((url) => whereNothingAnswers(url, (silent) => lock(['ls'], silent))),
+      ...[`redis://${refusingAddress}`, `postgres://u@${refusingAddress}/x`, `etcd://${refusingAddress}`].map((url) => lock(['ls'], url)),
+      ...[redis.url, databaseUrl].map((url) => withUnresponsiveServer(url, (silent) => lock(['ls'], silent))),
     ])
     for (const ended of all) expect(ended.code, ended.stderr).toBe(3)
     expect(performance.now() - startedAt).toBeLessThan(60_000)
@@ -142,9 +142,9 @@ describe.skipIf(missing !== null)(`headrace lock${missing === null ? '' : ` (${m
 
   it.each([
     [['ls'], 'The location of the locks was not specified.'],
-    [['ls', '--url', `mysql://root:geh3im@${nowhere}/x`], "'mysql:' is not supported for locks"],
-    [['ls', '--url', `redis://${nowhere}`, '--prefix', 'a b'], 'prefix'],
-    [['show', '--url', `redis://${nowhere}`], 'missing required argument'],
+    [['ls', '--url', `mysql://root:geh3im@${refusingAddress}/x`], "'mysql:' is not supported for locks"],
+    [['ls', '--url', `redis://${refusingAddress}`, '--prefix', 'a b'], 'prefix'],
+    [['show', '--url', `redis://${refusingAddress}`], 'missing required argument'],
   ])('ends with 2 for %j', async (args, words) => {
     const ended = await headrace(['lock', ...args])
     expect(ended.code).toBe(2)

@@ -1,20 +1,20 @@
 /** `headrace migrate`: prints, checks and makes the tables. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { nowhere } from '../support/nowhere.ts'
+import { refusingAddress } from '../support/nowhere.ts'
 import { onMysql, onPostgres } from './databases.ts'
 import { onlyDocument } from './headrace.ts'
-import { type Migration, missing, openStage, type Stage } from './migration.ts'
+import { type Migration, missing, openMigrationFixture, type MigrationFixture } from './migration.ts'
 
 describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (${missing})`}`, () => {
-  let stage: Stage
+  let stage: MigrationFixture
   beforeAll(async () => {
-    stage = await openStage()
+    stage = await openMigrationFixture()
   })
   afterAll(() => stage?.close())
 
   it('prints the SQL without connecting to anything, and changes nothing', async () => {
-    const away = { STOCK_URL: `postgres://u@${nowhere}/x`, WALLET_URL: `mysql://u@${nowhere}/x` }
-    const printed = await stage.migrate(['--print'], away)
+    const unreachableUrls = { STOCK_URL: `postgres://u@${refusingAddress}/x`, WALLET_URL: `mysql://u@${refusingAddress}/x` }
+    const printed = await stage.migrate(['--print'], unreachableUrls)
     expect(printed.code).toBe(0)
     for (const words of ['-- stock (postgres)', '-- wallet (mysql)', 'headrace_branch', 'create table if not exists account'])
       expect(printed.stdout).toContain(words)

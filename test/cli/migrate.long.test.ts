@@ -6,11 +6,11 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { mysql } from '../../src/entries/mysql.ts'
 import { postgres, postgresLocksSql, postgresQueueSql } from '../../src/entries/postgres.ts'
 import { createCoordinator } from '../../src/transaction/index.ts'
-import { nowhere } from '../support/nowhere.ts'
+import { refusingAddress } from '../support/nowhere.ts'
 import { newDatabase, roleWithPassword } from '../support/shared-servers.ts'
-import { appKilledAt, as, killedAt, onMysql, onPostgres } from './databases.ts'
+import { runAppKilledAt, withAccount, runTransferKilledAt, onMysql, onPostgres } from './databases.ts'
 import { flashSale, headrace, onlyDocument, post, startNode } from './headrace.ts'
-import { type Migration, missing, openStage, type Stage } from './migration.ts'
+import { type Migration, missing, openMigrationFixture, type MigrationFixture } from './migration.ts'
 
 const secret = 'geh3im'
 
@@ -23,16 +23,19 @@ function documentedGrants(page: string, heading: string): string {
 }
 
 describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (${missing})`}`, () => {
-  let stage: Stage
+  let stage: MigrationFixture
   beforeAll(async () => {
-    stage = await openStage()
+    stage = await openMigrationFixture()
   })
   afterAll(() => stage?.close())
 
   it('never prints a password: not a wrong one, not one in a wrong place', async () => {
     await onPostgres(stage.databaseUrl, roleWithPassword('migrate_user', 'right'))
     await onMysql(stage.maria.url, `create user locked@'%' identified by 'right'`)
-    const wrong = { STOCK_URL: as(stage.databaseUrl, 'migrate_user', secret), WALLET_URL: as(stage.maria.url, 'locked', secret) }
+    const wrong = {
+      STOCK_URL: withAccount(stage.databaseUrl, 'migrate_user', secret),
+      WALLET_URL: withAccount(stage.maria.url, 'locked', secret),
+    }
     for (const args of [[], ['--check']]) {
       const refused = await stage.migrate([...args, '--json'], wrong)
       expect(refused.code).toBe(3)
@@ -42,7 +45,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
         expect(error?.message).toMatch(/password/i)
       }
     }
-    const url = `postgres://locked:${secret}@${nowhere}/x`
+    const url = `postgres://locked:${secret}@${refusingAddress}/x`
     for (const args of [
       [url],
       ['--url', url],
@@ -62,9 +65,9 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
   it('takes passwords, or whole urls, from the environment', async () => {
     await onPostgres(stage.databaseUrl, roleWithPassword('migrate_env', secret))
     await onMysql(stage.maria.url, `create user from_env@'%' identified by '${secret}'`, `grant select on *.* to from_env@'%'`)
-    const [stock, wallet] = [as(stage.databaseUrl, 'migrate_env', ''), as(stage.maria.url, 'from_env', '')]
+    const [stock, wallet] = [withAccount(stage.databaseUrl, 'migrate_env', ''), withAccount(stage.maria.url, 'from_env', '')]
     const urls = [`stock=${stock}`, `wallet=${wallet}`, 'orders=env:ADMIN_URL'].flatMap((url) => ['--url', url])
-    const environment = { PGPASSWORD: secret, MYSQL_PWD: secret, ADMIN_URL: as(wallet, 'from_env', secret) }
+    const environment = { PGPASSWORD: secret, MYSQL_PWD: secret, ADMIN_URL: withAccount(wallet, 'from_env', secret) }
     const checked = await headrace(['migrate', '--check', '--json', ...urls], { environment })
     expect(onlyDocument<Migration>(checked).databases.map(({ reached }) => reached)).toEqual([true, true, true])
     expect(checked.stdout + checked.stderr).not.toContain(secret)
@@ -87,7 +90,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     // The second line is for MySQL alone; MariaDB does not know the right.
     const [grant = ''] = documentedGrants('engines/mysql.md', '## Set-up and privileges').split('-- MySQL')
     await onMysql(root, "create user 'app'@'%' identified by 'app'", grant, "insert into account values ('x', 100)")
-    const urls = { STOCK_URL: as(owner, 'shop', ''), WALLET_URL: as(root, 'app', 'app') }
+    const urls = { STOCK_URL: withAccount(owner, 'shop', ''), WALLET_URL: withAccount(root, 'app', 'app') }
 
     const refused = onlyDocument<Migration>(await stage.migrate(['--json'], { STOCK_URL: urls.STOCK_URL, WALLET_URL: urls.WALLET_URL }))
     expect(refused.databases.map(({ reached, migrated }) => ({ reached, migrated }))).toContainEqual({ reached: true, migrated: false })
@@ -109,7 +112,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     await coordinator.deployment.participant('wallet').raiseEpochs([{ deployment: 'crash', partition: 0, epoch: 1 }])
     // What a crash leaves is seen and ended with the same rights.
     for (const [number, point] of ['transaction.before-decision', 'transaction.after-decision'].entries()) {
-      await killedAt(point, number, { stock: urls.STOCK_URL, wallet: urls.WALLET_URL })
+      await runTransferKilledAt(point, number, { stock: urls.STOCK_URL, wallet: urls.WALLET_URL })
       const seen = await headrace(['tx', 'ls', stage.file, '--json'], { environment: urls })
       expect(seen.code, seen.stderr).toBe(1)
       await coordinator.recover()
@@ -129,7 +132,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
 
     const warned = { stderr: expect.stringContaining('treats every id as new') as string }
     expect(await stage.migrate(['--release', '--json'])).toMatchObject({ code: 2, ...warned })
-    await appKilledAt('transaction.after-decision', { file: stage.file, dataDir: first, id: 'm2', environment: stage.environment })
+    await runAppKilledAt('transaction.after-decision', { file: stage.file, dataDir: first, id: 'm2', environment: stage.environment })
     const refused = await stage.migrate(['--release', '--yes', '--json'])
     expect(refused.code).toBe(1)
     expect(onlyDocument(refused)).toMatchObject({ error: { code: 'release-refused' } })
@@ -159,7 +162,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
 
   it('takes the url of an account that may create tables, and the schema from the app', async () => {
     const other = await newDatabase('postgres')
-    const ended = await stage.migrate(['--url', `stock=${other}`, '--only', 'stock'], { STOCK_URL: `postgres://u@${nowhere}/x` })
+    const ended = await stage.migrate(['--url', `stock=${other}`, '--only', 'stock'], { STOCK_URL: `postgres://u@${refusingAddress}/x` })
     expect(ended.code, ended.stderr).toBe(0)
     expect(await onPostgres(other, 'select name from account')).toEqual([])
     const alone = await headrace(['migrate', '--url', `a=${other}`, '--url', `b=${stage.maria.url}`, '--json'])
@@ -174,7 +177,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     await before.migrate()
     await before.close()
     const file = join(stage.folder, 'moved.ts')
-    const handle = `mysql('wallet', { url: 'mysql://u@${nowhere}/x', headraceSchema: '${own}' })`
+    const handle = `mysql('wallet', { url: 'mysql://u@${refusingAddress}/x', headraceSchema: '${own}' })`
     writeFileSync(file, `import { mysql } from 'headrace/mysql'\nexport const wallet = ${handle}`)
     const ended = await headrace(['migrate', file, '--url', `stock=${stock}`, '--url', `wallet=${wallet}`, '--schema', own])
     expect(ended.code, ended.stdout).toBe(0)
@@ -187,7 +190,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     const exported = join(stage.folder, 'named.ts')
     writeFileSync(
       exported,
-      `import { postgres } from 'headrace/postgres'\nexport const stock = postgres('stock', { url: 'postgres://${nowhere}/x', headraceSchema: 'ops' })`,
+      `import { postgres } from 'headrace/postgres'\nexport const stock = postgres('stock', { url: 'postgres://${refusingAddress}/x', headraceSchema: 'ops' })`,
     )
     expect((await headrace(['migrate', exported, '--url', `stock=${url}`])).code).toBe(0)
     const moved = await headrace(['migrate', '--url', `stock=${url}`, '--schema', 'other'])
@@ -214,13 +217,13 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
 
   it.each([
     [[], 'No databases were specified.'],
-    [['--url', `postgres://${nowhere}/x`], 'name before the URL'],
-    [['--url', `a=redis://${nowhere}`], 'not the URL of a database server'],
-    [['--url', `a=postgres://${nowhere}/x`, '--only', 'b'], "no server database named 'b'"],
-    [['--url', `A b=postgres://${nowhere}/x`], 'not valid'],
-    [['--url', `a=mysql://${nowhere}`], 'has no database'],
+    [['--url', `postgres://${refusingAddress}/x`], 'name before the URL'],
+    [['--url', `a=redis://${refusingAddress}`], 'not the URL of a database server'],
+    [['--url', `a=postgres://${refusingAddress}/x`, '--only', 'b'], "no server database named 'b'"],
+    [['--url', `A b=postgres://${refusingAddress}/x`], 'not valid'],
+    [['--url', `a=mysql://${refusingAddress}`], 'has no database'],
     [['nowhere.ts'], 'no file'],
-    [['--url', `a=postgres://${nowhere}/x`, '--release'], 'needs the app file'],
+    [['--url', `a=postgres://${refusingAddress}/x`, '--release'], 'needs the app file'],
     [['--release', '--check', '--yes'], 'cannot be used with'],
     [['--schema', 'ops', '--check'], 'cannot be used with'],
     [['--release', '--print', '--yes'], 'cannot be used with'],

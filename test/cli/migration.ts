@@ -5,7 +5,7 @@ import type { Finding } from '../../src/databases/participant-contract.ts'
 import { type Server, serverMissing, startMariadb } from '../../src/dev-servers/test-support/servers.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 import { appText } from './databases.ts'
-import { type Ended, headrace, temporaryFolder } from './headrace.ts'
+import { type CliResult, headrace, temporaryFolder } from './headrace.ts'
 
 export const missing = serverMissing('postgres') ?? serverMissing('mariadb')
 
@@ -26,7 +26,7 @@ interface Urls {
   readonly WALLET_URL: string
 }
 
-export interface Stage {
+export interface MigrationFixture {
   /** For files of the test. */
   readonly folder: string
   /** The app. */
@@ -35,11 +35,11 @@ export interface Stage {
   /** Of its own: what is prepared on MariaDB is seen by the whole server. */
   readonly maria: Server
   readonly environment: Readonly<Record<keyof Urls, string>>
-  migrate(args: readonly string[], more?: Partial<Urls>): Promise<Ended>
+  migrate(args: readonly string[], more?: Partial<Urls>): Promise<CliResult>
   close(): Promise<void>
 }
 
-export async function openStage(): Promise<Stage> {
+export async function openMigrationFixture(): Promise<MigrationFixture> {
   const folder = temporaryFolder()
   const file = join(folder.path, 'app.ts')
   writeFileSync(file, appText)

@@ -2,9 +2,9 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { Nodes } from '../../src/balance/node-discovery.ts'
+import { NodeDiscovery } from '../../src/balance/node-discovery.ts'
 import { serverMissing, startBalancerProgram } from '../../src/dev-servers/test-support/servers.ts'
-import { because } from '../crash/disk.ts'
+import { skipSuffix } from '../crash/disk.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { headrace, type Node, social, startNode } from './headrace.ts'
 
@@ -19,7 +19,7 @@ const statusOf = async (url: string, headers = {}): Promise<number> => (await fe
 
 const missing = serverMissing('nginx') ?? serverMissing('haproxy')
 
-describe.skipIf(missing !== null)(`behind a proxy on its machine that adds no header${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`behind a proxy on its machine that adds no header${skipSuffix(missing)}`, () => {
   it('a node refuses strangers and other users, and `headrace dlq` of its own user goes on working', async () => {
     const { url } = await started()
     const proxies = await Promise.all([
@@ -33,8 +33,11 @@ describe.skipIf(missing !== null)(`behind a proxy on its machine that adds no he
     for (const proxy of proxies) afterTest(() => proxy.stop())
     for (const each of [url, ...proxies.map((proxy) => proxy.url)]) {
       expect(await statusOf(`${each}/livez`)).toBe(200)
-      const answer = await fetch(`${each}/admin/dead-letters`)
-      expect([answer.status, await answer.json()]).toMatchObject([403, { code: 'admin-refused', detail: expect.stringContaining('.key') }])
+      const response = await fetch(`${each}/admin/dead-letters`)
+      expect([response.status, await response.json()]).toMatchObject([
+        403,
+        { code: 'admin-refused', detail: expect.stringContaining('.key') },
+      ])
     }
     const [own, other] = await Promise.all([
       headrace(['dlq', 'ls', '--url', url]),
@@ -54,17 +57,17 @@ it.each(['1', '2'])('--operations-port takes all but the routes of callers off t
   // Each edge knows the key.
   const pids = new Set<unknown>()
   while (pids.size < Number(edges)) {
-    const answers = await Promise.all(
+    const responses = await Promise.all(
       Array.from({ length: 8 }, () => fetch(`${operators}/admin/status`, { headers: { ...key, connection: 'close' } })),
     )
-    expect(answers.filter(({ ok }) => !ok)).toEqual([])
-    for (const answer of answers) pids.add(((await answer.json()) as { pid: number }).pid)
+    expect(responses.filter(({ ok }) => !ok)).toEqual([])
+    for (const response of responses) pids.add(((await response.json()) as { pid: number }).pid)
   }
   // A balancer sends requests to the one port, and checks the other.
   const placeOf = (url: string) => ({ host: '127.0.0.1', port: Number(new URL(url).port) })
   await expect
-    .poll(() => new Nodes([operators], undefined).list())
-    .toMatchObject({ nodes: [{ ...placeOf(node.url), check: placeOf(operators) }], trouble: null })
+    .poll(() => new NodeDiscovery([operators], undefined).list())
+    .toMatchObject({ nodes: [{ ...placeOf(node.url), check: placeOf(operators) }], problem: null })
   expect((await node.stop()).code).toBe(0)
   if (edges === '1') expect(existsSync(keyFileOf(operators))).toBe(false)
 })

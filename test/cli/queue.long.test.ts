@@ -9,10 +9,10 @@ import { sqliteQueue } from '../../src/entries/sqlite.ts'
 import { createQueue, type Queue, type RunOptions, Unprocessable } from '../../src/queue/index.ts'
 import { declareOldQueues } from '../../src/queue/test-support/rabbitmq-fixture.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { nowhere } from '../support/nowhere.ts'
+import { refusingAddress } from '../support/nowhere.ts'
 import { newDatabase, newVirtualHost, roleWithPassword } from '../support/shared-servers.ts'
-import { as, onPostgres, whereNothingAnswers } from './databases.ts'
-import { type Ended, headrace, onlyDocument, spawnHeadrace, temporaryFolder } from './headrace.ts'
+import { withAccount, onPostgres, withUnresponsiveServer } from './databases.ts'
+import { type CliResult, headrace, onlyDocument, spawnHeadrace, temporaryFolder } from './headrace.ts'
 
 const missing = serverMissing('postgres') ?? serverMissing('rabbitmq')
 
@@ -29,8 +29,8 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
   })
   afterAll(() => folder.drop())
 
-  const run = (args: readonly string[], url: string): Promise<Ended> => headrace(['queue', ...args, '--url', url])
-  const documents = <T = Row>({ code, stdout, stderr }: Ended): T[] => {
+  const run = (args: readonly string[], url: string): Promise<CliResult> => headrace(['queue', ...args, '--url', url])
+  const documents = <T = Row>({ code, stdout, stderr }: CliResult): T[] => {
     expect(code, stderr).toBe(0)
     return stdout
       .split('\n')
@@ -112,8 +112,8 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
             { index, note: 'a\u001b[31mb' },
             { id, key: index % 2 === 0 ? 'even' : `odd-${index}`, track: id === 'order-8' },
           )
-        const dying = ['order-4', 'order-8', 'order-12']
-        await consume(queue, 'mail', 20, (id) => dying.includes(id))
+        const failingIds = ['order-4', 'order-8', 'order-12']
+        await consume(queue, 'mail', 20, (id) => failingIds.includes(id))
         const groups = ['--group', 'billing', '--group', 'mail']
         const all = async (...args: readonly string[]): Promise<Row[]> =>
           documents(await run(['ls', 'orders', ...groups, '--interval', '0', '--json', ...args], url()))
@@ -135,8 +135,8 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
         expect(person.stdout).toMatch(name === 'RabbitMQ' ? /growth\/s/ : /in\/s +out\/s/)
 
         if (name === 'RabbitMQ') {
-          const told = await run(['peek', 'orders', '--group', 'billing'], url())
-          expect([told.code, told.stdout, told.stderr]).toEqual([
+          const peekResult = await run(['peek', 'orders', '--group', 'billing'], url())
+          expect([peekResult.code, peekResult.stdout, peekResult.stderr]).toEqual([
             1,
             '',
             expect.stringContaining('20 messages not yet delivered; no consumer'),
@@ -156,29 +156,31 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
         }
         expect((await all())[0]).toMatchObject({ depth: 20 })
 
-        const letters = documents<{ letter: string; message: { id: string }; reason: object }>(
+        const deadLetters = documents<{ letter: string; message: { id: string }; reason: object }>(
           await run(['peek', 'orders', '--group', 'mail', '--dead', '--json'], url()),
         )
-        expect(letters.map(({ message }) => message.id)).toEqual(dying)
-        expect(letters[0]?.reason).toEqual({ code: 'unprocessable', message: 'no address for order-4', attempts: 1 })
+        expect(deadLetters.map(({ message }) => message.id)).toEqual(failingIds)
+        expect(deadLetters[0]?.reason).toEqual({ code: 'unprocessable', message: 'no address for order-4', attempts: 1 })
         const page = await run(['peek', 'orders', '--group', 'mail', '--dead', '--limit', '1'], url())
-        expect(page.stdout).toContain(`Continue with --after ${letters[0]?.letter}.`)
-        const rest = await run(['peek', 'orders', '--group', 'mail', '--dead', '--after', letters[0]?.letter ?? '', '--json'], url())
-        expect(documents<{ letter: string }>(rest).map(({ letter }) => letter)).toEqual(letters.slice(1).map(({ letter }) => letter))
+        expect(page.stdout).toContain(`Continue with --after ${deadLetters[0]?.letter}.`)
+        const rest = await run(['peek', 'orders', '--group', 'mail', '--dead', '--after', deadLetters[0]?.letter ?? '', '--json'], url())
+        expect(documents<{ letter: string }>(rest).map(({ letter: deadLetterId }) => deadLetterId)).toEqual(
+          deadLetters.slice(1).map(({ letter: deadLetterId }) => deadLetterId),
+        )
 
-        const letterOf = (id: string): string => letters.find(({ message }) => message.id === id)?.letter as string
+        const deadLetterIdOf = (id: string): string => deadLetters.find(({ message }) => message.id === id)?.letter as string
         expect((await run(['redrive', 'orders', '--group', 'mail'], url())).code).toBe(2)
-        const shown = await run(['peek', 'orders', '--group', 'mail', '--dead'], url())
-        const hint = /headrace queue (redrive .*)/.exec(shown.stdout)?.[1]
+        const deadPeekResult = await run(['peek', 'orders', '--group', 'mail', '--dead'], url())
+        const hint = /headrace queue (redrive .*)/.exec(deadPeekResult.stdout)?.[1]
         // A password is not shown again.
         const place = name === 'RabbitMQ' ? `'${url().replace(':guest@', ':…@')}'` : url()
-        expect(hint).toBe(`redrive orders --id ${letterOf('order-4')} --group mail --url ${place}`)
+        expect(hint).toBe(`redrive orders --id ${deadLetterIdOf('order-4')} --group mail --url ${place}`)
         const state = async () => (await (await queue.topic('orders')).status('order-8', { group: 'mail' })).state
         await expect.poll(state).toBe('dead')
-        const one = await run(['redrive', 'orders', '--group', 'mail', '--id', letterOf('order-8'), '--json'], url())
+        const one = await run(['redrive', 'orders', '--group', 'mail', '--id', deadLetterIdOf('order-8'), '--json'], url())
         expect(documents(one)).toEqual([{ topic: 'orders', group: 'mail', redriven: 1, dead: 2 }])
         expect(await state()).toBe('open')
-        const none = await run(['redrive', 'orders', '--group', 'mail', '--id', letterOf('order-8'), '--json'], url())
+        const none = await run(['redrive', 'orders', '--group', 'mail', '--id', deadLetterIdOf('order-8'), '--json'], url())
         expect([none.code, onlyDocument(none)]).toEqual([1, { topic: 'orders', group: 'mail', redriven: 0, dead: 2 }])
         expect((await run(['redrive', 'orders', '--group', 'mail', '--all'], url())).stdout).toContain('Redriven: 2 dead letters')
         await consume(queue, 'mail', 3, () => true)
@@ -291,7 +293,8 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
       () => sqliteQueue({ file }),
       async (queue) => {
         await queue.declare('sums', { partitions: 2 })
-        const publish = (message: string, ...args: readonly string[]): Promise<Ended> => run(['publish', 'sums', message, ...args], file)
+        const publish = (message: string, ...args: readonly string[]): Promise<CliResult> =>
+          run(['publish', 'sums', message, ...args], file)
         expect((await publish('{')).code).toBe(2)
         expect(await publish('[1]', '--key', 'k', '--priority', 'high')).toMatchObject({
           code: 2,
@@ -405,7 +408,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
 
   it('never prints a password, and ends with 3 when it is wrong', async () => {
     await onPostgres(databaseUrl, roleWithPassword('queue_user', 'right'))
-    for (const url of [as(databaseUrl, 'queue_user', 'wr0ng'), as(rabbitUrl, 'guest', 'wr0ng')]) {
+    for (const url of [withAccount(databaseUrl, 'queue_user', 'wr0ng'), withAccount(rabbitUrl, 'guest', 'wr0ng')]) {
       for (const args of [
         ['ls', 'orders'],
         ['ls', 'orders', '--json'],
@@ -416,7 +419,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
         expect(ended.stdout + ended.stderr).not.toContain('wr0ng')
       }
     }
-    const environment = { HEADRACE_QUEUE_URL: as(databaseUrl, 'queue_user', 'right') }
+    const environment = { HEADRACE_QUEUE_URL: withAccount(databaseUrl, 'queue_user', 'right') }
     expect((await headrace(['queue', 'ls', '--help'], { environment })).stdout).not.toContain('right@')
     const elsewhere = join(folder.path, 'elsewhere.sqlite')
     await withQueue(
@@ -432,8 +435,8 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
   it('ends in bounded time with 3 when nothing answers, be it gone or paused', async () => {
     const startedAt = performance.now()
     const all = await Promise.all([
-      ...[`postgres://u@${nowhere}/x`, `amqp://${nowhere}`].map((url) => run(['ls', 'orders'], url)),
-      ...[databaseUrl, rabbitUrl].map((url) => whereNothingAnswers(url, (silent) => run(['ls', 'orders'], silent))),
+      ...[`postgres://u@${refusingAddress}/x`, `amqp://${refusingAddress}`].map((url) => run(['ls', 'orders'], url)),
+      ...[databaseUrl, rabbitUrl].map((url) => withUnresponsiveServer(url, (silent) => run(['ls', 'orders'], silent))),
     ])
     for (const ended of all) expect(ended.code, ended.stderr).toBe(3)
     expect(performance.now() - startedAt).toBeLessThan(90_000)
@@ -441,7 +444,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
 
   it.each([
     [['ls'], 'The location of the queues was not specified.'],
-    [['ls', '--url', `redis://:geh3im@${nowhere}/0`], "'redis:' is not supported for queues"],
+    [['ls', '--url', `redis://:geh3im@${refusingAddress}/0`], "'redis:' is not supported for queues"],
     [['ls', '--url', 'postgres://user:geh3im@'], 'not valid'],
     [['peek', '--url', 'x.sqlite'], 'missing required argument'],
     [['peek', 'orders', '--url', 'x.sqlite', '--after', '1'], '--after specifies a dead letter, so it needs --dead'],

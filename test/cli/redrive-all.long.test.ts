@@ -6,16 +6,16 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { describe, expect, it } from 'vitest'
-import { askAdmin } from '../../src/admin/request.ts'
+import { fetchAdmin } from '../../src/admin/request.ts'
 import { redriveAll } from '../../src/cli/dlq/redrive-all.ts'
 import type { Terminal } from '../../src/cli/shell/terminal.ts'
 import { serve } from '../../src/edge/index.ts'
 import type { Link } from '../../src/link/contract.ts'
-import { broken } from '../../src/link/frames.ts'
+import { protocolError } from '../../src/link/frames.ts'
 import { deferred } from '../../src/std/async/deferred.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { partsOf } from '../process/processes.ts'
-import { afterTest, type NotesOptions, notes, temporaryFolder } from '../support/apps.ts'
+import { afterTest, type NotesOptions, createNotesApp, temporaryFolder } from '../support/apps.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 import { get, headrace, onlyDocument, spawnHeadrace, startNode } from './headrace.ts'
 
@@ -24,20 +24,20 @@ const environment = { HEADRACE_ADMIN_TOKEN: token }
 const missing = serverMissing('postgres')
 
 /** What becomes of the `nth` step, once the node has answered it. */
-type Meddle = (nth: number) => Promise<'answered' | 'lost'> | 'answered' | 'lost'
+type Interceptor = (nth: number) => Promise<'answered' | 'lost'> | 'answered' | 'lost'
 
 /** A way to a node. `earlier`: like a node of a release that has no route for steps. The first steps get the statuses `refusals`. */
-async function wayTo(url: string, meddle: Meddle | 'earlier', refusals: number[] = []): Promise<string> {
+async function startProxy(url: string, intercept: Interceptor | 'earlier', refusals: number[] = []): Promise<string> {
   let steps = 0
   const pass = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const isStep = request.url === '/admin/dead-letters/redrive'
     const body = await text(request)
     if (isStep && refusals.length > 0) return void response.writeHead(refusals.shift() as number).end('{}')
-    const path = isStep && meddle === 'earlier' ? '/admin/no-such-route' : request.url
-    const answer = await askAdmin(url + path, { method: request.method as 'POST', token, body: isStep ? body : undefined })
-    const answered = await answer.text()
-    if (isStep && meddle !== 'earlier' && (await meddle(++steps)) === 'lost') response.destroy()
-    else response.writeHead(answer.status).end(answered)
+    const path = isStep && intercept === 'earlier' ? '/admin/no-such-route' : request.url
+    const upstream = await fetchAdmin(url + path, { method: request.method as 'POST', token, body: isStep ? body : undefined })
+    const upstreamBody = await upstream.text()
+    if (isStep && intercept !== 'earlier' && (await intercept(++steps)) === 'lost') response.destroy()
+    else response.writeHead(upstream.status).end(upstreamBody)
   }
   const server = createServer((request, response) => void pass(request, response).catch(() => response.destroy())).listen(0, '127.0.0.1')
   afterTest(() => server.close().closeAllConnections())
@@ -48,14 +48,14 @@ async function wayTo(url: string, meddle: Meddle | 'earlier', refusals: number[]
 const upTo = (length: number): number[] => Array.from({ length }, (_, value) => value)
 
 /** An app in this process with so many dead letters: even values of 'note.run', odd ones of 'note.batch', on three keys. */
-async function served(letters: number, options: NotesOptions = {}) {
+async function served(deadLetterCount: number, options: NotesOptions = {}) {
   const state = { fails: (_value: number): boolean => true, tries: [] as number[] }
   const does = ({ value }: { value: number }) => (state.tries.push(value) > 0 && state.fails(value) ? 'throw' : 'accept')
-  const n = notes({ retries: 0, does, ...options })
+  const n = createNotesApp({ retries: 0, does, ...options })
   const server = await serve(n.app, { port: 0, logLevel: 'silent', operations: { port: 0, token } })
   afterTest(() => server.close())
   const send = (value: number) => n.app.submit(value % 2 === 0 ? n.run : n.batch, { key: `k${value % 3}`, value } as never)
-  await Promise.all(upTo(letters).map(send))
+  await Promise.all(upTo(deadLetterCount).map(send))
   state.fails = () => false
   state.tries = []
   const url = server.operationsUrl as string
@@ -70,15 +70,15 @@ async function served(letters: number, options: NotesOptions = {}) {
 
 /** A run in this process. */
 async function run(url: string, filter = {}, stalledMsMax = 60_000) {
-  const said: string[] = []
+  const output: string[] = []
   let tally: Record<string, number> = {}
-  const say = (line = ''): void => void said.push(line)
-  const terminal = { print: say, note: say, style: (_: string, line: string) => line, document: (value: typeof tally) => (tally = value) }
+  const print = (line = ''): void => void output.push(line)
+  const terminal = { print, note: print, style: (_: string, line: string) => line, printJson: (value: typeof tally) => (tally = value) }
   const { signal } = new AbortController()
   const end = await redriveAll(terminal as unknown as Terminal, { url, adminToken: token }, filter, { signal, stalledMsMax }).catch(
     (error: Error) => error.message,
   )
-  return { end, tally, said: said.join('\n') }
+  return { end, tally, said: output.join('\n') }
 }
 
 describe('headrace dlq ls', () => {
@@ -115,8 +115,8 @@ describe('headrace dlq ls', () => {
 
   it('asks for pages of a bounded number of bytes', async () => {
     const { url } = await served(3)
-    const answer = await askAdmin(`${url}/admin/dead-letters?bytes=1`, { method: 'GET', token })
-    expect(await answer.json()).toMatchObject({ deadLetters: [{ position: 1 }], more: true })
+    const response = await fetchAdmin(`${url}/admin/dead-letters?bytes=1`, { method: 'GET', token })
+    expect(await response.json()).toMatchObject({ deadLetters: [{ position: 1 }], more: true })
   })
 })
 
@@ -135,19 +135,19 @@ describe('headrace dlq redrive --all', () => {
   it('tries each letter once although all fail again, two runs meet, and answers are lost', async () => {
     const { n, state, url } = await served(60)
     state.fails = () => true
-    const losing = await wayTo(url, (nth) => (nth % 2 === 1 ? 'lost' : 'answered'))
+    const losing = await startProxy(url, (nth) => (nth % 2 === 1 ? 'lost' : 'answered'))
     const { redriveMany } = n.app.link.operations
     // Both have listed the letters before either takes any.
     const met = deferred<void>()
     let steps = 0
     Object.assign(n.app.link.operations, {
-      redriveMany: async (letters: never) => {
+      redriveMany: async (deadLetters: never) => {
         if (++steps === 2) met.resolve()
         await met.promise
-        return redriveMany?.(letters)
+        return redriveMany?.(deadLetters)
       },
     })
-    const runs = await Promise.all([url, losing].map((way) => run(way, { command: 'note.run' })))
+    const runs = await Promise.all([url, losing].map((target) => run(target, { command: 'note.run' })))
     expect(runs).toMatchObject(Array(2).fill({ end: 0, tally: { matched: 30, left: 0, unknown: 0 } }))
     await expect.poll(async () => (await n.app.status()).counts.dead).toBe(60)
     expect(state.tries.toSorted((a, b) => a - b)).toEqual(upTo(30).map((half) => half * 2))
@@ -179,9 +179,9 @@ describe('headrace dlq redrive --all', () => {
 
   it('tries again when a balancer has no node, and is in no doubt about a step that was refused', async () => {
     const { url } = await served(2)
-    expect(await run(await wayTo(url, () => 'answered', [503, 502]))).toMatchObject({ end: 0, tally: { redriven: 2 } })
+    expect(await run(await startProxy(url, () => 'answered', [503, 502]))).toMatchObject({ end: 0, tally: { redriven: 2 } })
     const other = await served(2)
-    expect((await run(await wayTo(other.url, () => 'answered', [403]))).tally).toMatchObject({ unknown: 0, left: 2 })
+    expect((await run(await startProxy(other.url, () => 'answered', [403]))).tally).toMatchObject({ unknown: 0, left: 2 })
   })
 
   it('gives up when the owner has no room, and says why and what is left', async () => {
@@ -192,20 +192,20 @@ describe('headrace dlq redrive --all', () => {
 
   it.each(['node', 'owner'])('goes one at a time, with its filter, where the %s is of an earlier release', async (old) => {
     const { n, url, applied } = await served(8)
-    const refuses: Link['operations']['redriveMany'] = () => Promise.reject(broken('a request for "redriveMany"'))
+    const refuses: Link['operations']['redriveMany'] = () => Promise.reject(protocolError('a request for "redriveMany"'))
     if (old === 'owner') Object.assign(n.app.link.operations, { redriveMany: refuses })
-    const { end, said } = await run(old === 'node' ? await wayTo(url, 'earlier') : url, { command: 'note.batch' })
-    expect([end, said]).toEqual([0, expect.stringMatching(/earlier release.*4 of 4/s)])
+    const { end, said: output } = await run(old === 'node' ? await startProxy(url, 'earlier') : url, { command: 'note.batch' })
+    expect([end, output]).toEqual([0, expect.stringMatching(/earlier release.*4 of 4/s)])
     await applied([1, 3, 5, 7])
   })
 
   it('says at Ctrl-C how far it came, and the next run takes the rest', async () => {
     const { n, url, applied } = await served(100)
-    const way = await wayTo(url, (nth) => {
+    const proxyUrl = await startProxy(url, (nth) => {
       if (nth === 2) running.child.kill('SIGINT')
       return nth < 2 ? 'answered' : 'lost'
     })
-    const running = spawnHeadrace(['dlq', 'redrive', '--all', '--url', way], { environment })
+    const running = spawnHeadrace(['dlq', 'redrive', '--all', '--url', proxyUrl], { environment })
     const { code, stdout } = await running.ended
     const [, queued, unknown, left] = /^(\d+) of 100 .*\n(\d+) got no response.*\n(\d+) left.*\nRun the command again/.exec(stdout) ?? []
     expect([code, queued, Number(unknown) + Number(left)]).toEqual([130, '8', 92])
@@ -217,7 +217,7 @@ describe('headrace dlq redrive --all', () => {
   it('refuses a step that is not a list of letters in order', async () => {
     const { url } = await served(0)
     const codeOf = async (body?: string) =>
-      ((await (await askAdmin(`${url}/admin/dead-letters/redrive`, { method: 'POST', token, body })).json()) as { code: string }).code
+      ((await (await fetchAdmin(`${url}/admin/dead-letters/redrive`, { method: 'POST', token, body })).json()) as { code: string }).code
     const unordered = JSON.stringify({ letters: [2, 1].map((position) => ({ position, diedAt: 1 })) })
     expect(await Promise.all([undefined, '{', 'null', '{"letters":[{"position":1}]}', unordered].map(codeOf))).toEqual([
       'body-missing',
@@ -263,22 +263,22 @@ describe('headrace dlq redrive --all', () => {
         return node
       }
       const owner = await start('a')
-      const asked = home === 'SQLite' ? owner : await start('b')
+      const targetNode = home === 'SQLite' ? owner : await start('b')
       const body = upTo(600).map((input) => JSON.stringify({ id: `id-${input}`, input }))
       const headers = { 'content-type': 'application/x-ndjson' }
       const failed = await (await fetch(`${owner.url}/commands/write`, { method: 'POST', headers, body: body.join('\n') })).text()
       expect(failed.match(/"failed"/g)).toHaveLength(600)
       writeFileSync(own.SWITCH, '')
-      const way = await wayTo(asked.url, (nth) => {
+      const proxyUrl = await startProxy(targetNode.url, (nth) => {
         if (nth !== 3) return 'answered'
         const pid = owner.child.pid as number
-        for (const each of [...partsOf(pid, 'owner'), ...(asked === owner ? [] : [pid])]) process.kill(each, 'SIGKILL')
+        for (const each of [...partsOf(pid, 'owner'), ...(targetNode === owner ? [] : [pid])]) process.kill(each, 'SIGKILL')
         return 'lost'
       })
-      const { end, tally } = await run(way)
+      const { end, tally } = await run(proxyUrl)
       expect([end, tally['left'], (tally['redriven'] ?? 0) + (tally['gone'] ?? 0)]).toEqual([0, 0, 600])
       const inOrder = upTo(600).sort((a, b) => (a % 3) - (b % 3))
-      await expect.poll(async () => (await get(`${asked.url}/queries/all`)).body, { timeout: 20_000 }).toEqual(inOrder)
+      await expect.poll(async () => (await get(`${targetNode.url}/queries/all`)).body, { timeout: 20_000 }).toEqual(inOrder)
     })
   }
 })

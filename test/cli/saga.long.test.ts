@@ -17,10 +17,10 @@ import {
   StepRefused,
 } from '../../src/transaction/index.ts'
 import type { RunListing, RunStory } from '../../src/transaction/orchestrator/inspect.ts'
-import { nowhere } from '../support/nowhere.ts'
+import { refusingAddress } from '../support/nowhere.ts'
 import { newDatabase, roleWithPassword } from '../support/shared-servers.ts'
-import { as, onPostgres } from './databases.ts'
-import { type Ended, headrace, onlyDocument, temporaryFolder } from './headrace.ts'
+import { withAccount, onPostgres } from './databases.ts'
+import { type CliResult, headrace, onlyDocument, temporaryFolder } from './headrace.ts'
 
 const missing = serverMissing('postgres') ?? serverMissing('mariadb')
 const secret = 'geh3im'
@@ -69,7 +69,7 @@ describe.skipIf(missing !== null)(`headrace saga${missing === null ? '' : ` (${m
     folder.drop()
   })
 
-  const run = (args: readonly string[], url: string, environment = {}): Promise<Ended> =>
+  const run = (args: readonly string[], url: string, environment = {}): Promise<CliResult> =>
     headrace(['saga', ...args, '--url', url], { environment, cwd: folder.path })
   const all = async (url: string, ...args: readonly string[]): Promise<RunListing[]> => {
     const { stdout, stderr } = await run(['ls', '--json', ...args], url)
@@ -126,8 +126,8 @@ describe.skipIf(missing !== null)(`headrace saga${missing === null ? '' : ` (${m
       expect((await run(['ls', '--status', 'completed'], url())).code).toBe(0)
       expect(await all(url(), '--name', 'journey')).toEqual([])
 
-      const shown = await run(['show', 'trip-1'], url())
-      expect(shown.code).toBe(0)
+      const showResult = await run(['show', 'trip-1'], url())
+      expect(showResult.code).toBe(0)
       for (const words of [
         /status +parked/,
         /worked on by +nobody: the run is waiting for a redrive/,
@@ -139,7 +139,7 @@ describe.skipIf(missing !== null)(`headrace saga${missing === null ? '' : ` (${m
         /flight +undo +1–3 {2}failed/,
         /headrace saga redrive trip-1/,
       ])
-        expect(shown.stdout).toMatch(words)
+        expect(showResult.stdout).toMatch(words)
 
       // Not repaired yet: it is tried again, and parked again.
       const tooEarly = await run(['redrive', 'trip-1', '--wait', '30s', '--json'], url())
@@ -200,7 +200,7 @@ describe.skipIf(missing !== null)(`headrace saga${missing === null ? '' : ` (${m
     expect(onlyDocument(empty)).toMatchObject({ error: { code: 'sagas-missing' } })
     expect(await onPostgres(emptyUrl, "select 1 from pg_tables where schemaname = 'public'")).toEqual([])
     for (const [args, words] of [
-      [['ls', '--url', `redis://${nowhere}`], "'redis:' is not supported for sagas"],
+      [['ls', '--url', `redis://${refusingAddress}`], "'redis:' is not supported for sagas"],
       [['ls'], 'The location of the sagas was not specified.'],
       [['redrive', '--url', file], 'No runs were specified.'],
       [['redrive', 'a', '--all', '--url', file], 'cannot be combined with ids'],
@@ -215,9 +215,9 @@ describe.skipIf(missing !== null)(`headrace saga${missing === null ? '' : ` (${m
 
   it('takes its place from the environment, and never shows a password', async () => {
     await onPostgres(postgresUrl, roleWithPassword('saga_user', secret), 'grant select on saga_run, saga_record to saga_user')
-    const good = as(postgresUrl, 'saga_user', secret)
+    const good = withAccount(postgresUrl, 'saga_user', secret)
     expect((await headrace(['saga', 'ls'], { environment: { HEADRACE_SAGA_URL: good } })).stdout).toBe('No run is parked or running.\n')
-    const wrong = await run(['ls', '--json'], as(postgresUrl, 'saga_user', `${secret}-wrong`))
+    const wrong = await run(['ls', '--json'], withAccount(postgresUrl, 'saga_user', `${secret}-wrong`))
     expect(wrong.code).toBe(3)
     expect(wrong.stdout + wrong.stderr).not.toContain(secret)
   })

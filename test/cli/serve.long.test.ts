@@ -59,16 +59,16 @@ describe('headrace start', () => {
     expect(await get(`${url}/readyz`)).toMatchObject({ status: 200 })
     const curl = await running.line(/curl .*\/commands\/order\.buy/)
     const shell = spawn('sh', ['-c', `${curl.trim()} -s`], { stdio: ['ignore', 'pipe', 'inherit'] })
-    const [answer] = (await once(shell.stdout, 'data')) as [Buffer]
-    expect(JSON.parse(answer.toString())).toMatchObject({ command: 'order.buy', status: 'rejected', code: 'unknown-sku' })
+    const [output] = (await once(shell.stdout, 'data')) as [Buffer]
+    expect(JSON.parse(output.toString())).toMatchObject({ command: 'order.buy', status: 'rejected', code: 'unknown-sku' })
     running.child.kill('SIGINT')
     expect((await running.ended).code).toBe(0)
   })
 
   it('answers within a second or so, data directory and all', async () => {
-    const askedAt = performance.now()
+    const requestedAt = performance.now()
     await headrace(['--help'])
-    const helpMs = performance.now() - askedAt
+    const helpMs = performance.now() - requestedAt
     const node = await startNode(flashSale, data())
     // A machine that does other things at once needs longer for everything.
     expect(node.ready['readyMs']).toBeLessThan(5_000 + 10 * helpMs)
@@ -127,10 +127,10 @@ describe('headrace start', () => {
   it('finishes on SIGTERM what is in flight, and ends with 0', async () => {
     const node = await startNode(app(slowApp(200)), data())
     const handling = stderrLine(node.child, 'handling a')
-    const answer = post(node.url, 'note.add', 'a', {})
+    const response = post(node.url, 'note.add', 'a', {})
     await handling
     const ended = node.stop('SIGTERM')
-    expect(await answer).toMatchObject({ status: 200, body: { status: 'committed' } })
+    expect(await response).toMatchObject({ status: 200, body: { status: 'committed' } })
     expect(await ended).toMatchObject({ code: 0 })
     expect((await ended).stdout).toContain('"graceful":true')
   })

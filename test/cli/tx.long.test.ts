@@ -9,9 +9,9 @@ import { postgres } from '../../src/entries/postgres.ts'
 import { type Server, serverMissing, startMariadb, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
 import type { Doubt } from '../../src/transaction/coordinator/in-doubt.ts'
 import { homeTag } from '../../src/transaction/coordinator/gid.ts'
-import { nowhere } from '../support/nowhere.ts'
-import { appKilledAt, appText, endOnMysql, killedAt, onMysql, onPostgres } from './databases.ts'
-import { type Ended, headrace, onlyDocument, post, spawnHeadrace, startNode, temporaryFolder } from './headrace.ts'
+import { refusingAddress } from '../support/nowhere.ts'
+import { runAppKilledAt, appText, endOnMysql, runTransferKilledAt, onMysql, onPostgres } from './databases.ts'
+import { type CliResult, headrace, onlyDocument, post, spawnHeadrace, startNode, temporaryFolder } from './headrace.ts'
 
 const missing = serverMissing('postgres') ?? serverMissing('mariadb')
 
@@ -47,7 +47,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     expect(doubts, 'each test leaves nothing in doubt').toEqual([])
   })
 
-  const tx = (args: readonly string[]): Promise<Ended> => headrace(['tx', ...args], { environment, cwd: folder.path })
+  const tx = (args: readonly string[]): Promise<CliResult> => headrace(['tx', ...args], { environment, cwd: folder.path })
   const list = async (...args: readonly string[]): Promise<Listing & { code: number | null; text: string }> => {
     const ended = await tx(['ls', ...(args.length > 0 ? args : urls), '--json'])
     return { ...onlyDocument<Listing>(ended), code: ended.code, text: ended.stderr }
@@ -55,7 +55,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
   /** The only thing in doubt, left by a coordinator that was killed. */
   const leave = async (point: string): Promise<string> => {
     number += 1
-    await killedAt(point, number, { stock: pg.url, wallet: maria.url })
+    await runTransferKilledAt(point, number, { stock: pg.url, wallet: maria.url })
     const { doubts } = await list()
     expect(doubts.length).toBe(1)
     return (doubts[0] as Doubt).gid
@@ -80,11 +80,11 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
       { gid, state: 'undecided', home: 'stock', decision: null, branches: [{ participant: 'wallet', state: 'prepared' }] },
     ])
     expect(text).toMatch(new RegExp(`${gid} +undecided +–? +– +wallet prepared\n +→ The transaction was never decided`))
-    const shown = await tx(['show', gid, file])
-    expect(shown.code).toBe(0)
+    const showResult = await tx(['show', gid, file])
+    expect(showResult.code).toBe(0)
     for (const words of ['deployment crash, node work', 'wallet  prepared', `headrace tx resolve ${gid} abort`])
-      expect(shown.stdout).toContain(words)
-    expect(shown.stdout).not.toContain(`resolve ${gid} commit`)
+      expect(showResult.stdout).toContain(words)
+    expect(showResult.stdout).not.toContain(`resolve ${gid} commit`)
     expect(onlyDocument(await tx(['show', gid, ...urls, '--json']))).toMatchObject({ gid, state: 'undecided' })
 
     const unasked = await tx(['resolve', gid, 'abort', file, '--json'])
@@ -135,12 +135,12 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     const gid = await leave('transaction.after-decision')
     const startedAt = performance.now()
     maria.pause()
-    const [away, person] = await Promise.all([list(file), tx(['ls', file])])
+    const [duringOutage, person] = await Promise.all([list(file), tx(['ls', file])])
     maria.resume()
     expect(performance.now() - startedAt).toBeLessThan(90_000)
-    expect(away).toMatchObject({ code: 3, away: [{ name: 'wallet' }] })
+    expect(duringOutage).toMatchObject({ code: 3, away: [{ name: 'wallet' }] })
     // Decisions of earlier tests, which no node has dropped yet, may wait for it as well.
-    expect(away.doubts).toContainEqual(expect.objectContaining({ gid, state: 'away' }))
+    expect(duringOutage.doubts).toContainEqual(expect.objectContaining({ gid, state: 'away' }))
     expect(person.code).toBe(3)
     expect(person.stdout).toContain('is waiting for wallet')
     expect(person.stdout).toMatch(/not checked: MySQL 'wallet'/)
@@ -151,9 +151,9 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     const [stock = 0, wallet = 0] = await balances()
     const gid = await leave('transaction.after-decision')
     pg.pause()
-    const [away, shown] = await Promise.all([list(file), tx(['show', gid, file])])
-    expect(away).toMatchObject({ code: 3, doubts: [{ gid, state: 'away', home: 'stock' }], away: [{ name: 'stock' }] })
-    for (const verdict of ['commit', 'abort']) expect(shown.stdout).toContain(`headrace tx resolve ${gid} ${verdict}`)
+    const [duringOutage, showResult] = await Promise.all([list(file), tx(['show', gid, file])])
+    expect(duringOutage).toMatchObject({ code: 3, doubts: [{ gid, state: 'away', home: 'stock' }], away: [{ name: 'stock' }] })
+    for (const verdict of ['commit', 'abort']) expect(showResult.stdout).toContain(`headrace tx resolve ${gid} ${verdict}`)
     const done = await tx(['resolve', gid, 'commit', file, '--yes'])
     pg.resume()
     expect(done.code, done.stderr).toBe(0)
@@ -194,21 +194,22 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
       code: 1,
       doubts: [{ gid, state: 'undecided', since: expect.any(Number) as number }],
     })
-    const looking = spawnHeadrace(['tx', 'ls', ...urls, '--still-after', '4s', '--json'])
+    const listProcess = spawnHeadrace(['tx', 'ls', ...urls, '--still-after', '4s', '--json'])
     // The first look is under way once its session has asked for decisions twice: for their deployments, and for the site.
-    const asked = "select from pg_stat_activity where application_name = 'headrace:stock:transactions' and query like '%headrace_decision%'"
-    while ((await onPostgres(pg.url, asked)).length === 0) await new Promise((resolve) => setTimeout(resolve, 20))
+    const activitySql =
+      "select from pg_stat_activity where application_name = 'headrace:stock:transactions' and query like '%headrace_decision%'"
+    while ((await onPostgres(pg.url, activitySql)).length === 0) await new Promise((resolve) => setTimeout(resolve, 20))
     await new Promise((resolve) => setTimeout(resolve, 1_000))
     await own.rollbackPrepared(gid)
     await own.forget([gid])
     await own.close()
-    expect(onlyDocument<Listing>(await looking.ended).doubts).toEqual([])
+    expect(onlyDocument<Listing>(await listProcess.ended).doubts).toEqual([])
   })
 
   it('reads what an app decided in its home, beside a node that runs, and writes there only without one', async () => {
     const dataDir = join(folder.path, 'app')
     const data = ['--data', dataDir]
-    await appKilledAt('transaction.after-decision', { file, dataDir, id: 'm1', environment })
+    await runAppKilledAt('transaction.after-decision', { file, dataDir, id: 'm1', environment })
     const { code, doubts } = await list(file, ...data)
     expect(code).toBe(1)
     expect(doubts).toMatchObject([{ state: 'unfinished', home: 'home', decision: { verdict: 'commit' } }])
@@ -254,7 +255,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
 
   it('calls a verdict safe only when a database proves it, while the home of an app is not found', async () => {
     const dataDir = join(folder.path, 'app')
-    await appKilledAt('transaction.after-decision', { file, dataDir, id: 'm3', environment })
+    await runAppKilledAt('transaction.after-decision', { file, dataDir, id: 'm3', environment })
     const lost = [file, '--data', join(folder.path, 'lost')]
     const { gid } = (await list(...lost)).doubts[0] as Doubt
     const { stdout } = await tx(['show', gid, ...lost])
@@ -271,7 +272,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
   })
 
   it('has no stats where no node of Headrace answers', async () => {
-    expect((await tx(['stats', '--url', `http://${nowhere}`])).code).toBe(3)
+    expect((await tx(['stats', '--url', `http://${refusingAddress}`])).code).toBe(3)
     const server = createServer((_, response) => response.end('up 1\n')).listen(0, '127.0.0.1')
     await once(server, 'listening')
     const ended = await tx(['stats', '--url', `http://127.0.0.1:${(server.address() as AddressInfo).port}`, '--json'])

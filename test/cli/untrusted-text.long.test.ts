@@ -11,21 +11,21 @@ import { sqliteLocks, sqliteQueue, sqliteSagaLog } from '../../src/entries/sqlit
 import { createLocks } from '../../src/lock/index.ts'
 import { createQueue, Unprocessable } from '../../src/queue/index.ts'
 import { createOrchestrator, defineSaga, StepRefused } from '../../src/transaction/index.ts'
-import { type Ended, headrace, onlyDocument, post, spawnHeadrace, startNode, temporaryFolder } from './headrace.ts'
+import { type CliResult, headrace, onlyDocument, post, spawnHeadrace, startNode, temporaryFolder } from './headrace.ts'
 
 const foreign = 'é\nforged\u001b[2J\u009b\u007f\u2028\u202e'
-const asShown = String.raw`é\nforged\u001b[2J\u009b\u007f\u2028\u202e`
+const escaped = String.raw`é\nforged\u001b[2J\u009b\u007f\u2028\u202e`
 /** Ids are visible ASCII, which is enough for a shell. */
 const shellId = `-x';echo$IFS"forged";\\`
 
 const folder = temporaryFolder()
 afterAll(() => folder.drop())
 
-function expectHarmless({ stdout, stderr }: Ended, shown = asShown): void {
+function expectHarmless({ stdout, stderr }: CliResult, expectedText = escaped): void {
   const all = stdout + stderr
   expect(all.replaceAll('\n', '')).not.toMatch(/[\p{Cc}\u2028\u202e]/u)
   expect(all).not.toMatch(/^forged/m)
-  expect(all).toContain(shown)
+  expect(all).toContain(expectedText)
 }
 
 /** The words that a shell makes of a printed command. */
@@ -56,14 +56,14 @@ test('in dead letters, outcomes and the JSON log, whose values stay the same', a
   try {
     await post(node.url, 'say', 'no', { how: 'reject', text: foreign })
     await post(node.url, 'say', 'dead', { how: 'throw', text: foreign })
-    const run = (...words: string[]): Promise<Ended> => headrace([...words, '--url', node.url])
+    const run = (...words: string[]): Promise<CliResult> => headrace([...words, '--url', node.url])
     const listed = await run('dlq', 'ls', '--json')
     expectHarmless(listed)
-    const letter = onlyDocument(listed)
-    expect(letter).toMatchObject({ key: foreign, input: { text: foreign } })
+    const deadLetter = onlyDocument(listed)
+    expect(deadLetter).toMatchObject({ key: foreign, input: { text: foreign } })
     const [heading = '', row = ''] = listed.stderr.split('\n')
     expect(row.indexOf('handler-failed')).toBe(heading.indexOf('code'))
-    expectHarmless(await run('dlq', 'show', String(letter['position'])))
+    expectHarmless(await run('dlq', 'show', String(deadLetter['position'])))
     expectHarmless(await run('outcomes', 'get', 'say', 'no'))
   } finally {
     await node.stop()
@@ -79,17 +79,17 @@ test('in the log for people, and in the crash of a process', async () => {
   try {
     const url = /http:\S+/.exec(await node.line(/listening/))?.[0] ?? ''
     await post(url, 'say', 'dead', { how: 'throw', text: foreign })
-    let said = ''
+    let output = ''
     node.child.stderr?.on('data', (text: string) => {
-      said += text
+      output += text
     })
     await post(url, 'say', 'crash', { how: 'crash', text: `it ${foreign}` })
-    await expect.poll(() => said, { timeout: 30_000 }).toContain('The owner exited with code 1')
+    await expect.poll(() => output, { timeout: 30_000 }).toContain('The owner exited with code 1')
   } finally {
     node.child.kill()
   }
   const ended = await node.ended
-  expectHarmless(ended, `key=${asShown}`)
+  expectHarmless(ended, `key=${escaped}`)
   expect(ended.stderr).toMatch(/Error: it é\n {2}\| forged.*\n {2}\| +at .*app\.ts/)
 })
 
@@ -121,7 +121,7 @@ test('in the keys of locks', async () => {
 test('in the messages of a queue', async () => {
   const file = join(folder.path, 'queue.sqlite')
   const queue = createQueue({ engine: sqliteQueue({ file }), onError: () => {} })
-  const peek = (...more: string[]): Promise<Ended> => headrace(['queue', 'peek', 'orders', '--json', '--url', file, ...more])
+  const peek = (...more: string[]): Promise<CliResult> => headrace(['queue', 'peek', 'orders', '--json', '--url', file, ...more])
   try {
     await queue.declare('orders')
     await queue.producer.publish('orders', foreign, { key: foreign, headers: { note: foreign } })
@@ -151,11 +151,11 @@ test('in the errors of a saga, whose id is one word of the command that is propo
   } finally {
     await orchestrator.close()
   }
-  const run = (...words: string[]): Promise<Ended> => headrace(words, { environment: { HEADRACE_SAGA_URL: file } })
+  const run = (...words: string[]): Promise<CliResult> => headrace(words, { environment: { HEADRACE_SAGA_URL: file } })
   expectHarmless(await run('saga', 'ls'))
-  const shown = await run('saga', 'show', '--', shellId)
-  expectHarmless(shown)
-  const words = wordsOf(/headrace (saga redrive .*)/.exec(shown.stdout)?.[1])
+  const showResult = await run('saga', 'show', '--', shellId)
+  expectHarmless(showResult)
+  const words = wordsOf(/headrace (saga redrive .*)/.exec(showResult.stdout)?.[1])
   expect(await run(...words)).toMatchObject({ code: 0, stdout: expect.stringContaining(`${shellId}  resumes`) })
 })
 
@@ -169,7 +169,7 @@ test('in what another node answers, also as an error', async () => {
   try {
     const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
     expectHarmless(await headrace(['nodes', '--url', url]))
-    expectHarmless(await headrace(['dlq', 'ls', '--url', url]), `error: é\n  | ${asShown.slice(3)}`)
+    expectHarmless(await headrace(['dlq', 'ls', '--url', url]), `error: é\n  | ${escaped.slice(3)}`)
   } finally {
     server.close()
   }

@@ -1,6 +1,6 @@
 /** What the command line says to each command that is asked for help, and to wrong usage. */
 import { describe, expect, it } from 'vitest'
-import { nowhere } from '../support/nowhere.ts'
+import { refusingAddress } from '../support/nowhere.ts'
 import { headrace } from './headrace.ts'
 
 const commands = [
@@ -59,10 +59,10 @@ describe('the command line', () => {
     [['load', 'x', '--repeat', '2', '--input', '{}']],
     [['load', 'x']],
     [['balance']],
-    [['balance', '--node', nowhere, '--algorithm', 'fastest']],
-    [['balance', '--node', nowhere, '--with', 'nginx', '--socket', 'admin.sock']],
+    [['balance', '--node', refusingAddress, '--algorithm', 'fastest']],
+    [['balance', '--node', refusingAddress, '--with', 'nginx', '--socket', 'admin.sock']],
     [['dlq', 'show', 'abc']],
   ])('ends with 2 for %j', async (args) => {
-    expect((await headrace(args, { environment: { HEADRACE_URL: `http://${nowhere}` } })).code).toBe(2)
+    expect((await headrace(args, { environment: { HEADRACE_URL: `http://${refusingAddress}` } })).code).toBe(2)
   })
 })

@@ -7,13 +7,13 @@ import { describe, expect, test } from 'vitest'
 import { freePort } from '../../src/dev-servers/test-support/servers.ts'
 import { root } from '../structure/tree.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
-import { get, headrace, main, post, type Running, spawnHeadrace } from './headrace.ts'
+import { get, headrace, main, post, type CliProcess, spawnHeadrace } from './headrace.ts'
 
 function project(files: Readonly<Record<string, string>> = {}) {
   const cwd = temporaryFolder()
   const write = (file: string, text: string): void => writeFileSync(join(cwd, file), text)
   for (const [file, text] of Object.entries(files)) write(file, text)
-  const start = (...args: string[]): Running => {
+  const start = (...args: string[]): CliProcess => {
     const running = spawnHeadrace(args, { cwd })
     afterTest(() => running.child.kill('SIGKILL') && running.ended)
     return running
@@ -37,12 +37,12 @@ async function afterGroupSignal(flags: string, signal: NodeJS.Signals): Promise<
   })
   const env = { ...process.env, npm_lifecycle_event: 'start' }
   const shell = spawn('sh', ['-c', `"${process.execPath}" "${main}" run ${flags} worker.ts; true`], { cwd, env, detached: true })
-  const said: unknown[] = []
-  shell.stdout.on('data', (text) => said.push(text))
+  const output: unknown[] = []
+  shell.stdout.on('data', (text) => output.push(text))
   await once(shell.stdout, 'data')
   process.kill(-(shell.pid as number), signal)
   await once(shell.stdout, 'close')
-  return said.join('')
+  return output.join('')
 }
 
 describe('headrace run', () => {
@@ -201,9 +201,9 @@ test.each(['@/db', 'src/db', '#db'])('nobody is told to install %s', async (name
 test.each(['SIGINT', 'SIGTERM'])('a %s that npm hands on, too, is no second signal', async (signal) => {
   const { cwd } = project({
     'probe.ts': `
-      import { endOfLife } from '${join(root, 'src/cli/shell/shutdown-signals.ts')}'
+      import { listenForShutdown } from '${join(root, 'src/cli/shell/shutdown-signals.ts')}'
       performance.now = () => 0
-      const { first, second } = endOfLife()
+      const { graceful: first, immediate: second } = listenForShutdown()
       process.emit('${signal}')
       process.emit('${signal}')
       console.log(second.aborted ? 'second' : first.reason)`,

@@ -16,11 +16,11 @@ test('no call fails while a node is killed, and the node is used again when it i
     return node
   }
   const [first, second] = await Promise.all([start('a'), start('b')])
-  const asked = new Set<string>()
+  const contacted = new Set<string>()
   const client: Client<typeof social> = createClient({
     urls: [first.url, second.url],
     fetch: (url, init) => {
-      asked.add(new URL(url).origin)
+      contacted.add(new URL(url).origin)
       return fetch(url, init)
     },
   })
@@ -34,17 +34,17 @@ test('no call fails while a node is killed, and the node is used again when it i
     }
   })
   const all = Promise.all(fans)
-  const untilAsked = async (url: string): Promise<void> => {
-    asked.clear()
-    while (!asked.has(url)) await Promise.race([all, pause(10)])
+  const untilContacted = async (url: string): Promise<void> => {
+    contacted.clear()
+    while (!contacted.has(url)) await Promise.race([all, pause(10)])
   }
-  await untilAsked(first.url)
+  await untilContacted(first.url)
   await first.stop('SIGKILL')
-  await untilAsked(second.url)
+  await untilContacted(second.url)
   const again = await start('a', new URL(first.url).port)
   expect(again.url).toBe(first.url)
   const before = number
-  await untilAsked(again.url)
+  await untilContacted(again.url)
   stopped = true
   await all
   expect(number).toBeGreaterThan(before)

@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { because } from '../crash/disk.ts'
+import { skipSuffix } from '../crash/disk.ts'
 import { partsOf } from '../process/processes.ts'
 import { sampled } from '../support/sample.ts'
 import { newVirtualHost } from '../support/shared-servers.ts'
@@ -90,7 +90,7 @@ const otherCases = (Object.keys(wrongs) as (keyof typeof wrongs)[]).flatMap((wha
 )
 
 describe.skipIf(missing !== null)(
-  `three nodes lose and double nothing, and show nothing old, when${because(missing)}`,
+  `three nodes lose and double nothing, and show nothing old, when${skipSuffix(missing)}`,
   { timeout: 300_000 },
   () => {
     it('one owner is killed, the next is frozen, and the next is cut off from home', async () => {
@@ -104,7 +104,7 @@ describe.skipIf(missing !== null)(
     for (const { what, hasQueue } of sampled(otherCases, 1)) {
       const noBroker = hasQueue ? serverMissing('rabbitmq') : null
       it.skipIf(noBroker !== null)(
-        `${hasQueue ? 'their commands come through RabbitMQ, and ' : ''}${what}${because(noBroker)}`,
+        `${hasQueue ? 'their commands come through RabbitMQ, and ' : ''}${what}${skipSuffix(noBroker)}`,
         async () => {
           const nodes = await group(hasQueue ? { queue: await newVirtualHost() } : {})
           const written = await nodes.write(() => wrongs[what](nodes))

@@ -7,7 +7,7 @@
  */
 import { fileURLToPath } from 'node:url'
 import pg from 'pg'
-import { askAdmin } from '../../src/admin/request.ts'
+import { fetchAdmin } from '../../src/admin/request.ts'
 import type { NodeStatus } from '../../src/link/contract.ts'
 import { createRandom } from '../../src/std/random.ts'
 import { testSeed } from '../../src/testing/seed.ts'
@@ -36,11 +36,11 @@ export interface GroupNode {
   node: Node
 }
 
-export interface Written {
+export interface WriteReport {
   /** Answers by id. */
-  readonly answers: ReadonlyMap<string, number>
+  readonly results: ReadonlyMap<string, number>
   /** Queries that showed less than was known. */
-  readonly old: readonly string[]
+  readonly staleReads: readonly string[]
   /** The longest time from the first try of a command to its answer, in milliseconds. */
   readonly worstMs: number
   /** Tries that were refused, or had no answer. */
@@ -48,7 +48,7 @@ export interface Written {
 }
 
 /** After this many answers, the callers change between table commands only and a mix of commands. */
-const phaseAnswers = 25
+const resultsPerPhase = 25
 
 const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
@@ -95,8 +95,8 @@ export class Group {
 
   async nodes(): Promise<NodeStatus[]> {
     for (const { node } of this.members) {
-      const answer = await askAdmin(`${node.url}/admin/nodes`, { signal: AbortSignal.timeout(1_000) }).catch(() => null)
-      if (answer?.ok === true) return ((await answer.json()) as { nodes: NodeStatus[] }).nodes
+      const response = await fetchAdmin(`${node.url}/admin/nodes`, { signal: AbortSignal.timeout(1_000) }).catch(() => null)
+      if (response?.ok === true) return ((await response.json()) as { nodes: NodeStatus[] }).nodes
     }
     return []
   }
@@ -106,8 +106,8 @@ export class Group {
     const path = `/admin/nodes/${name}/${draining ? 'drain' : 'resume'}`
     for (;;) {
       for (const { node } of this.members) {
-        const answer = await askAdmin(node.url + path, { method: 'POST', signal: AbortSignal.timeout(2_000) }).catch(() => null)
-        if (answer?.ok === true) return
+        const response = await fetchAdmin(node.url + path, { method: 'POST', signal: AbortSignal.timeout(2_000) }).catch(() => null)
+        if (response?.ok === true) return
       }
       await pause(20)
     }
@@ -129,22 +129,22 @@ export class Group {
     return [pid, ...partsOf(pid, 'owner'), ...partsOf(pid, 'reader')]
   }
 
-  /** Writes and reads through all nodes until `wrong` has ended, and a hundred answers longer. */
-  async write(wrong: () => Promise<unknown>, { callers = 12, keys = 3 } = {}): Promise<Written> {
-    const answers = new Map<string, number>()
+  /** Writes and reads through all nodes until `injectFault` has ended, and a hundred answers longer. */
+  async write(injectFault: () => Promise<unknown>, { callers = 12, keys = 3 } = {}): Promise<WriteReport> {
+    const results = new Map<string, number>()
     const known = new Map<string, number>()
-    const old: string[] = []
+    const staleReads: string[] = []
     const failures: string[] = []
     const random = createRandom(testSeed)
     let worstMs = 0
-    let going = true
-    const ask = async (path: string, options: RequestInit = {}): Promise<unknown> => {
+    let isRunning = true
+    const requestUntilOk = async (path: string, options: RequestInit = {}): Promise<unknown> => {
       for (;;) {
         const { node, name } = random.pick(this.members)
         try {
-          const answer = await fetch(`${node.url}${path}`, { ...options, signal: AbortSignal.timeout(20_000) })
-          if (answer.status === 200) return await answer.json()
-          failures.push(`${name}: ${answer.status} ${await answer.text()}`)
+          const response = await fetch(`${node.url}${path}`, { ...options, signal: AbortSignal.timeout(20_000) })
+          if (response.status === 200) return await response.json()
+          failures.push(`${name}: ${response.status} ${await response.text()}`)
         } catch (error) {
           failures.push(`${name}: ${String((error as Error).cause ?? error)}`)
         }
@@ -152,48 +152,48 @@ export class Group {
       }
     }
     const caller = async (place: number): Promise<void> => {
-      for (let turn = 0; going; turn++) {
+      for (let turn = 0; isRunning; turn++) {
         const name = `key-${(place + turn) % keys}`
         const id = `${place}-${turn}`
         // Half of the time all callers use tables, because only then do the writes of a batch go with its commit.
-        const usesTables = Math.floor(answers.size / phaseAnswers) % 2 === 0 || random.chance(0.25)
+        const usesTables = Math.floor(results.size / resultsPerPhase) % 2 === 0 || random.chance(0.25)
         const startedAt = performance.now()
-        const { result } = (await ask(`/commands/counter.${usesTables ? 'bump' : 'add'}`, {
+        const { result } = (await requestUntilOk(`/commands/counter.${usesTables ? 'bump' : 'add'}`, {
           method: 'POST',
           headers: { 'content-type': 'application/json', 'idempotency-key': id },
           body: JSON.stringify({ name }),
         })) as { result: number }
         worstMs = Math.max(worstMs, performance.now() - startedAt)
-        answers.set(id, result)
+        results.set(id, result)
         known.set(name, Math.max(result, known.get(name) ?? 0))
         const least = known.get(name) as number
-        const seen = (await ask(`/queries/counter.count?name=${name}`)) as number
-        if (seen < least) old.push(`${name}: ${seen} after ${least}`)
+        const seen = (await requestUntilOk(`/queries/counter.count?name=${name}`)) as number
+        if (seen < least) staleReads.push(`${name}: ${seen} after ${least}`)
       }
     }
     const running = Array.from({ length: callers }, (_, place) => caller(place))
     try {
       const more = async (): Promise<void> => {
-        for (const least = answers.size + 100; answers.size < least; ) await pause(20)
+        for (const least = results.size + 100; results.size < least; ) await pause(20)
       }
       await more()
-      await wrong()
+      await injectFault()
       await more()
     } finally {
-      going = false
+      isRunning = false
     }
     await Promise.all(running)
-    return { answers, old, worstMs, failures }
+    return { results, staleReads, worstMs, failures }
   }
 
   /** What is wrong with the database after these answers; empty when it adds up. */
-  async faults({ answers, old }: Written): Promise<string[]> {
+  async faults({ results, staleReads }: WriteReport): Promise<string[]> {
     const client = new pg.Client(this.server.url)
     await client.connect()
     const { rows } = await client.query<{ id: string; name: string; n: string; position: string }>('select * from step order by position')
     const { rows: counters } = await client.query<{ name: string; n: string }>('select * from counter')
     await client.end()
-    const faults = [...old]
+    const faults = [...staleReads]
     const last = new Map<string, number>()
     const steps = new Map(rows.map(({ id, n }) => [id, Number(n)]))
     for (const { id, name, n } of rows) {
@@ -202,7 +202,7 @@ export class Group {
       last.set(name, Number(n))
     }
     for (const { name, n } of counters) if (Number(n) !== last.get(name)) faults.push(`${name} is ${n} after ${last.get(name)} steps`)
-    for (const [id, n] of answers) if (steps.get(id) !== n) faults.push(`${id} was answered with ${n}, and is ${steps.get(id)}`)
+    for (const [id, n] of results) if (steps.get(id) !== n) faults.push(`${id} was answered with ${n}, and is ${steps.get(id)}`)
     return faults
   }
 

@@ -1,7 +1,7 @@
 /** The checks of these tests find the faults that they are for: each is planted into a copy of the build. */
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { because } from '../crash/disk.ts'
+import { skipSuffix } from '../crash/disk.ts'
 import { sampled } from '../support/sample.ts'
 import { type FaultName, planted } from '../crash/planted.ts'
 import { bundledMain } from '../support/planted-build.ts'
@@ -25,7 +25,7 @@ const faults: readonly Fault[] = [
   },
 ]
 
-describe.skipIf(missing !== null)(`what is wrong with nodes on one home is seen when${because(missing)}`, { timeout: 120_000 }, () => {
+describe.skipIf(missing !== null)(`what is wrong with nodes on one home is seen when${skipSuffix(missing)}`, { timeout: 120_000 }, () => {
   it.each(sampled(faults, 1))('$fault', async ({ fault, finding }) => {
     const nodes = await Group.start({ main: bundledMain(planted(fault, onTestFinished)) })
     onTestFinished(() => nodes.stop())

@@ -2,7 +2,7 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { ownerCrashPointNames } from '../../src/std/crash-point.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { because } from '../crash/disk.ts'
+import { skipSuffix } from '../crash/disk.ts'
 import { sampled } from '../support/sample.ts'
 import { Group } from './group.ts'
 
@@ -15,7 +15,7 @@ const points = [...batchPoints.map((name) => `${name}:20`), ...ownerCrashPointNa
 const pairs = points.map((first, index) => [first, points[(index + batchPoints.length) % points.length] as string] as const)
 
 it.skipIf(missing !== null).each(sampled(pairs, 1))(
-  `two nodes that die at %s and %s lose and double nothing${because(missing)}`,
+  `two nodes that die at %s and %s lose and double nothing${skipSuffix(missing)}`,
   { timeout: 180_000 },
   async (...deaths) => {
     const nodes = await Group.start({ environments: [...deaths.map((point) => ({ HEADRACE_CRASH_POINT: point })), {}] })
@@ -34,7 +34,7 @@ it.skipIf(missing !== null).each(sampled(pairs, 1))(
 )
 
 it.skipIf(missing !== null)(
-  `a node that dies while it hands home over owns it no longer than it takes to start anew${because(missing)}`,
+  `a node that dies while it hands home over owns it no longer than it takes to start anew${skipSuffix(missing)}`,
   { timeout: 60_000 },
   async () => {
     const nodes = await Group.start({ environments: [{ HEADRACE_CRASH_POINT: 'leave.before-commit:2' }, {}] })

@@ -7,7 +7,17 @@ import { rabbitmqQueue } from '../../src/entries/rabbitmq.ts'
 import { sqliteQueue } from '../../src/queue/sqlite/engine.ts'
 import { partitionOf } from '../../src/queue/index.ts'
 import { type Server, serverMissing, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
-import { afterTest, awaited, codeOf, heard, type Notes, type NotesOptions, notes, stateOf, temporaryFolder } from '../support/apps.ts'
+import {
+  afterTest,
+  waitForOutcome,
+  codeOf,
+  collectEvents,
+  type Notes,
+  type NotesOptions,
+  createNotesApp,
+  stateOf,
+  temporaryFolder,
+} from '../support/apps.ts'
 import { newVirtualHost } from '../support/shared-servers.ts'
 
 const partitions = 4
@@ -64,13 +74,13 @@ for (const [name, { missing, open }] of Object.entries(places)) {
       afterTest(() => client.close())
       const queue = await client.declare({ name: topic, partitions, groups: ['apply'], messagesMax: 1_000_000 })
       await queue.purge('apply')
-      for (const { letter } of await queue.deadLetters({ group: 'apply', limit: 1_000 }))
-        await queue.drop({ group: 'apply', letters: [letter] })
+      for (const { letter: deadLetterId } of await queue.deadLetters({ group: 'apply', limit: 1_000 }))
+        await queue.drop({ group: 'apply', letters: [deadLetterId] })
       return { engine, queue }
     }
 
     const start = async (engine: () => QueueEngine, options: NotesOptions = {}): Promise<Notes> => {
-      const n = notes({ queuePartitions: partitions, queueLeaseTtlMs: 1_000, retryBaseMs: 5, retryMaxMs: 20, ...options })
+      const n = createNotesApp({ queuePartitions: partitions, queueLeaseTtlMs: 1_000, retryBaseMs: 5, retryMaxMs: 20, ...options })
       afterTest(() => n.app.stop())
       await n.app.start({ queue: engine() })
       return n
@@ -122,7 +132,7 @@ for (const [name, { missing, open }] of Object.entries(places)) {
       await first.app.stop()
       const before = first.effects().length
       const second = await start(engine, { dataDir: first.dataDir })
-      const state = await awaited(second.app, 'note.run', 'r-19', AbortSignal.timeout(20_000))
+      const state = await waitForOutcome(second.app, 'note.run', 'r-19', AbortSignal.timeout(20_000))
       expect(state).toMatchObject({ status: 'committed' })
       expect(second.effects().map(({ value }) => value)).toEqual(Array.from({ length: 20 }, (_, value) => value))
       expect(before).toBeLessThanOrEqual(20)
@@ -160,7 +170,7 @@ for (const [name, { missing, open }] of Object.entries(places)) {
         foreign('note.run', { key: 'elsewhere', value: 2 }, { id: 'f-2', headers: { id: 'own' } }),
         foreign('note.run', { key: 'a', value: 3 }, { id: 'f-3', key: 'a', body: '{ "key": "a",  "value": 3 }' }),
       ])
-      const outcome = (id: string): Promise<unknown> => awaited(n.app, 'note.run', id, AbortSignal.timeout(20_000))
+      const outcome = (id: string): Promise<unknown> => waitForOutcome(n.app, 'note.run', id, AbortSignal.timeout(20_000))
       await expect.poll(() => n.effects().length).toBe(3)
       expect(await outcome('f-1')).toMatchObject({ status: 'committed' })
       expect(await outcome('own')).toMatchObject({ status: 'committed' })
@@ -179,7 +189,7 @@ for (const [name, { missing, open }] of Object.entries(places)) {
     it('puts what is no command into the dead letters with a reason, and goes on', async () => {
       const { engine, queue } = await empty()
       const n = await start(engine)
-      const letters = heard('headrace:notice')
+      const notices = collectEvents('headrace:notice')
       await queue.append([
         foreign('note.run', null, { id: 'b-1', body: 'not json' }),
         foreign('note.nothing', { key: 'a', value: 1 }, { id: 'b-2' }),
@@ -198,7 +208,7 @@ for (const [name, { missing, open }] of Object.entries(places)) {
         ['b-4', 'tenant-invalid'],
         ['b-5', 'message-invalid'],
       ])
-      expect(letters.filter(({ level }) => level === 'warn').length).toBeGreaterThanOrEqual(4)
+      expect(notices.filter(({ level }) => level === 'warn').length).toBeGreaterThanOrEqual(4)
     })
 
     it('takes the first of two inputs under one id, and refuses the other', async () => {
@@ -259,13 +269,13 @@ for (const [name, { missing, open }] of Object.entries(places)) {
       await first.app.submit(first.run, { key: 'a', value: 1 })
       await first.app.stop()
       const { dataDir } = first
-      expect(await codeOf(notes({ queuePartitions: partitions, dataDir }).app.start())).toBe('queue-differs')
-      const third = notes({ queuePartitions: partitions, dataDir })
+      expect(await codeOf(createNotesApp({ queuePartitions: partitions, dataDir }).app.start())).toBe('queue-differs')
+      const third = createNotesApp({ queuePartitions: partitions, dataDir })
       afterTest(() => third.app.stop())
       await third.app.start({ queue: 'none' })
       expect(await third.app.submit(third.run, { key: 'a', value: 2 })).toMatchObject({ status: 'committed' })
       await third.app.stop()
-      const fourth = notes({ queuePartitions: partitions, dataDir })
+      const fourth = createNotesApp({ queuePartitions: partitions, dataDir })
       afterTest(() => fourth.app.stop())
       await fourth.app.start()
       expect(fourth.effects().map(({ value }) => value)).toEqual([1, 2])

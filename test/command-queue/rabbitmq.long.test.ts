@@ -8,8 +8,8 @@ import { rabbitmqQueue } from '../../src/entries/rabbitmq.ts'
 import { sqlite } from '../../src/entries/sqlite.ts'
 import { accept, command, defineApp, reject } from '../../src/index.ts'
 import { type RabbitmqServer, serverMissing, startRabbitmq } from '../../src/dev-servers/test-support/servers.ts'
-import { because } from '../crash/disk.ts'
-import { afterTest, awaited, rowsOf, temporaryFolder } from '../support/apps.ts'
+import { skipSuffix } from '../crash/disk.ts'
+import { afterTest, waitForOutcome, rowsOf, temporaryFolder } from '../support/apps.ts'
 
 const missing = serverMissing('rabbitmq')
 const noTool = serverMissing('amqp-publish')
@@ -75,45 +75,48 @@ describe.skipIf(missing !== null)(`the write path between other programs on Rabb
       expect(rows.filter((row) => row.sku === sku).map(({ id }) => id)).toEqual(own.map((n) => `c-${n}`))
       expect(placed.filter(({ key }) => key === sku).map(({ n }) => n)).toEqual(own)
     }
-    const known = await awaited(app, 'order.buy', 'c-7', AbortSignal.timeout(10_000))
+    const known = await waitForOutcome(app, 'order.buy', 'c-7', AbortSignal.timeout(10_000))
     expect(known).toMatchObject({ status: 'rejected' })
     for (const consumer of consumers) await consumer.close()
     await publisher.close()
     await other.close()
   })
 
-  it.skipIf(noTool !== null)(`applies what a command line sends, once for each id in the body or a header${because(noTool)}`, async () => {
-    const dataDir = temporaryFolder()
-    const book = sqlite('book', { schema: 'create table if not exists sold (id text primary key not null, sku text not null)' })
-    const buy = command('order.buy', {
-      input: z.object({ sku: z.string() }),
-      key: ({ sku }) => sku,
-      databases: { book },
-      async run({ input, id, databases: { book } }) {
-        await book.insertMany('sold', [{ id, sku: input.sku }])
-        return accept(null)
-      },
-    })
-    const app = defineApp({
-      name: 'till',
-      commands: [buy],
-      dataDir,
-      queuePartitions: partitions,
-      queue: rabbitmqQueue({ url: server.url }),
-    })
-    afterTest(() => app.stop())
-    await app.start()
-    const type = ['-H', 'type: order.buy']
-    const publish = (...args: readonly string[]): Promise<unknown> =>
-      promisify(execFile)('amqp-publish', [`--url=${server.url}`, '-r', 'headrace:till.commands:in', '-p', ...type, ...args])
-    await publish('-b', '{"id":"in-body","sku":"a"}')
-    await publish('-b', '{"id":"in-body","sku":"a"}')
-    await publish('-H', 'id: in-header', '-b', '{"sku":"b"}')
-    for (const id of ['in-body', 'in-header'])
-      expect(await awaited(app, 'order.buy', id, AbortSignal.timeout(10_000))).toMatchObject({ status: 'committed' })
-    expect(rowsOf(`${dataDir}/book.sqlite`, 'select id, sku from sold order by id')).toEqual([
-      { id: 'in-body', sku: 'a' },
-      { id: 'in-header', sku: 'b' },
-    ])
-  })
+  it.skipIf(noTool !== null)(
+    `applies what a command line sends, once for each id in the body or a header${skipSuffix(noTool)}`,
+    async () => {
+      const dataDir = temporaryFolder()
+      const book = sqlite('book', { schema: 'create table if not exists sold (id text primary key not null, sku text not null)' })
+      const buy = command('order.buy', {
+        input: z.object({ sku: z.string() }),
+        key: ({ sku }) => sku,
+        databases: { book },
+        async run({ input, id, databases: { book } }) {
+          await book.insertMany('sold', [{ id, sku: input.sku }])
+          return accept(null)
+        },
+      })
+      const app = defineApp({
+        name: 'till',
+        commands: [buy],
+        dataDir,
+        queuePartitions: partitions,
+        queue: rabbitmqQueue({ url: server.url }),
+      })
+      afterTest(() => app.stop())
+      await app.start()
+      const type = ['-H', 'type: order.buy']
+      const publish = (...args: readonly string[]): Promise<unknown> =>
+        promisify(execFile)('amqp-publish', [`--url=${server.url}`, '-r', 'headrace:till.commands:in', '-p', ...type, ...args])
+      await publish('-b', '{"id":"in-body","sku":"a"}')
+      await publish('-b', '{"id":"in-body","sku":"a"}')
+      await publish('-H', 'id: in-header', '-b', '{"sku":"b"}')
+      for (const id of ['in-body', 'in-header'])
+        expect(await waitForOutcome(app, 'order.buy', id, AbortSignal.timeout(10_000))).toMatchObject({ status: 'committed' })
+      expect(rowsOf(`${dataDir}/book.sqlite`, 'select id, sku from sold order by id')).toEqual([
+        { id: 'in-body', sku: 'a' },
+        { id: 'in-header', sku: 'b' },
+      ])
+    },
+  )
 })

@@ -2,7 +2,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, expect, test } from 'vitest'
-import { type Ended, headrace, startNode, temporaryFolder } from '../cli/headrace.ts'
+import { type CliResult, headrace, startNode, temporaryFolder } from '../cli/headrace.ts'
 import { root } from '../structure/tree.ts'
 
 const folder = temporaryFolder()
@@ -28,7 +28,7 @@ const ofTheApp = [
   'queuedCommandsMax of the app is now named waitingCommandsMax.',
   'lanes of the app no longer has any effect: one loop applies all batches.',
 ]
-const warningsOf = ({ stderr }: Ended): string[] => [...stderr.matchAll(/DeprecationWarning: (.*)/g)].map(([, line = '']) => line)
+const warningsOf = ({ stderr }: CliResult): string[] => [...stderr.matchAll(/DeprecationWarning: (.*)/g)].map(([, line = '']) => line)
 
 test('under headrace start, also with several edges and after the owner was started anew', async () => {
   const flags = ['--edges', '2', '--window-bytes-max', '4096', '--bulk-retry-ms', '5']

@@ -210,7 +210,7 @@ const commands = [
   creditingWithTables('wallet.grant-tables', 'block'),
 ]
 
-const say = (line) => {
+const writeLine = (line) => {
   let rest = Buffer.from(`${JSON.stringify(line)}\n`)
   while (rest.length > 0) {
     try {
@@ -220,10 +220,10 @@ const say = (line) => {
     }
   }
 }
-const refusal = (n, error, known) => say({ n, error: error.code ?? 'unknown', message: error.message, known })
+const refusal = (n, error, known) => writeLine({ n, error: error.code ?? 'unknown', message: error.message, known })
 
-listen('headrace:retry', ({ way, error }) => {
-  if (way === 'whole') say({ retried: error?.code ?? 'unknown' })
+listen('headrace:retry', ({ way: retryMode, error }) => {
+  if (retryMode === 'whole') writeLine({ retried: error?.code ?? 'unknown' })
 })
 
 /** The queue on a server that commands go through, if there is one. */
@@ -238,40 +238,40 @@ try {
   app = defineApp({ name: queue?.app ?? 'crash', commands, home, ...(queue === undefined ? {} : { queue: await engineOf(queue) }) })
   await app.start({ dataDir })
 } catch (error) {
-  say({ refused: error.code ?? 'unknown', message: error.message })
+  writeLine({ refused: error.code ?? 'unknown', message: error.message })
   process.exit(3)
 }
-say({ ready: true })
+writeLine({ ready: true })
 
 function take({ n, do: action, command: name, input, id }) {
   const address = { command: name, tenant: 'default', id }
-  const settled = ({ body }) => say({ n, outcome: body })
+  const settled = ({ body }) => writeLine({ n, outcome: body })
   // On a busy machine, home may be away for longer than one question waits.
-  const known = (tries) =>
+  const known = (attempts) =>
     app.link.outcome(address).then(
       ({ state }) => state,
-      (error) => (error.code === 'engine-unavailable' && tries > 1 ? known(tries - 1) : `unasked (${error.code})`),
+      (error) => (error.code === 'engine-unavailable' && attempts > 1 ? known(attempts - 1) : `unasked (${error.code})`),
     )
   const refused = async (error) => refusal(n, error, await known(3))
-  const kept = () => {
-    say({ n, durable: true })
+  const onPersisted = () => {
+    writeLine({ n, durable: true })
     app.link.awaitOutcome(address, new AbortController().signal).then(settled, refused)
   }
   const message = { ...address, caller: '', input: JSON.stringify(input), patient: false, again: false, suspect: false }
-  const taken = app.link.take(message, { settled, kept, refused })
+  const taken = app.link.take(message, { settled, kept: onPersisted, refused })
   if (action === 'enqueue') taken.keep()
 }
 
 const actions = {
   submit: take,
   enqueue: take,
-  redrive: async ({ n, position }) => say({ n, answer: (await app.deadLetters.redrive(position)) ?? null }),
-  drop: async ({ n, position }) => say({ n, answer: (await app.deadLetters.drop(position)) ?? null }),
-  dead: async ({ n }) => say({ n, answer: await app.deadLetters.list({ limit: 10_000 }) }),
-  status: async ({ n }) => say({ n, answer: await app.status() }),
+  redrive: async ({ n, position }) => writeLine({ n, answer: (await app.deadLetters.redrive(position)) ?? null }),
+  drop: async ({ n, position }) => writeLine({ n, answer: (await app.deadLetters.drop(position)) ?? null }),
+  dead: async ({ n }) => writeLine({ n, answer: await app.deadLetters.list({ limit: 10_000 }) }),
+  status: async ({ n }) => writeLine({ n, answer: await app.status() }),
   stop: async ({ n }) => {
     await app.stop()
-    say({ n, answer: 'stopped' })
+    writeLine({ n, answer: 'stopped' })
     process.exit(0)
   },
 }

@@ -7,7 +7,7 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
 import { deferred } from '../../src/std/async/deferred.ts'
 import { type Server, serverMissing, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
-import { because } from './disk.ts'
+import { skipSuffix } from './disk.ts'
 import { AppProcess } from './process.ts'
 import { newPlaces, readServer } from './servers.ts'
 import { temporaryFolder, world } from './world.ts'
@@ -87,7 +87,7 @@ const commands = [
 
 const missing = serverMissing('postgres')
 
-describe.skipIf(missing !== null)(`a connection that is cut during the message with the writes and COMMIT${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`a connection that is cut during the message with the writes and COMMIT${skipSuffix(missing)}`, () => {
   let postgres: Server
   beforeAll(async () => {
     postgres = await startPostgres()
@@ -109,12 +109,12 @@ describe.skipIf(missing !== null)(`a connection that is cut during the message w
 
     let sent = 0
     /** Sends one command, lets `cut` treat its message, and checks the result. */
-    const submit = async (cut: (held: Held, id: string, answer: Promise<unknown>) => Promise<void>): Promise<void> => {
+    const submit = async (cut: (held: Held, id: string, reply: Promise<unknown>) => Promise<void>): Promise<void> => {
       const id = `cut-${sent++}`
       const held = relay.hold(id)
-      const answer = app.submit({ command, id, input: { ...input, buyer: 'buyer0', sender: 'test', number: sent } })
-      await cut(await held, id, answer)
-      expect(await answer, id).toMatchObject({ outcome: expect.stringContaining('"status":"committed"') })
+      const reply = app.submit({ command, id, input: { ...input, buyer: 'buyer0', sender: 'test', number: sent } })
+      await cut(await held, id, reply)
+      expect(await reply, id).toMatchObject({ outcome: expect.stringContaining('"status":"committed"') })
       expect(await effectsOf(id), id).toBe(1)
       expect(await readServer(url, "select balance from wallet where buyer = 'buyer0'"), id).toEqual([
         { balance: world.balancePerBuyer + sent * money },
@@ -143,9 +143,9 @@ describe.skipIf(missing !== null)(`a connection that is cut during the message w
       retry.cutApp()
     })
     // The message arrives after the owner has applied the command again.
-    await submit(async ({ deliver, cutApp }, _, answer) => {
+    await submit(async ({ deliver, cutApp }, _, reply) => {
       cutApp()
-      await answer
+      await reply
       await deliver()
     })
     await app.stop()

@@ -17,11 +17,11 @@ test.each([
     // The machine may lack these programs, and their absence would be reported first.
     for (const program of ['mkfs.ext4', 'perl']) writeFileSync(join(folder, program), '#!/bin/sh\n', { mode: 0o755 })
     vi.stubEnv('PATH', `${folder}:${process.env['PATH']}`)
-    const says = /this needs the right to mount disks: .*docker run --privileged.* \(mount: must be superuser\)/
+    const expectedMessage = /this needs the right to mount disks: .*docker run --privileged.* \(mount: must be superuser\)/
     vi.stubEnv('CI', '')
-    expect(why()).toMatch(says)
+    expect(why()).toMatch(expectedMessage)
     vi.stubEnv('CI', 'true')
-    expect(why).toThrow(says)
+    expect(why).toThrow(expectedMessage)
   } finally {
     rmSync(folder, { recursive: true, force: true })
   }

@@ -52,27 +52,27 @@ export function whyNoStrace(): string | null {
 }
 
 /** The end of the name of a group of tests. */
-export function because(why: string | null): string {
+export function skipSuffix(why: string | null): string {
   return why === null ? '' : ` (${why})`
 }
 
 function attempt(right: string, tools: readonly string[], action: (atEnd: AtEnd) => void): string | null {
   for (const [program = '', debian] of tools.map((tool) => tool.split(':'))) {
-    if (!isThere(program)) return skipped(`${program} not found; on Debian: apt-get install ${debian}`)
+    if (!isInstalled(program)) return skipped(`${program} not found; on Debian: apt-get install ${debian}`)
   }
-  const cleanings: (() => void)[] = []
+  const cleanups: (() => void)[] = []
   try {
-    action((clean) => cleanings.push(clean))
+    action((clean) => cleanups.push(clean))
     return null
   } catch (error) {
     const { stderr, message } = error as Error & { readonly stderr?: Buffer }
     return skipped(`this needs ${right} (${(stderr?.toString().trim() || message).split('\n')[0]})`)
   } finally {
-    for (const clean of cleanings.reverse()) clean()
+    for (const clean of cleanups.reverse()) clean()
   }
 }
 
-function isThere(program: string): boolean {
+function isInstalled(program: string): boolean {
   const folders = [...(process.env['PATH'] ?? '').split(':'), '/usr/sbin', '/sbin']
   return folders.some((folder) => {
     try {
@@ -97,13 +97,13 @@ export function smallDisk(bytes: number, atEnd: AtEnd): string {
   return folder
 }
 
-function hasRoom(folder: string, bytes: number): boolean {
+function hasSpace(folder: string, bytes: number): boolean {
   const { bavail, bsize } = statfsSync(folder)
   return bavail * bsize >= bytes
 }
 
 /** Writes the piece; 0 when somebody else has taken the room meanwhile. */
-function writeWhereRoom(file: number, piece: Buffer): number {
+function writeIfSpace(file: number, piece: Buffer): number {
   try {
     return writeSync(file, piece)
   } catch (error) {
@@ -120,7 +120,7 @@ export function fill(folder: string, leaveBytes: number): () => void {
   try {
     for (const size of [64 * 1024, pageBytes]) {
       const piece = Buffer.alloc(size, 1)
-      while (hasRoom(folder, size)) written += writeWhereRoom(file, piece)
+      while (hasSpace(folder, size)) written += writeIfSpace(file, piece)
     }
     ftruncateSync(file, Math.max(0, written - leaveBytes))
     fsyncSync(file)
@@ -162,12 +162,12 @@ export class Disk {
   /** Resolves to what cuts the power, at once: it is all prepared. */
   async switch(): Promise<() => Promise<void>> {
     const perl = spawn('perl', ['-e', shutdown, this.folder], { stdio: ['pipe', 'pipe', 'inherit'] })
-    const said = createInterface({ input: perl.stdout })[Symbol.asyncIterator]()
+    const outputLines = createInterface({ input: perl.stdout })[Symbol.asyncIterator]()
     const ended = new Promise<number | null>((resolve) => perl.on('close', resolve))
-    if ((await said.next()).value !== 'there') throw new Error('The power switch did not start.')
+    if ((await outputLines.next()).value !== 'there') throw new Error('The power switch did not start.')
     return async () => {
       perl.stdin.end('\n')
-      const { value } = await said.next()
+      const { value } = await outputLines.next()
       const code = await ended
       if (value !== 'cut' || code !== 0) throw new Error(`The power was not cut: ${String(value)}, code ${code}`)
     }

@@ -12,10 +12,10 @@ import { join } from 'node:path'
 import { beforeAll, describe, expect, onTestFinished, test } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
 import { sampled } from '../support/sample.ts'
-import { because, whyNoStrace } from './disk.ts'
+import { skipSuffix, whyNoStrace } from './disk.ts'
 import { Load } from './load.ts'
 import { AppProcess, type Submission } from './process.ts'
-import { findings, lost } from './verdict.ts'
+import { findViolations, findLostCommands } from './verdict.ts'
 import { temporaryFolder } from './world.ts'
 
 const syncs = 'fdatasync,fsync'
@@ -42,7 +42,7 @@ function retriesIn(record: string): string[] {
   return lines.slice(failed + 1)
 }
 
-describe.skipIf(why !== null)(`an fsync that fails${because(why)}`, () => {
+describe.skipIf(why !== null)(`an fsync that fails${skipSuffix(why)}`, () => {
   /** A data directory of a node that was stopped. */
   let stopped: string
   /** What a start on it brings to disk, and then five commands, one after the other. */
@@ -86,10 +86,10 @@ describe.skipIf(why !== null)(`an fsync that fails${because(why)}`, () => {
       await load.drive(first)
       expect(load.acknowledged).toBeLessThan(load.sent.length)
       expect(await first.submit(load.sent[0]?.submission as Submission)).toMatchObject({ error: 'storage-failed' })
-      expect(await first.ask({ do: 'status' })).toMatchObject({ state: 'failed' })
+      expect(await first.request({ do: 'status' })).toMatchObject({ state: 'failed' })
       expect(retriesIn(record)).toEqual([])
       await first.kill()
-      expect(await lost(dataDir, load.sent)).toEqual([])
+      expect(await findLostCommands(dataDir, load.sent)).toEqual([])
       await goesOn(dataDir, load)
     },
   )
@@ -103,10 +103,10 @@ describe.skipIf(why !== null)(`an fsync that fails${because(why)}`, () => {
     onTestFinished(async () => void (await first.kill()))
     await load.drive(first)
     expect(load.acknowledged).toBeLessThan(load.sent.length)
-    expect(await first.ask({ do: 'status' })).toMatchObject({ state: 'failed' })
+    expect(await first.request({ do: 'status' })).toMatchObject({ state: 'failed' })
     expect(retriesIn(record)).toEqual([])
     await first.kill()
-    expect(await lost(dataDir, load.sent)).toEqual([])
+    expect(await findLostCommands(dataDir, load.sent)).toEqual([])
     await goesOn(dataDir, load)
   })
 
@@ -119,7 +119,7 @@ describe.skipIf(why !== null)(`an fsync that fails${because(why)}`, () => {
     await load.drive(first)
     expect(load.acknowledged).toBe(load.sent.length)
     await first.stop()
-    expect(await lost(dataDir, load.sent)).toEqual([])
+    expect(await findLostCommands(dataDir, load.sent)).toEqual([])
     await goesOn(dataDir, load)
   })
 
@@ -140,6 +140,6 @@ describe.skipIf(why !== null)(`an fsync that fails${because(why)}`, () => {
     await load.drive(next)
     await load.finish(next, dataDir)
     await next.stop()
-    expect([...load.broken, ...(await findings(dataDir, load.sent))]).toEqual([])
+    expect([...load.broken, ...(await findViolations(dataDir, load.sent))]).toEqual([])
   }
 })

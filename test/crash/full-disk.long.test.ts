@@ -4,11 +4,11 @@ import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
 import { sampled } from '../support/sample.ts'
-import { because, fill, smallDisk, whyNoSmallDisk } from './disk.ts'
+import { skipSuffix, fill, smallDisk, whyNoSmallDisk } from './disk.ts'
 import { Load } from './load.ts'
 import { AppProcess } from './process.ts'
 import { readRows } from './home.ts'
-import { findings, lost } from './verdict.ts'
+import { findViolations, findLostCommands } from './verdict.ts'
 
 const diskBytes = 48 * 1024 ** 2
 const limits = { HEADRACE_BATCH_RETRIES_MAX: 2 }
@@ -16,7 +16,7 @@ const limits = { HEADRACE_BATCH_RETRIES_MAX: 2 }
 const meetings = 12
 const why = whyNoSmallDisk()
 
-describe.skipIf(why !== null)(`a full disk${because(why)}`, () => {
+describe.skipIf(why !== null)(`a full disk${skipSuffix(why)}`, () => {
   // So many bytes are left that it is now the journal, now one of the files that finds no room.
   const loads = [
     { leave: 0, batch: 512, enqueued: 0.5, poisoned: 0 },
@@ -41,13 +41,13 @@ describe.skipIf(why !== null)(`a full disk${because(why)}`, () => {
         const free = fill(folder, leave * 1024)
         const met = load.refused + process.retries + meetings
         await process.until(() => load.refused + process.retries >= met)
-        expect(await process.ask({ do: 'status' })).toMatchObject({ state: 'ready' })
+        expect(await process.request({ do: 'status' })).toMatchObject({ state: 'ready' })
         free()
       }
       await driving
       await load.finish(process, dataDir)
       expect(await process.stop()).toEqual({ code: 0, signal: null })
-      expect([...load.broken, ...(await findings(dataDir, load.sent))]).toEqual([])
+      expect([...load.broken, ...(await findViolations(dataDir, load.sent))]).toEqual([])
     },
   )
 
@@ -65,13 +65,13 @@ describe.skipIf(why !== null)(`a full disk${because(why)}`, () => {
       await first.ended
       const free = fill(folder, 0)
       expect(await AppProcess.refused({ dataDir })).toMatchObject({ refused: 'disk-full' })
-      expect(await lost(dataDir, load.sent)).toEqual([])
+      expect(await findLostCommands(dataDir, load.sent)).toEqual([])
       free()
       const second = await AppProcess.ready({ dataDir })
       await load.drive(second)
       await load.finish(second, dataDir)
       await second.stop()
-      expect([...load.broken, ...(await findings(dataDir, load.sent))]).toEqual([])
+      expect([...load.broken, ...(await findViolations(dataDir, load.sent))]).toEqual([])
       expect(readRows(dataDir, 'orders', 'select id from effect').length).toBeGreaterThan(0)
     },
   )
@@ -88,12 +88,12 @@ describe.skipIf(why !== null)(`a full disk${because(why)}`, () => {
     await first.until(() => load.refused + first.retries >= meetings)
     await first.kill()
     await driving
-    expect(await lost(dataDir, load.sent)).toEqual([])
+    expect(await findLostCommands(dataDir, load.sent)).toEqual([])
     free()
     const second = await AppProcess.ready({ dataDir })
     await load.drive(second)
     await load.finish(second, dataDir)
     await second.stop()
-    expect([...load.broken, ...(await findings(dataDir, load.sent))]).toEqual([])
+    expect([...load.broken, ...(await findViolations(dataDir, load.sent))]).toEqual([])
   })
 })

@@ -12,7 +12,7 @@ import type { ErrorCode } from '../../src/std/errors/error-table.ts'
 import type { DeadLetter } from '../../src/home/contract.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import type { Random } from '../../src/std/random.ts'
-import type { Answer, AppProcess, Submission } from './process.ts'
+import type { Reply, AppProcess, Submission } from './process.ts'
 import { world } from './world.ts'
 
 export interface LoadShape {
@@ -34,7 +34,7 @@ export interface Refusals {
   readonly next?: ErrorCode
 }
 
-export interface Sent {
+export interface SentCommand {
   readonly submission: Submission
   readonly key: string
   readonly sender: string
@@ -53,7 +53,7 @@ export interface Sent {
 }
 
 interface Sender {
-  readonly commands: readonly Sent[]
+  readonly commands: readonly SentCommand[]
   next: number
 }
 
@@ -62,10 +62,10 @@ const roundMs = 20
 /** Longest time without any answer while some are due, in milliseconds: a busy machine is slow, and never silent. */
 const silentMsMax = 20_000
 /** How long a client waits after a refusal before it sends again, in milliseconds. */
-const againMs = 20
+const resendDelayMs = 20
 
 export class Load {
-  readonly sent: readonly Sent[]
+  readonly sent: readonly SentCommand[]
   /** Promises of the node that were seen broken while it ran. */
   readonly broken: string[] = []
   /** How often a command was refused for now. */
@@ -75,8 +75,8 @@ export class Load {
   /** Keys that a poisoned command blocks. */
   readonly #blocked: ReadonlySet<string>
   /** Commands that have an answer under way from the current process. */
-  #open = new Map<Sent, Promise<void>>()
-  #answeredAt = 0
+  #open = new Map<SentCommand, Promise<void>>()
+  #lastReplyAt = 0
 
   constructor(random: Random, shape: LoadShape, refusals: Refusals = {}) {
     this.#refusals = refusals
@@ -111,55 +111,58 @@ export class Load {
    */
   async finish(process: AppProcess, dataDir: string): Promise<void> {
     await this.#healthyKeysAreDone(process)
-    if (process.over !== null) return
+    if (process.exit !== null) return
     heal(dataDir)
     await this.#redriveAll(process)
-    await Promise.all(this.sent.map(async (sent) => this.#heard(sent, await process.submit(sent.submission))))
-    if (process.over !== null) return
+    await Promise.all(this.sent.map(async (sent) => this.#recordReply(sent, await process.submit(sent.submission))))
+    if (process.exit !== null) return
     for (const [index, { position }] of (await this.#dead(process)).entries())
-      if (index % 2 === 0) await this.#unlessGone(process, process.ask({ do: 'drop', position }))
+      if (index % 2 === 0) await this.#nullIfExited(process, process.request({ do: 'drop', position }))
   }
 
   async #send(process: AppProcess, sender: Sender): Promise<void> {
     for (let sent = sender.commands[sender.next]; sent !== undefined; sent = sender.commands[sender.next]) {
       if (sent.enqueued) {
-        const { durable, answer } = process.enqueue(sent.submission)
-        this.#wait(sent, answer)
+        const { durable, reply } = process.enqueue(sent.submission)
+        this.#wait(sent, reply)
         if (await durable) sent.durable = true
-        else if (!this.#isRefused(await answer, this.#refusals.later)) return
+        else if (!this.#isRefused(await reply, this.#refusals.later)) return
       } else {
-        const answer = await process.submit(sent.submission)
-        this.#heard(sent, answer)
-        if (answer === 'lost' || this.#isRefused(answer, this.#refusals.next)) return
+        const reply = await process.submit(sent.submission)
+        this.#recordReply(sent, reply)
+        if (reply === 'lost' || this.#isRefused(reply, this.#refusals.next)) return
       }
       if (sent.durable || sent.body !== null || sent.errors.length > 0) sender.next += 1
-      else await pause(againMs)
+      else await pause(resendDelayMs)
     }
   }
 
-  #isRefused(answer: Answer, code: ErrorCode | undefined): boolean {
-    return answer !== 'lost' && 'error' in answer && answer.error === code
+  #isRefused(reply: Reply, code: ErrorCode | undefined): boolean {
+    return reply !== 'lost' && 'error' in reply && reply.error === code
   }
 
-  #wait(sent: Sent, answer: Promise<Answer>): void {
-    const waiting: Promise<void> = answer.then((heard) => {
-      this.#heard(sent, heard)
+  #wait(sent: SentCommand, reply: Promise<Reply>): void {
+    const waiting: Promise<void> = reply.then((received) => {
+      this.#recordReply(sent, received)
       if (this.#open.get(sent) === waiting) this.#open.delete(sent)
     })
     this.#open.set(sent, waiting)
   }
 
-  #heard(sent: Sent, answer: Answer): void {
-    this.#answeredAt = performance.now()
-    if (answer === 'lost' || 'answer' in answer || this.#isRefused(answer, this.#refusals.next)) return
-    if (this.#isRefused(answer, this.#refusals.later)) this.#heardRefused(sent, answer as Answer & { readonly error: string })
-    else if ('error' in answer) sent.errors.push(`${answer.error}: ${answer.message}`)
-    else if (sent.body === null) sent.body = answer.outcome
-    else if (sent.body !== answer.outcome) sent.others.push(answer.outcome)
+  #recordReply(sent: SentCommand, reply: Reply): void {
+    this.#lastReplyAt = performance.now()
+    if (reply === 'lost' || 'answer' in reply || this.#isRefused(reply, this.#refusals.next)) return
+    if (this.#isRefused(reply, this.#refusals.later)) this.#recordRefusal(sent, reply as Reply & { readonly error: string })
+    else if ('error' in reply) sent.errors.push(`${reply.error}: ${reply.message}`)
+    else if (sent.body === null) sent.body = reply.outcome
+    else if (sent.body !== reply.outcome) sent.others.push(reply.outcome)
   }
 
   /** Who is refused for now is told that nothing of it was kept. */
-  #heardRefused({ submission: { id }, durable }: Sent, { error, known }: { readonly error: string; readonly known?: string }): void {
+  #recordRefusal(
+    { submission: { id }, durable }: SentCommand,
+    { error, known }: { readonly error: string; readonly known?: string },
+  ): void {
     this.refused += 1
     if (durable) this.broken.push(`1 acknowledged is durable: ${id} was said to be safe, and then refused with ${error}`)
     else if (known !== 'unknown')
@@ -168,9 +171,9 @@ export class Load {
 
   async #healthyKeysAreDone(process: AppProcess): Promise<void> {
     const healthy = [...this.#open].filter(([sent]) => !this.#blocked.has(sent.key))
-    const end = Promise.race([Promise.all(healthy.map(([, answer]) => answer)), process.ended])
+    const end = Promise.race([Promise.all(healthy.map(([, reply]) => reply)), process.ended])
     const isOver = end.then(() => true)
-    for (this.#answeredAt = performance.now(); !(await Promise.race([isOver, pause(roundMs).then(() => false)])); ) {
+    for (this.#lastReplyAt = performance.now(); !(await Promise.race([isOver, pause(roundMs).then(() => false)])); ) {
       if (!this.#isSilent) continue
       const late = healthy.filter(([sent]) => this.#open.has(sent)).length
       this.broken.push(
@@ -181,13 +184,13 @@ export class Load {
   }
 
   get #isSilent(): boolean {
-    return performance.now() - this.#answeredAt > silentMsMax
+    return performance.now() - this.#lastReplyAt > silentMsMax
   }
 
   async #redriveAll(process: AppProcess): Promise<void> {
     const byId = new Map(this.sent.map((sent) => [`${sent.submission.command}/default/${sent.submission.id}`, sent]))
-    for (this.#answeredAt = performance.now(); process.over === null; ) {
-      const blocking = (await this.#dead(process)).filter((letter) => letter.blocks)
+    for (this.#lastReplyAt = performance.now(); process.exit === null; ) {
+      const blocking = (await this.#dead(process)).filter((deadLetter) => deadLetter.blocks)
       if (blocking.length === 0 && this.#open.size === 0) return
       if (this.#isSilent) {
         const waiting = [...this.#open.keys()].map(({ submission }) => submission.id)
@@ -203,7 +206,7 @@ export class Load {
         await this.#open.get(sent)
         sent.redriven = true
         sent.body = null
-        await this.#unlessGone(process, process.ask({ do: 'redrive', position }))
+        await this.#nullIfExited(process, process.request({ do: 'redrive', position }))
         this.#wait(sent, process.submit(sent.submission))
       }
       await Promise.race([Promise.all(this.#open.values()), pause(roundMs)])
@@ -211,15 +214,15 @@ export class Load {
   }
 
   async #dead(process: AppProcess): Promise<DeadLetter[]> {
-    return ((await this.#unlessGone(process, process.ask({ do: 'dead' }))) ?? []) as DeadLetter[]
+    return ((await this.#nullIfExited(process, process.request({ do: 'dead' }))) ?? []) as DeadLetter[]
   }
 
   /** Null when the process ended meanwhile; any other failure is thrown. */
-  async #unlessGone(process: AppProcess, asked: Promise<unknown>): Promise<unknown> {
+  async #nullIfExited(process: AppProcess, request: Promise<unknown>): Promise<unknown> {
     try {
-      return await asked
+      return await request
     } catch (error) {
-      if (process.over !== null) return null
+      if (process.exit !== null) return null
       throw error
     }
   }
@@ -234,7 +237,7 @@ function blocks(command: string): boolean {
   return command.startsWith('order.reserve') || command.startsWith('wallet.grant')
 }
 
-function commandsOf(random: Random, sender: string, shape: LoadShape): Sent[] {
+function commandsOf(random: Random, sender: string, shape: LoadShape): SentCommand[] {
   const forms = random.fork('forms')
   return Array.from({ length: shape.commandsPerSender }, (_, number) => {
     const poisoned = random.chance(shape.poisoned)

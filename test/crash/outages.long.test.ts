@@ -22,7 +22,7 @@ import {
   startServers,
   stopServers,
 } from './servers.ts'
-import { type Life, mustHold, tell } from './story.ts'
+import { type ProcessPlan, assertInvariants, runScenario } from './story.ts'
 import { type Places, temporaryFolder } from './world.ts'
 
 const sets = {
@@ -33,12 +33,12 @@ const sets = {
 
 /** How long everything in doubt may take to end once the databases are back, in milliseconds. */
 const resolvedMsMax = 30_000
-const lookMs = 20
+const pollIntervalMs = 20
 /** The longest moment between what starts a blow and its fall, in milliseconds: it may meet any part of a batch. */
 const afterMsMax = 20
 
 /** What befalls a server; it answers again when this resolves. */
-const troubles = {
+const serverFaults = {
   'killed with SIGKILL': async (server, _url, random) => {
     await server.kill('SIGKILL')
     await pause(random.int(800))
@@ -71,29 +71,29 @@ const troubles = {
   },
 } as const satisfies Record<string, (server: Servers[Engine], url: string, random: Random, engine: Engine) => Promise<void>>
 
-type TroubleName = keyof typeof troubles
-const troubleNames = Object.keys(troubles) as TroubleName[]
+type FaultName = keyof typeof serverFaults
+const faultNames = Object.keys(serverFaults) as FaultName[]
 
-const frozen: TroubleName = 'stopped in its tracks for a while'
+const frozen: FaultName = 'stopped in its tracks for a while'
 const otherFaults = sampled(
   [
-    ...troubleNames.filter((trouble) => trouble !== frozen).map((trouble) => ({ trouble, isHome: false })),
-    ...troubleNames.map((trouble) => ({ trouble, isHome: true })),
+    ...faultNames.filter((fault) => fault !== frozen).map((fault) => ({ fault, isHome: false })),
+    ...faultNames.map((fault) => ({ fault, isHome: true })),
   ],
   1,
 )
-const besideHome = [frozen, ...otherFaults.filter(({ isHome }) => !isHome).map(({ trouble }) => trouble)]
-const ofHome = otherFaults.filter(({ isHome }) => isHome).map(({ trouble }) => trouble)
+const nonHomeFaults = [frozen, ...otherFaults.filter(({ isHome }) => !isHome).map(({ fault }) => fault)]
+const homeFaults = otherFaults.filter(({ isHome }) => isHome).map(({ fault }) => fault)
 
-interface Blow {
+interface ScheduledFault {
   /** So many more commands are acknowledged before it falls: it meets the node at work. */
   readonly after: number
   readonly engine: Engine
-  readonly trouble: TroubleName
+  readonly fault: FaultName
 }
 
 /** Tries that outlast every trouble: nothing is refused for want of them, and nothing may be lost. */
-const patient = {
+const generousRetries = {
   HEADRACE_BATCH_RETRIES_MAX: 100,
   HEADRACE_RETRY_MAX_MS: 200,
   HEADRACE_BATCH_COMMANDS_MAX: 4,
@@ -101,7 +101,7 @@ const patient = {
   HEADRACE_HANDLER_TIMEOUT_MS: 500,
 }
 /** Commands for a database that is away are refused when they stand in the way of commands for others, and are sent again. */
-const makingWay = { later: 'engine-unavailable' } as const
+const unavailableRefusals = { later: 'engine-unavailable' } as const
 const long: LoadShape = { senders: 8, commandsPerSender: 40, enqueued: 0.3, poisoned: 0 }
 
 describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing === null ? '' : ` (${serversMissing})`}`, () => {
@@ -116,10 +116,10 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
   })
 
   /** Deals the blows one after the other, and holds the node to going on after each. */
-  const dealing =
-    (places: Places, blows: readonly Blow[], random: Random): NonNullable<Life['trouble']> =>
+  const faultInjector =
+    (places: Places, schedule: readonly ScheduledFault[], random: Random): NonNullable<ProcessPlan['injectFaults']> =>
     async (process, load) => {
-      for (const { after, engine, trouble } of blows) {
+      for (const { after, engine, fault } of schedule) {
         const enough = Math.min(load.acknowledged + after, load.sent.length)
         const met = await process
           .until(() => load.acknowledged >= enough)
@@ -130,34 +130,44 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
         // It was killed on the way: the one that follows is dealt the rest.
         if (!met) return
         await pause(random.int(afterMsMax))
-        await troubles[trouble](servers[engine], urlOf(places, engine), random, engine)
-        if (process.over === null) await goesOn(places, load, process, `${engine} was ${trouble}`)
+        await serverFaults[fault](servers[engine], urlOf(places, engine), random, engine)
+        if (process.exit === null) await expectProgress(places, load, process, `${engine} was ${fault}`)
       }
     }
 
-  for (const trouble of besideHome) {
-    test(`${trouble}: nothing is lost, doubled or half written, and nothing stays in doubt`, async ({ onTestFinished }) => {
-      const seed = troubleNames.indexOf(trouble) + 1
+  for (const fault of nonHomeFaults) {
+    test(`${fault}: nothing is lost, doubled or half written, and nothing stays in doubt`, async ({ onTestFinished }) => {
+      const seed = faultNames.indexOf(fault) + 1
       const places = await newPlaces(servers, sets['stock and orders in PostgreSQL, wallet in MariaDB'])
-      const blows: Blow[] = [
-        { after: 20, engine: 'postgres', trouble },
-        { after: 60, engine: 'mariadb', trouble },
+      const schedule: ScheduledFault[] = [
+        { after: 20, engine: 'postgres', fault },
+        { after: 60, engine: 'mariadb', fault },
       ]
-      const lives = [{ trouble: dealing(places, blows, createRandom(seed)) }]
-      mustHold(
-        await tell({ dataDir: temporaryFolder(onTestFinished), places, seed, shape: long, limits: patient, lives, refusals: makingWay }),
+      const processes = [{ injectFaults: faultInjector(places, schedule, createRandom(seed)) }]
+      assertInvariants(
+        await runScenario({
+          dataDir: temporaryFolder(onTestFinished),
+          places,
+          seed,
+          shape: long,
+          limits: generousRetries,
+          processes,
+          refusals: unavailableRefusals,
+        }),
       )
     })
   }
 
-  for (const trouble of ofHome) {
-    test(`which is home, ${trouble}: nothing is lost, doubled or half written`, async ({ onTestFinished }) => {
+  for (const fault of homeFaults) {
+    test(`which is home, ${fault}: nothing is lost, doubled or half written`, async ({ onTestFinished }) => {
       const places = await newPlaces(servers, { of: { stock: 'postgres', orders: 'postgres', wallet: 'postgres' }, shared: true })
-      const blows: Blow[] = [20, 60].map((after) => ({ after, engine: 'postgres', trouble }))
-      const lives = [{ trouble: dealing(places, blows, createRandom(troubleNames.indexOf(trouble) + 1)) }]
+      const schedule: ScheduledFault[] = [20, 60].map((after) => ({ after, engine: 'postgres', fault }))
+      const processes = [{ injectFaults: faultInjector(places, schedule, createRandom(faultNames.indexOf(fault) + 1)) }]
       // Nearly half of the batches have only table commands, and send their writes with the commit.
       const shape = { ...long, tables: 0.8 }
-      mustHold(await tell({ dataDir: temporaryFolder(onTestFinished), places, seed: 1, shape, limits: patient, lives }))
+      assertInvariants(
+        await runScenario({ dataDir: temporaryFolder(onTestFinished), places, seed: 1, shape, limits: generousRetries, processes }),
+      )
     })
   }
 
@@ -165,23 +175,23 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
     onTestFinished,
   }) => {
     const places = await newPlaces(servers, { of: { stock: 'postgres', orders: 'postgres', wallet: 'postgres' }, shared: true })
-    const trouble: Life['trouble'] = async (process, load) => {
+    const injectFaults: ProcessPlan['injectFaults'] = async (process, load) => {
       await process.until(() => load.acknowledged >= 20)
       await servers.postgres.kill('SIGKILL')
       await pause(12_000)
       await servers.postgres.restart()
-      await goesOn(places, load, process, 'home was away')
+      await expectProgress(places, load, process, 'home was away')
     }
     // Nothing of it waits in home: whoever asks for the outcome of that meanwhile hears that home is away.
     const shape = { ...long, enqueued: 0 }
-    mustHold(
-      await tell({
+    assertInvariants(
+      await runScenario({
         dataDir: temporaryFolder(onTestFinished),
         places,
         seed: 3,
         shape,
-        limits: patient,
-        lives: [{ trouble }],
+        limits: generousRetries,
+        processes: [{ injectFaults }],
         refusals: { later: 'engine-unavailable' },
       }),
     )
@@ -189,7 +199,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
 
   test('that is away for long: callers are refused, with nothing kept, and served again when it is back', async ({ onTestFinished }) => {
     const places = await newPlaces(servers, sets['stock and orders in PostgreSQL, wallet in MariaDB'])
-    const trouble: Life['trouble'] = async (process, load) => {
+    const injectFaults: ProcessPlan['injectFaults'] = async (process, load) => {
       await process.until(() => load.acknowledged >= 20)
       await servers.mariadb.kill('SIGKILL')
       try {
@@ -197,9 +207,9 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
       } finally {
         await servers.mariadb.restart()
       }
-      await goesOn(places, load, process, 'mariadb was away for long')
+      await expectProgress(places, load, process, 'mariadb was away for long')
     }
-    const told = await tell({
+    const result = await runScenario({
       dataDir: temporaryFolder(onTestFinished),
       places,
       seed: 1,
@@ -207,10 +217,10 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
       shape: { ...long, enqueued: 0 },
       limits: { HEADRACE_BATCH_COMMANDS_MAX: 4 },
       refusals: { later: 'engine-unavailable' },
-      lives: [{ trouble }],
+      processes: [{ injectFaults }],
     })
-    mustHold(told)
-    expect(told.load.refused).toBeGreaterThanOrEqual(10)
+    assertInvariants(result)
+    expect(result.load.refused).toBeGreaterThanOrEqual(10)
   })
 
   describe('at the start', () => {
@@ -278,19 +288,29 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
       const random = createRandom(seed)
       const places = await newPlaces(servers, set)
       const engines = [...new Set(Object.values(set.of))]
-      const blows = Array.from(
+      const schedule = Array.from(
         { length: 3 },
-        (): Blow => ({ after: random.between(5, 50), engine: random.pick(engines), trouble: random.pick(troubleNames) }),
+        (): ScheduledFault => ({ after: random.between(5, 50), engine: random.pick(engines), fault: random.pick(faultNames) }),
       )
-      const told = blows.map(({ after, engine, trouble }) => `${engine} ${trouble} after ${after}`).join(', ')
-      const life = { trouble: dealing(places, blows, random) }
+      const description = schedule.map(({ after, engine, fault }) => `${engine} ${fault} after ${after}`).join(', ')
+      const plan = { injectFaults: faultInjector(places, schedule, random) }
       const shape = { ...long, poisoned: random.pick([0, 0.05]), enqueued: random.next() }
-      const limits = { ...patient, HEADRACE_STATEMENT_TIMEOUT_MS: random.pick([700, 5_000]) }
+      const limits = { ...generousRetries, HEADRACE_STATEMENT_TIMEOUT_MS: random.pick([700, 5_000]) }
       try {
-        const lives = random.chance(0.5) ? [life] : [{ ...life, killAtAcknowledged: random.between(20, 200) }, life]
-        mustHold(await tell({ dataDir: temporaryFolder(onTestFinished), places, seed, shape, limits, lives, refusals: makingWay }))
+        const processes = random.chance(0.5) ? [plan] : [{ ...plan, killAtAcknowledged: random.between(20, 200) }, plan]
+        assertInvariants(
+          await runScenario({
+            dataDir: temporaryFolder(onTestFinished),
+            places,
+            seed,
+            shape,
+            limits,
+            processes,
+            refusals: unavailableRefusals,
+          }),
+        )
       } catch (error) {
-        throw new Error(`${error instanceof Error ? error.message : String(error)}\n${told}`, {
+        throw new Error(`${error instanceof Error ? error.message : String(error)}\n${description}`, {
           cause: error,
         })
       }
@@ -305,22 +325,22 @@ function urlOf(places: Places, engine: Engine): string {
 }
 
 /** What is prepared now has ended within seconds, and so has somebody's command. Throws when not. */
-async function goesOn(places: Places, load: Load, process: AppProcess, what: string): Promise<void> {
+async function expectProgress(places: Places, load: Load, process: AppProcess, what: string): Promise<void> {
   const until = performance.now() + resolvedMsMax
   const before = load.acknowledged
   const prepared = async (): Promise<string[]> => {
     const lists = await Promise.all([...new Set(Object.values(places))].map(preparedHere))
     return [...new Set(lists.flat())]
   }
-  let doubted = await prepared()
-  while (process.over === null && (doubted.length > 0 || (load.acknowledged === before && before < load.sent.length))) {
+  let inDoubt = await prepared()
+  while (process.exit === null && (inDoubt.length > 0 || (load.acknowledged === before && before < load.sent.length))) {
     if (performance.now() > until)
       throw new Error(
-        `8 in doubt ends by itself: ${resolvedMsMax} ms after ${what}, ${doubted.length === 0 ? 'no command was answered' : `${doubted.join(', ')} is still prepared`}`,
+        `8 in doubt ends by itself: ${resolvedMsMax} ms after ${what}, ${inDoubt.length === 0 ? 'no command was answered' : `${inDoubt.join(', ')} is still prepared`}`,
       )
-    await pause(lookMs)
+    await pause(pollIntervalMs)
     const now = await prepared()
-    doubted = doubted.filter((gid) => now.includes(gid))
+    inDoubt = inDoubt.filter((gid) => now.includes(gid))
   }
 }
 

@@ -2,13 +2,13 @@
 import { unlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, onTestFinished, test } from 'vitest'
-import { because, Disk, whyNoPowerCut } from './disk.ts'
+import { skipSuffix, Disk, whyNoPowerCut } from './disk.ts'
 import type { LoadShape } from './load.ts'
 import { sampled } from '../support/sample.ts'
 import { type FaultName, planted } from './planted.ts'
 import { powerCuts } from './power-cuts.ts'
 import { AppProcess, type CrashPlace, type Submission } from './process.ts'
-import { tell } from './story.ts'
+import { runScenario } from './story.ts'
 import { readRows } from './home.ts'
 import { temporaryFolder } from './world.ts'
 
@@ -67,13 +67,13 @@ const faults: readonly Fault[] = [
 describe('the verdict names the fault when', () => {
   test.for(sampled(faults, 3))('$fault', async ({ fault, finding, shape, limits = {}, crashAt }, { onTestFinished }) => {
     const dist = planted(fault, onTestFinished)
-    const { broken } = await tell({
+    const { broken } = await runScenario({
       dataDir: temporaryFolder(onTestFinished),
       dist,
       seed: 1,
       shape,
       limits,
-      lives: [{ crashAt }],
+      processes: [{ crashAt }],
     })
     expect(broken).toContainEqual(expect.stringMatching(finding))
   })
@@ -81,13 +81,13 @@ describe('the verdict names the fault when', () => {
   test('nothing is planted, of nothing', async ({ onTestFinished }) => {
     const dist = planted(null, onTestFinished)
     for (const { shape, limits = {}, crashAt } of faults.slice(0, 2)) {
-      const { broken } = await tell({
+      const { broken } = await runScenario({
         dataDir: temporaryFolder(onTestFinished),
         dist,
         seed: 1,
         shape,
         limits,
-        lives: [{ crashAt }],
+        processes: [{ crashAt }],
       })
       expect(broken).toEqual([])
     }
@@ -122,11 +122,11 @@ describe('two owners are seen when', () => {
 })
 
 const why = whyNoPowerCut()
-describe.skipIf(why !== null)(`a power cut shows${because(why)}`, () => {
+describe.skipIf(why !== null)(`a power cut shows${skipSuffix(why)}`, () => {
   test('a home that commits without fsync', async ({ onTestFinished }) => {
     const dist = planted('home commits without fsync', onTestFinished)
     const shape = { senders: 16, commandsPerSender: 60, enqueued: 0.5, poisoned: 0 }
-    const { broken } = await tell({ ...powerCuts(1, new Disk(onTestFinished), [{ killAtAcknowledged: 150 }]), shape, dist })
+    const { broken } = await runScenario({ ...powerCuts(1, new Disk(onTestFinished), [{ killAtAcknowledged: 150 }]), shape, dist })
     expect(broken).toContainEqual(expect.stringMatching(/^1 acknowledged is durable: .* the process left nothing of it/))
   })
 })

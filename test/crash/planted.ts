@@ -10,15 +10,15 @@ export const crashFaults = {
   'an outcome is told before home has committed': [
     [
       'owner/batch/batch.js',
-      'const committed = await batch.commit(read === null ? record : { ...record, ...read.record });',
-      `const committed = { version: 1, shown: null }; setTimeout(() => batch.commit(record), ${earlyMs});`,
+      'const committed = await batch.commit(logRecord === null ? record : { ...record, ...logRecord.record });',
+      `const committed = { version: 1, visible: null }; setTimeout(() => batch.commit(record), ${earlyMs});`,
     ],
   ],
   'a command is said to be safe before home keeps it': [
     [
       'owner/loop.js',
-      'const known = await this.#append(step);',
-      `for (const command of step) command.tell('kept'); await new Promise((resolve) => setTimeout(resolve, ${earlyMs})); const known = await this.#append(step);`,
+      'const known = await this.#append(chunk);',
+      `for (const command of chunk) command.sendReply('kept'); await new Promise((resolve) => setTimeout(resolve, ${earlyMs})); const known = await this.#append(chunk);`,
     ],
   ],
   'a command that has an outcome is applied again': [
@@ -29,10 +29,10 @@ export const crashFaults = {
     ],
   ],
   'the other files are committed before home has decided': [
-    ['home/sqlite/commits.js', "crashPoint('commit.before-decision');", "sides.commit(); crashPoint('commit.before-decision');"],
-    ['home/sqlite/redo/secondary-files.js', 'side.file.commit();', 'if (side.file.inTransaction) side.file.commit();'],
+    ['home/sqlite/commits.js', "crashPoint('commit.before-decision');", "secondaries.commit(); crashPoint('commit.before-decision');"],
+    ['home/sqlite/redo/secondary-files.js', 'secondary.file.commit();', 'if (secondary.file.inTransaction) secondary.file.commit();'],
   ],
-  'the redo is not applied at the start': [['home/sqlite/start.js', 'await side.redo(missing);', ';']],
+  'the redo is not applied at the start': [['home/sqlite/start.js', 'await secondary.redo(missing);', ';']],
   'outcomes are stored in a commit of their own': [
     [
       'home/sqlite/commits.js',
@@ -54,10 +54,10 @@ export const crashFaults = {
     [
       'databases/postgres/branch.js',
       "'prepared', [\n            markerPart(this.gid, this.participant),",
-      "'prepared', [plain('savepoint unmarked'),",
+      "'prepared', [cachedPart('savepoint unmarked'),",
     ],
   ],
-  'home commits without the decision': [['home/servers/two-phase-batch.js', '[decision, ...this.#ends', '[...this.#ends']],
+  'home commits without the decision': [['home/servers/two-phase-batch.js', '[decision, ...this.#hooks', '[...this.#hooks']],
   'branches are committed before it is decided': [
     [
       'transaction/coordinator/global-transaction.js',
@@ -68,14 +68,18 @@ export const crashFaults = {
   'recovery takes what is not decided for committed': [
     [
       'transaction/coordinator/recovery.js',
-      'return this.#asked(log.name, pass, () => log.decideAbort(gid, names));',
+      'return this.#tryCall(log.name, pass, () => log.decideAbort(gid, names));',
       "return { gid, verdict: 'commit', participants: names, decidedAt: 0 };",
     ],
   ],
   'markers are never dropped': [
-    ['transaction/coordinator/decision-cleaner.js', 'this.#dropAt(undecided, othersOf, away)', 'this.#dropAt(undecided, () => [], away)'],
+    [
+      'transaction/coordinator/decision-cleaner.js',
+      'this.#deleteFrom(decisionDeleted, othersOf, unavailable)',
+      'this.#deleteFrom(decisionDeleted, () => [], unavailable)',
+    ],
   ],
-  'a start does not raise the epochs': [['home/servers/recovery.js', 'patient(() => participant.raiseEpochs([epoch], true))', 'epoch']],
+  'a start does not raise the epochs': [['home/servers/recovery.js', 'withRetry(() => participant.raiseEpochs([epoch], true))', 'epoch']],
 
   // Commands that come through a queue: test/crash/queue.long.test.ts
   'a message is acknowledged before its commit': [
@@ -83,13 +87,13 @@ export const crashFaults = {
       'owner/command-queue/partition.js',
       'const admitting = this.#context.admit(message, delivery);',
       // The acknowledgement is waited for: one that is only asked for may come after the commit, and then nothing is wrong.
-      'const admitting = turn.lease.acknowledge(message.position).then(() => this.#context.admit(message, delivery));',
+      'const admitting = session.lease.acknowledge(message.position).then(() => this.#context.admit(message, delivery));',
     ],
   ],
 
   // Several nodes: test/cluster/planted.long.test.ts
   'a node answers from its cache without asking what is old': [
-    ['cluster/cache-freshness.js', 'return this.isSure && isSameServer ?', 'return this !== null ?'],
+    ['cluster/cache-freshness.js', 'return this.isOwnershipCertain && isSameServer ?', 'return this !== null ?'],
   ],
   'a batch does not tell other nodes what it made old': [
     ['home/postgres/home.js', 'if (record.stale.length > 0)', 'if (record.stale.length < 0)'],

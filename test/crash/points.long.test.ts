@@ -7,7 +7,7 @@ import type { CrashPointName } from '../../src/std/crash-point.ts'
 import { crashPointNames } from '../../src/std/crash-point.ts'
 import { sampled } from '../support/sample.ts'
 import type { LoadShape } from './load.ts'
-import { type Life, mustHold, tell } from './story.ts'
+import { type ProcessPlan, assertInvariants, runScenario } from './story.ts'
 import { temporaryFolder } from './world.ts'
 
 interface Mode {
@@ -69,17 +69,17 @@ const fixed = cases.filter(({ name, visit, mode }) => name === 'commit.between-f
 const othersAt = (point: CrashPointName) => cases.filter((each) => each.name === point && !fixed.includes(each))
 
 /** No point is left out of a run. */
-const tried = [...fixed, ...crashPointNames.flatMap((point) => sampled(othersAt(point), 1))]
+const selectedCases = [...fixed, ...crashPointNames.flatMap((point) => sampled(othersAt(point), 1))]
 
 describe.concurrent('a process killed at a crash point loses, doubles and halves nothing', () => {
-  test.for(tried)('$name, visit $visit, $mode', async ({ name, visit, mode }, { onTestFinished }) => {
+  test.for(selectedCases)('$name, visit $visit, $mode', async ({ name, visit, mode }, { onTestFinished }) => {
     const dataDir = temporaryFolder(onTestFinished)
-    mustHold(await tell({ dataDir, seed: visit, ...modes[mode], lives: livesTo(name, visit) }))
+    assertInvariants(await runScenario({ dataDir, seed: visit, ...modes[mode], processes: plansToReach(name, visit) }))
   })
 })
 
 /** Points of recovery are met only behind a death between the journal and the files. */
-function livesTo(name: CrashPointName, visit: number): Life[] {
+function plansToReach(name: CrashPointName, visit: number): ProcessPlan[] {
   const here = { crashAt: { name, visit } }
   return name.startsWith('redo.') ? [{ crashAt: { name: 'commit.after-decision', visit: 3 } }, here] : [here]
 }

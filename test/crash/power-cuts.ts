@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { pause } from '../../src/std/async/backoff.ts'
 import type { Disk } from './disk.ts'
 import type { AppProcess } from './process.ts'
-import type { Life, Story } from './story.ts'
+import type { ProcessPlan, Scenario } from './story.ts'
 
 /**
  * When the power fails: after a number of acknowledgements, or during the first start. `startingMs` counts from the
@@ -13,27 +13,27 @@ import type { Life, Story } from './story.ts'
 export type Cut = { readonly killAtAcknowledged: number } | { readonly startingMs: number }
 
 /** A node on a disk that loses power, once in each life. */
-export function powerCuts(seed: number, disk: Disk, cuts: readonly Cut[]): Pick<Story, 'dataDir' | 'seed' | 'lives' | 'refusals'> {
+export function powerCuts(seed: number, disk: Disk, cuts: readonly Cut[]): Pick<Scenario, 'dataDir' | 'seed' | 'processes' | 'refusals'> {
   const dataDir = join(disk.folder, 'data')
-  const lives = cuts.map(
-    (cut): Life => ({
+  const processes = cuts.map(
+    (cut): ProcessPlan => ({
       ...('startingMs' in cut ? { killAfterMs: 0 } : cut),
       killer: async (process) => {
         const cutPower = await disk.switch()
         if ('startingMs' in cut) await intoStart(process, dataDir, cut.startingMs)
         // While ext4 shuts down, a sync that is under way may succeed although its metadata is lost: nobody hears of it.
-        process.deafen()
+        process.ignoreOutput()
         await cutPower()
         await process.kill()
       },
       afterwards: () => disk.powerOn(),
     }),
   )
-  return { dataDir, seed, lives, refusals: { next: 'storage-failed' } }
+  return { dataDir, seed, processes, refusals: { next: 'storage-failed' } }
 }
 
 /** Waits no longer than the start takes. On a fast machine, the node could otherwise finish all its work before the cut. */
 async function intoStart(process: AppProcess, dataDir: string, ms: number): Promise<void> {
-  while (!existsSync(dataDir) && process.over === null) await pause(1)
+  while (!existsSync(dataDir) && process.exit === null) await pause(1)
   await Promise.race([pause(ms), process.started])
 }

@@ -43,7 +43,7 @@ export interface Refusal {
 }
 
 /** What the process answered to one request; 'lost' when it ended first. */
-export type Answer =
+export type Reply =
   | { readonly outcome: string }
   | {
       readonly error: string
@@ -54,13 +54,13 @@ export type Answer =
   | { readonly answer: unknown }
   | 'lost'
 
-export interface End {
+export interface ProcessExit {
   readonly code: number | null
   readonly signal: NodeJS.Signals | null
 }
 
 interface Pending {
-  readonly answer: Deferred<Answer>
+  readonly reply: Deferred<Reply>
   readonly onDurable: () => void
 }
 
@@ -72,21 +72,21 @@ export interface Submission {
 
 export class AppProcess {
   /** 'ready', the refusal to start, or how it ended before it could say. */
-  readonly started: Promise<'ready' | Refusal | End>
-  readonly ended: Promise<End>
+  readonly started: Promise<'ready' | Refusal | ProcessExit>
+  readonly ended: Promise<ProcessExit>
   readonly #process: ChildProcessWithoutNullStreams
   readonly #pending = new Map<number, Pending>()
   /** How often a batch was tried again because of the storage. */
   retries = 0
   /** Begins anew with every request and every answer. */
-  readonly #silence = setTimeout(() => {
-    for (const { answer } of this.#pending.values()) answer.reject(new Error(`No answer for ${silentMsMax} ms. ${this.#stderr}`))
+  readonly #replyTimeout = setTimeout(() => {
+    for (const { reply } of this.#pending.values()) reply.reject(new Error(`No answer for ${silentMsMax} ms. ${this.#stderr}`))
     this.#pending.clear()
   }, silentMsMax)
-  #said: Deferred<void> = deferred()
-  #deaf = false
+  #nextLine: Deferred<void> = deferred()
+  #isIgnoringOutput = false
   #next = 1
-  #over: End | null = null
+  #exit: ProcessExit | null = null
   #stderr = ''
 
   constructor(options: ProcessOptions) {
@@ -97,8 +97,8 @@ export class AppProcess {
       env: environmentOf(options),
       stdio: ['pipe', 'pipe', 'pipe'],
     })
-    const started = deferred<'ready' | Refusal | End>()
-    const ended = deferred<End>()
+    const started = deferred<'ready' | Refusal | ProcessExit>()
+    const ended = deferred<ProcessExit>()
     this.started = started.promise
     this.ended = ended.promise
     this.#process.stderr.on('data', (text: Buffer) => {
@@ -106,44 +106,46 @@ export class AppProcess {
     })
     // The process may be gone while a request is on its way to it.
     this.#process.stdin.on('error', () => undefined)
-    createInterface({ input: this.#process.stdout }).on('line', (text) => this.#hear(JSON.parse(text) as Record<string, unknown>, started))
+    createInterface({ input: this.#process.stdout }).on('line', (text) =>
+      this.#handleLine(JSON.parse(text) as Record<string, unknown>, started),
+    )
     this.#process.on('error', (error) => started.reject(error))
     this.#process.on('close', (code, signal) => {
-      this.#over = { code, signal }
-      clearTimeout(this.#silence)
-      for (const { answer } of this.#pending.values()) answer.resolve('lost')
+      this.#exit = { code, signal }
+      clearTimeout(this.#replyTimeout)
+      for (const { reply } of this.#pending.values()) reply.resolve('lost')
       this.#pending.clear()
-      started.resolve(this.#over)
-      ended.resolve(this.#over)
+      started.resolve(this.#exit)
+      ended.resolve(this.#exit)
     })
   }
 
   /** Starts a process and waits until it is ready. Throws when it is not. */
   static async ready(options: ProcessOptions): Promise<AppProcess> {
     const started = new AppProcess(options)
-    const how = await started.started
-    if (how !== 'ready') throw new Error(`The process did not start: ${JSON.stringify(how)} ${started.stderr}`)
+    const startResult = await started.started
+    if (startResult !== 'ready') throw new Error(`The process did not start: ${JSON.stringify(startResult)} ${started.stderr}`)
     return started
   }
 
   /** Starts a process that must refuse to start, and returns its words. */
   static async refused(options: ProcessOptions): Promise<Refusal> {
     const started = new AppProcess(options)
-    const how = await started.started
-    if (how === 'ready' || !('refused' in how)) {
+    const startResult = await started.started
+    if (startResult === 'ready' || !('refused' in startResult)) {
       await started.kill()
-      throw new Error(`The process was to be refused, but: ${JSON.stringify(how)} ${started.stderr}`)
+      throw new Error(`The process was to be refused, but: ${JSON.stringify(startResult)} ${started.stderr}`)
     }
     await started.ended
-    return how
+    return startResult
   }
 
   get stderr(): string {
     return this.#stderr
   }
 
-  get over(): End | null {
-    return this.#over
+  get exit(): ProcessExit | null {
+    return this.#exit
   }
 
   get pid(): number {
@@ -151,47 +153,47 @@ export class AppProcess {
   }
 
   /** The outcome of a command, or why there is none. */
-  submit(submission: Submission): Promise<Answer> {
-    return this.#ask({ do: 'submit', ...submission })
+  submit(submission: Submission): Promise<Reply> {
+    return this.#send({ do: 'submit', ...submission })
   }
 
   /** `durable` resolves true when the process said that the command is safe, false when it never did. */
-  enqueue(submission: Submission): { readonly durable: Promise<boolean>; readonly answer: Promise<Answer> } {
+  enqueue(submission: Submission): { readonly durable: Promise<boolean>; readonly reply: Promise<Reply> } {
     const durable = deferred<boolean>()
-    const answer = this.#ask({ do: 'enqueue', ...submission }, () => durable.resolve(true))
-    void answer.then(() => durable.resolve(false))
-    return { durable: durable.promise, answer }
+    const reply = this.#send({ do: 'enqueue', ...submission }, () => durable.resolve(true))
+    void reply.then(() => durable.resolve(false))
+    return { durable: durable.promise, reply }
   }
 
-  async ask(request: { readonly do: 'redrive' | 'drop' | 'dead' | 'status' | 'stop'; readonly position?: number }): Promise<unknown> {
-    const answer = await this.#ask(request)
-    if (answer !== 'lost' && 'answer' in answer) return answer.answer
-    throw new Error(`'${request.do}' was not done: ${JSON.stringify(answer)} ${this.#stderr}`)
+  async request(request: { readonly do: 'redrive' | 'drop' | 'dead' | 'status' | 'stop'; readonly position?: number }): Promise<unknown> {
+    const reply = await this.#send(request)
+    if (reply !== 'lost' && 'answer' in reply) return reply.answer
+    throw new Error(`'${request.do}' was not done: ${JSON.stringify(reply)} ${this.#stderr}`)
   }
 
   /** Resolves once it is so, asked whenever the process has said something. Throws when it ends before. */
-  async until(isSo: () => boolean): Promise<void> {
-    while (!isSo()) {
-      if (this.#over !== null) throw new Error(`The process ended first: ${JSON.stringify(this.#over)} ${this.#stderr}`)
-      await Promise.race([this.#said.promise, this.ended])
+  async until(condition: () => boolean): Promise<void> {
+    while (!condition()) {
+      if (this.#exit !== null) throw new Error(`The process ended first: ${JSON.stringify(this.#exit)} ${this.#stderr}`)
+      await Promise.race([this.#nextLine.promise, this.ended])
       // Those who were answered take note of it first.
       await new Promise(setImmediate)
     }
   }
 
-  async stop(): Promise<End> {
-    await this.#ask({ do: 'stop' })
+  async stop(): Promise<ProcessExit> {
+    await this.#send({ do: 'stop' })
     return this.ended
   }
 
-  async kill(): Promise<End> {
-    if (this.#over === null) this.#process.kill('SIGKILL')
+  async kill(): Promise<ProcessExit> {
+    if (this.#exit === null) this.#process.kill('SIGKILL')
     return this.ended
   }
 
   /** Hears nothing that the process says from now on, as when the machine that it runs on is gone. */
-  deafen(): void {
-    this.#deaf = true
+  ignoreOutput(): void {
+    this.#isIgnoringOutput = true
   }
 
   /** Stops the process where it stands, and lets it go on. */
@@ -199,35 +201,35 @@ export class AppProcess {
     this.#process.kill(name)
   }
 
-  async #ask(request: object, onDurable: () => void = () => undefined): Promise<Answer> {
-    if (this.#over !== null) return 'lost'
+  async #send(request: object, onDurable: () => void = () => undefined): Promise<Reply> {
+    if (this.#exit !== null) return 'lost'
     const n = this.#next++
-    const pending = { answer: deferred<Answer>(), onDurable }
+    const pending = { reply: deferred<Reply>(), onDurable }
     this.#pending.set(n, pending)
     // What is asked in one turn arrives in one piece, so that the first batch of a load is the same each time.
     const { stdin } = this.#process
     stdin.cork()
     stdin.write(`${JSON.stringify({ n, ...request })}\n`)
     process.nextTick(() => stdin.uncork())
-    this.#silence.refresh()
-    return pending.answer.promise
+    this.#replyTimeout.refresh()
+    return pending.reply.promise
   }
 
-  #hear(line: Record<string, unknown>, started: Deferred<'ready' | Refusal | End>): void {
-    if (this.#deaf) return
-    this.#said.resolve()
-    this.#said = deferred()
+  #handleLine(line: Record<string, unknown>, started: Deferred<'ready' | Refusal | ProcessExit>): void {
+    if (this.#isIgnoringOutput) return
+    this.#nextLine.resolve()
+    this.#nextLine = deferred()
     if ('retried' in line) {
       this.retries += 1
       return
     }
-    this.#silence.refresh()
+    this.#replyTimeout.refresh()
     if (line['ready'] === true) return started.resolve('ready')
     if ('refused' in line) return started.resolve(line as unknown as Refusal)
     const pending = this.#pending.get(Number(line['n']))
     if (line['durable'] === true) return pending?.onDurable()
     this.#pending.delete(Number(line['n']))
-    pending?.answer.resolve(line as Answer & object)
+    pending?.reply.resolve(line as Reply & object)
   }
 }
 

@@ -12,7 +12,7 @@ import { newDatabase, newVirtualHost } from '../support/shared-servers.ts'
 import type { LoadShape } from './load.ts'
 import { type FaultName, planted } from './planted.ts'
 import type { CrashPlace } from './process.ts'
-import { mustHold, tell } from './story.ts'
+import { assertInvariants, runScenario } from './story.ts'
 import { temporaryFolder } from './world.ts'
 
 type Point = CrashPointName | QueueCrashPointName
@@ -41,11 +41,11 @@ const modeNames = Object.keys(modes) as ModeName[]
 /** A dead node leaves its partitions taken for this long. */
 const brief = { HEADRACE_QUEUE_LEASE_TTL_MS: 500, HEADRACE_QUEUE_PARTITIONS: 4 }
 
-const story = (mode: ModeName, deaths: readonly CrashPlace[]) => ({
+const scenario = (mode: ModeName, deaths: readonly CrashPlace[]) => ({
   seed: deaths.length,
   shape: modes[mode].shape,
   limits: { ...brief, ...modes[mode].limits },
-  lives: deaths.map((crashAt) => ({ crashAt })),
+  processes: deaths.map((crashAt) => ({ crashAt })),
 })
 
 let stories = 0
@@ -60,7 +60,7 @@ describe.concurrent('a process killed at a crash point loses, doubles and halves
       { name, visit: 1 },
       { name, visit: 3 },
     ]
-    mustHold(await tell({ dataDir, queue: { url: join(dataDir, 'queue.sqlite'), app: 'crash' }, ...story(mode, deaths) }))
+    assertInvariants(await runScenario({ dataDir, queue: { url: join(dataDir, 'queue.sqlite'), app: 'crash' }, ...scenario(mode, deaths) }))
   })
 
   for (const [kind, newUrl] of Object.entries({ postgres: () => newDatabase('postgres'), rabbitmq: newVirtualHost })) {
@@ -81,7 +81,7 @@ describe.concurrent('a process killed at a crash point loses, doubles and halves
             { name, visit: 2 },
           ]
           const queue = { url, app: `crash-${stories}` }
-          mustHold(await tell({ dataDir: temporaryFolder(onTestFinished), queue, ...story('enqueued', deaths) }))
+          assertInvariants(await runScenario({ dataDir: temporaryFolder(onTestFinished), queue, ...scenario('enqueued', deaths) }))
         },
       )
     })
@@ -110,7 +110,13 @@ describe.concurrent('the verdict names the fault when', () => {
     const dataDir = temporaryFolder(onTestFinished)
     const dist = planted(fault, onTestFinished)
     const queue = { url: join(dataDir, 'queue.sqlite'), app: 'crash' }
-    const { broken } = await tell({ dataDir, dist, queue, ...story('enqueued', [crashAt]), lives: [{ crashAt, mayLive: true }] })
+    const { broken } = await runScenario({
+      dataDir,
+      dist,
+      queue,
+      ...scenario('enqueued', [crashAt]),
+      processes: [{ crashAt, maySurvive: true }],
+    })
     expect(broken).toContainEqual(expect.stringMatching(finding))
   })
 })

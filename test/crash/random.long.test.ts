@@ -10,12 +10,12 @@ import { expect, onTestFinished, test } from 'vitest'
 import { crashPointNames } from '../../src/std/crash-point.ts'
 import { createRandom, type Random } from '../../src/std/random.ts'
 import { testSeed } from '../../src/testing/seed.ts'
-import { rounds } from '../support/sample.ts'
-import { type Life, mustHold, type Story, tell } from './story.ts'
+import { repeatCount } from '../support/sample.ts'
+import { type ProcessPlan, assertInvariants, type Scenario, runScenario } from './story.ts'
 import { temporaryFolder } from './world.ts'
 
-const stories = rounds({ some: 2, all: 4 })
-const livesPerStory = 7
+const stories = repeatCount({ some: 2, all: 4 })
+const processesPerScenario = 7
 /** Past the start of the process, so that some die on the way up and most at work. */
 const killMsMax = 700
 const visitsMax = 60
@@ -26,12 +26,12 @@ const marginMs = stories * 120_000
 test('killed at random times, a node loses, doubles and halves nothing', { timeout: soakSeconds * 1000 + marginMs }, async () => {
   const until = performance.now() + soakSeconds * 1000
   let deaths = 0
-  for (let told = 0; told < stories || performance.now() < until; told++) {
-    const seed = testSeed + told
+  for (let index = 0; index < stories || performance.now() < until; index++) {
+    const seed = testSeed + index
     const again = `HEADRACE_SEED=${seed} npm test -- test/crash/random.long.test.ts`
     try {
-      const ended = await tell({ ...storyOf(createRandom(seed)), dataDir: temporaryFolder(onTestFinished), seed })
-      mustHold(ended)
+      const ended = await runScenario({ ...storyOf(createRandom(seed)), dataDir: temporaryFolder(onTestFinished), seed })
+      assertInvariants(ended)
       deaths += ended.ends.filter(({ signal }) => signal === 'SIGKILL').length
     } catch (error) {
       throw new Error(`${error instanceof Error ? error.message : String(error)}\nTell the story again with: ${again}`, { cause: error })
@@ -40,7 +40,7 @@ test('killed at random times, a node loses, doubles and halves nothing', { timeo
   expect(deaths).toBeGreaterThan(stories)
 })
 
-function storyOf(random: Random): Omit<Story, 'dataDir' | 'seed'> {
+function storyOf(random: Random): Omit<Scenario, 'dataDir' | 'seed'> {
   const batchCommandsMax = random.pick([1, 3, 16, 512])
   return {
     shape: {
@@ -54,17 +54,17 @@ function storyOf(random: Random): Omit<Story, 'dataDir' | 'seed'> {
       HEADRACE_BATCH_COMMANDS_MAX: batchCommandsMax,
       HEADRACE_MEMORY_COMMANDS_MAX: Math.max(batchCommandsMax, random.pick([16, 40, 8192])),
     },
-    lives: Array.from({ length: livesPerStory }, () => lifeOf(random)),
+    processes: Array.from({ length: processesPerScenario }, () => randomPlan(random)),
   }
 }
 
-function lifeOf(random: Random): Life {
+function randomPlan(random: Random): ProcessPlan {
   const killAfterMs = random.int(killMsMax)
   if (random.chance(0.5)) return { killAfterMs }
   // Small visits are the likelier ones to be met.
   return {
     crashAt: { name: random.pick(crashPointNames), visit: 1 + Math.floor(visitsMax * random.next() ** 3) },
-    mayLive: true,
+    maySurvive: true,
     killAfterMs: killMsMax * 2,
   }
 }

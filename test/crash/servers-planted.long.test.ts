@@ -8,7 +8,7 @@ import { sampled } from '../support/sample.ts'
 import { type FaultName, planted } from './planted.ts'
 import type { CrashPlace } from './process.ts'
 import { newPlaces, type Servers, serversMissing, startServers, stopServers } from './servers.ts'
-import { tell } from './story.ts'
+import { runScenario } from './story.ts'
 import { temporaryFolder } from './world.ts'
 
 interface Fault {
@@ -60,17 +60,31 @@ describe.skipIf(serversMissing !== null)(`the verdict names the fault when${serv
   })
   afterAll(() => stopServers(servers))
 
-  const told = async (dist: string, crashAt: CrashPlace, onTestFinished: (clean: () => void) => void): Promise<readonly string[]> => {
+  const findViolations = async (
+    dist: string,
+    crashAt: CrashPlace,
+    onTestFinished: (clean: () => void) => void,
+  ): Promise<readonly string[]> => {
     const places = await newPlaces(servers, { of: { stock: 'postgres', orders: 'postgres', wallet: 'mariadb' }, shared: true })
-    return (await tell({ dataDir: temporaryFolder(onTestFinished), places, dist, seed: 1, shape, lives: [{ crashAt, mayLive: true }] }))
-      .broken
+    return (
+      await runScenario({
+        dataDir: temporaryFolder(onTestFinished),
+        places,
+        dist,
+        seed: 1,
+        shape,
+        processes: [{ crashAt, maySurvive: true }],
+      })
+    ).broken
   }
 
   test.for(sampled(faults, 2))('$fault', async ({ fault, crashAt, finding }, { onTestFinished }) => {
-    expect(await told(planted(fault, onTestFinished), crashAt, onTestFinished)).toContainEqual(expect.stringMatching(finding))
+    expect(await findViolations(planted(fault, onTestFinished), crashAt, onTestFinished)).toContainEqual(expect.stringMatching(finding))
   })
 
   test('nothing is planted, of nothing', async ({ onTestFinished }) => {
-    expect(await told(planted(null, onTestFinished), { name: 'transaction.after-decision', visit: 1 }, onTestFinished)).toEqual([])
+    expect(await findViolations(planted(null, onTestFinished), { name: 'transaction.after-decision', visit: 1 }, onTestFinished)).toEqual(
+      [],
+    )
   })
 })

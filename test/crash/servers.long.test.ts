@@ -5,12 +5,12 @@
  */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { type TransactionCrashPointName, transactionCrashPointNames } from '../../src/std/crash-point.ts'
-import { because } from './disk.ts'
+import { skipSuffix } from './disk.ts'
 import type { LoadShape } from './load.ts'
 import type { CrashPlace } from './process.ts'
 import { type DatabaseSet, newPlaces, type Servers, serversMissing, startServers, stopServers } from './servers.ts'
 import { sampled } from '../support/sample.ts'
-import { mustHold, tell } from './story.ts'
+import { assertInvariants, runScenario } from './story.ts'
 import { temporaryFolder } from './world.ts'
 
 const sets = {
@@ -129,15 +129,17 @@ describe.skipIf(serversMissing !== null)(`databases on servers${serversMissing =
     for (const { title, set, mode, deaths } of cases) {
       test(title, async ({ onTestFinished }) => {
         const places = await newPlaces(servers, sets[set])
-        const lives = deaths.map((crashAt) => ({ crashAt }))
-        mustHold(await tell({ dataDir: temporaryFolder(onTestFinished), places, seed: deaths.length, ...modes[mode], lives }))
+        const processes = deaths.map((crashAt) => ({ crashAt }))
+        assertInvariants(
+          await runScenario({ dataDir: temporaryFolder(onTestFinished), places, seed: deaths.length, ...modes[mode], processes }),
+        )
         for (const { name } of deaths) visited.add(name)
       })
     }
   })
 
   const sampleOnly = cases.length < allCases.length ? 'skipped: a sample of the cases ran' : null
-  test.skipIf(sampleOnly !== null)(`every point of transactions and their recovery was visited${because(sampleOnly)}`, () => {
+  test.skipIf(sampleOnly !== null)(`every point of transactions and their recovery was visited${skipSuffix(sampleOnly)}`, () => {
     expect([...visited].filter((name) => /^(transaction|recovery)\./.test(name)).sort()).toEqual([...transactionCrashPointNames].sort())
   })
 })

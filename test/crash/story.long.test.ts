@@ -2,18 +2,18 @@
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { tell } from './story.ts'
+import { runScenario } from './story.ts'
 import { temporaryFolder } from './world.ts'
 
 test('a start that loses its disk, and ends before it is killed, need not have raised the epoch', async () => {
   const dataDir = join(temporaryFolder(onTestFinished), 'data')
   // No folder can be made there.
   writeFileSync(dataDir, '')
-  const told = await tell({
+  const result = await runScenario({
     dataDir,
     seed: 1,
     shape: { senders: 1, commandsPerSender: 1, enqueued: 0, poisoned: 0 },
-    lives: [
+    processes: [
       {
         killAfterMs: 0,
         killer: async (process) => void (await process.ended),
@@ -21,6 +21,6 @@ test('a start that loses its disk, and ends before it is killed, need not have r
       },
     ],
   })
-  expect(told.ends[0]).toEqual({ code: 3, signal: null })
-  expect(told.broken).toEqual([])
+  expect(result.ends[0]).toEqual({ code: 3, signal: null })
+  expect(result.broken).toEqual([])
 })

@@ -6,12 +6,12 @@
  */
 import { createRandom } from '../../src/std/random.ts'
 import { Load, type LoadShape, type Refusals } from './load.ts'
-import { AppProcess, type CrashPlace, type End, type ProcessOptions } from './process.ts'
+import { AppProcess, type CrashPlace, type ProcessExit, type ProcessOptions } from './process.ts'
 import { epochOf } from './home.ts'
-import { findings, lost } from './verdict.ts'
+import { findViolations, findLostCommands } from './verdict.ts'
 import type { Places } from './world.ts'
 
-export interface Life {
+export interface ProcessPlan {
   /** Where it dies; without, it lives until `killAfterMs`, or until everything is answered. */
   readonly crashAt?: CrashPlace
   /** Killed so many milliseconds after its start, if it lives so long. */
@@ -21,14 +21,14 @@ export interface Life {
   /** What kills it then; by default SIGKILL alone. */
   readonly killer?: (process: AppProcess) => Promise<void>
   /** It may end without ever coming to `crashAt`. */
-  readonly mayLive?: boolean
+  readonly maySurvive?: boolean
   /** What befalls its databases while it works; it must hold again when this resolves. */
-  readonly trouble?: (process: AppProcess, load: Load) => Promise<void>
+  readonly injectFaults?: (process: AppProcess, load: Load) => Promise<void>
   /** What befalls the data directory once the process has ended. */
   readonly afterwards?: (dataDir: string) => void
 }
 
-export interface Story {
+export interface Scenario {
   readonly dataDir: string
   /** Databases on servers. Default: none. */
   readonly places?: Places
@@ -36,36 +36,36 @@ export interface Story {
   readonly queue?: ProcessOptions['queue']
   readonly seed: number
   readonly shape: LoadShape
-  readonly lives: readonly Life[]
+  readonly processes: readonly ProcessPlan[]
   readonly limits?: Readonly<Record<string, number>>
   readonly dist?: string
   readonly refusals?: Refusals
 }
 
-export interface Told {
+export interface ScenarioResult {
   /** Promises that were broken, by invariant; empty when all is well. */
   readonly broken: readonly string[]
   readonly load: Load
-  readonly ends: readonly End[]
+  readonly ends: readonly ProcessExit[]
 }
 
 /** Tells the story. Throws when a process did not die where it was to die: then nothing was tested. */
-export async function tell(story: Story): Promise<Told> {
-  const load = new Load(createRandom(story.seed), story.shape, story.refusals)
+export async function runScenario(scenario: Scenario): Promise<ScenarioResult> {
+  const load = new Load(createRandom(scenario.seed), scenario.shape, scenario.refusals)
   const broken: string[] = []
-  const ends: End[] = []
+  const ends: ProcessExit[] = []
   let epoch = 0
-  for (const life of [...story.lives, {}] as readonly Life[]) {
-    const process = new AppProcess({ ...story, ...life })
+  for (const plan of [...scenario.processes, {}] as readonly ProcessPlan[]) {
+    const process = new AppProcess({ ...scenario, ...plan })
     try {
-      const end = await live(story, life, process, load)
+      const end = await runProcess(scenario, plan, process, load)
       if (typeof end === 'string') return { broken: [end, ...broken, ...load.broken], load, ends }
       ends.push(end)
-      life.afterwards?.(story.dataDir)
+      plan.afterwards?.(scenario.dataDir)
       // What a server holds is not looked into; a file of the data directory is.
-      if (story.queue === undefined || story.queue.url.startsWith(story.dataDir))
-        broken.push(...(await lost(story.dataDir, load.sent, story.places)))
-      const next = await epochOf(story.dataDir, story.places)
+      if (scenario.queue === undefined || scenario.queue.url.startsWith(scenario.dataDir))
+        broken.push(...(await findLostCommands(scenario.dataDir, load.sent, scenario.places)))
+      const next = await epochOf(scenario.dataDir, scenario.places)
       // Only a gentle stop proves that the start came so far: one that has lost its disk ends by itself, too.
       if (next < epoch || (next === epoch && end.code === 0))
         broken.push(`4 only the owner commits: the epoch was ${epoch}, and after another start it is ${next}`)
@@ -74,23 +74,23 @@ export async function tell(story: Story): Promise<Told> {
       await process.kill()
     }
   }
-  return { broken: [...broken, ...load.broken, ...(await findings(story.dataDir, load.sent, story.places))], load, ends }
+  return { broken: [...broken, ...load.broken, ...(await findViolations(scenario.dataDir, load.sent, scenario.places))], load, ends }
 }
 
 /** How the process ended; a text when it refused to start. */
-async function live(story: Story, life: Life, process: AppProcess, load: Load): Promise<End | string> {
+async function runProcess(scenario: Scenario, plan: ProcessPlan, process: AppProcess, load: Load): Promise<ProcessExit | string> {
   let killed: Promise<unknown> | undefined
-  const kill = async (): Promise<unknown> => life.killer?.(process) ?? process.kill()
+  const kill = async (): Promise<unknown> => plan.killer?.(process) ?? process.kill()
   /** What kills it may take its disk first: then it may end by itself, in any way. */
-  const isKilled = (): boolean => life.killer !== undefined && killed !== undefined
+  const isKilled = (): boolean => plan.killer !== undefined && killed !== undefined
   const killing =
-    life.killAfterMs === undefined
+    plan.killAfterMs === undefined
       ? undefined
       : setTimeout(() => {
           killed = kill()
-        }, life.killAfterMs)
-  if (life.killAtAcknowledged !== undefined) {
-    const enough = load.acknowledged + life.killAtAcknowledged
+        }, plan.killAfterMs)
+  if (plan.killAtAcknowledged !== undefined) {
+    const enough = load.acknowledged + plan.killAtAcknowledged
     process
       .until(() => load.acknowledged >= enough)
       .then(
@@ -106,9 +106,9 @@ async function live(story: Story, life: Life, process: AppProcess, load: Load): 
       return `2 once, all or none: the node does not start again: ${started.refused}: ${started.message}`
     if (started === 'ready') {
       try {
-        await Promise.all([load.drive(process), life.trouble?.(process, load)])
-        await load.finish(process, story.dataDir)
-        if (process.over === null) await process.stop()
+        await Promise.all([load.drive(process), plan.injectFaults?.(process, load)])
+        await load.finish(process, scenario.dataDir)
+        if (process.exit === null) await process.stop()
       } catch (error) {
         if (!isKilled()) throw error
         await killed
@@ -116,10 +116,10 @@ async function live(story: Story, life: Life, process: AppProcess, load: Load): 
     }
     const end = await process.ended
     if (isKilled()) return end
-    const mustDie = life.crashAt !== undefined && life.mayLive !== true
+    const mustDie = plan.crashAt !== undefined && plan.maySurvive !== true
     if (mustDie && end.signal !== 'SIGKILL')
       throw new Error(
-        `The process was to die at ${life.crashAt?.name}:${life.crashAt?.visit}, and ended with ${JSON.stringify(end)}. ${process.stderr}`,
+        `The process was to die at ${plan.crashAt?.name}:${plan.crashAt?.visit}, and ended with ${JSON.stringify(end)}. ${process.stderr}`,
       )
     if (!mustDie && end.signal !== 'SIGKILL' && end.code !== 0)
       throw new Error(`The process was to stop gently, and ended with ${JSON.stringify(end)}. ${process.stderr}`)
@@ -131,6 +131,6 @@ async function live(story: Story, life: Life, process: AppProcess, load: Load): 
 }
 
 /** Throws with every promise that was broken, the first ones in full. */
-export function mustHold({ broken }: Told): void {
+export function assertInvariants({ broken }: ScenarioResult): void {
   if (broken.length > 0) throw new Error(`${broken.length} findings:\n${broken.slice(0, 12).join('\n')}`)
 }

@@ -2,7 +2,7 @@
 import { unlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterEach, describe, expect, onTestFinished, test } from 'vitest'
-import { type Answer, AppProcess, type ProcessOptions, type Submission } from './process.ts'
+import { type Reply, AppProcess, type ProcessOptions, type Submission } from './process.ts'
 import { epochOf, outcomesIn, readRows, waitingIn } from './home.ts'
 import { temporaryFolder } from './world.ts'
 
@@ -24,8 +24,8 @@ function buy(id: string, units = 1): Submission {
   return { command: 'order.buy', id, input: { sku: 'sku0', buyer: 'buyer0', units, sender: 's', number: 0 } }
 }
 
-const statusOf = (answer: Answer): unknown =>
-  answer !== 'lost' && 'outcome' in answer ? (JSON.parse(answer.outcome) as { status: string }).status : answer
+const statusOf = (reply: Reply): unknown =>
+  reply !== 'lost' && 'outcome' in reply ? (JSON.parse(reply.outcome) as { status: string }).status : reply
 
 describe('a data directory in use', () => {
   test('is refused to a second process, by name, while the first goes on', async () => {
@@ -71,18 +71,18 @@ describe('an owner that lost its lock without knowing it', () => {
     return { dataDir, older, newer: await ready({ dataDir }) }
   }
 
-  const ways: readonly { readonly what: string; readonly act: (older: AppProcess) => Promise<Answer> }[] = [
+  const writeCases: readonly { readonly what: string; readonly act: (older: AppProcess) => Promise<Reply> }[] = [
     { what: 'a batch', act: (older) => older.submit(buy('late')) },
     { what: 'an outcome without changes', act: (older) => older.submit(buy('late', 1_000)) },
     // Nobody waits in memory, since there is no room: the last one can only be appended.
     {
       what: 'an append to the queue',
       act: async (older) =>
-        (await Promise.all(Array.from({ length: spillingCommands }, (_, n) => older.enqueue(buy(`late${n}`)).answer))).at(-1) ?? 'lost',
+        (await Promise.all(Array.from({ length: spillingCommands }, (_, n) => older.enqueue(buy(`late${n}`)).reply))).at(-1) ?? 'lost',
     },
   ]
 
-  test.each(ways)('cannot commit $what, and takes nothing more', async ({ act }) => {
+  test.each(writeCases)('cannot commit $what, and takes nothing more', async ({ act }) => {
     const { dataDir, older, newer } = await twoOwners()
     expect(await act(older)).toMatchObject({
       error: expect.stringMatching(/^(fenced|storage-failed)$/),

@@ -8,7 +8,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { homeOf, markOf, type OutcomeRow, outcomesIn, readRows, serverHome, waitingIn } from './home.ts'
-import type { Sent } from './load.ts'
+import type { SentCommand } from './load.ts'
 import { leftOnServers, readServer } from './servers.ts'
 import { type DatabaseName, databaseNames, type Places, world } from './world.ts'
 
@@ -31,13 +31,13 @@ interface Effect {
  * next one is sent everything again that has no outcome, so later nobody sees
  * that it was lost.
  */
-export async function lost(dataDir: string, sent: readonly Sent[], places: Places = {}): Promise<string[]> {
+export async function findLostCommands(dataDir: string, sent: readonly SentCommand[], places: Places = {}): Promise<string[]> {
   const acknowledged = sent.filter(({ durable, body }) => durable || body !== null)
   if (acknowledged.length === 0) return []
-  const kept = new Set([...(await outcomesIn(dataDir, places)), ...(await waitingIn(dataDir, places))].map(({ id }) => id))
-  for (const id of inQueue(dataDir)) kept.add(id)
+  const persistedIds = new Set([...(await outcomesIn(dataDir, places)), ...(await waitingIn(dataDir, places))].map(({ id }) => id))
+  for (const id of inQueue(dataDir)) persistedIds.add(id)
   return acknowledged
-    .filter((each) => !kept.has(scoped(each)))
+    .filter((each) => !persistedIds.has(scoped(each)))
     .map(
       (each) =>
         `1 acknowledged is durable: ${scoped(each)} was ${each.body === null ? 'said to be safe' : 'answered'}, and the process left nothing of it`,
@@ -65,7 +65,7 @@ interface WalletRow {
 }
 
 /** Everything that is broken; empty when all is well. `places`: of the databases on servers. */
-export async function findings(dataDir: string, sent: readonly Sent[], places: Places = {}): Promise<string[]> {
+export async function findViolations(dataDir: string, sent: readonly SentCommand[], places: Places = {}): Promise<string[]> {
   const read = async <Row>(name: DatabaseName, sql: string): Promise<Row[]> => {
     const url = places[name]
     return url === undefined ? readRows<Row>(dataDir, name, sql) : readServer<Row>(url, sql)
@@ -83,9 +83,9 @@ export async function findings(dataDir: string, sent: readonly Sent[], places: P
   ]
 }
 
-const scoped = ({ submission: { command, id } }: Sent): string => `${command}/default/${id}`
+const scoped = ({ submission: { command, id } }: SentCommand): string => `${command}/default/${id}`
 
-function acknowledgedIsDurable(sent: readonly Sent[], outcomes: readonly OutcomeRow[]): string[] {
+function acknowledgedIsDurable(sent: readonly SentCommand[], outcomes: readonly OutcomeRow[]): string[] {
   const stored = new Map(outcomes.map((outcome) => [outcome.id, outcome.body]))
   const broken = (what: string): string => `1 acknowledged is durable: ${what}`
   return sent.flatMap((each) => {
@@ -107,7 +107,7 @@ function onceAllOrNone({
   stock,
   wallets,
 }: {
-  readonly sent: readonly Sent[]
+  readonly sent: readonly SentCommand[]
   readonly outcomes: readonly OutcomeRow[]
   readonly effects: readonly Effect[]
   readonly stock: readonly StockRow[]
@@ -207,7 +207,7 @@ async function nothingLeftBehind(dataDir: string, places: Places): Promise<strin
   ]
 }
 
-function onlyPoisonFails(sent: readonly Sent[], outcomes: readonly OutcomeRow[]): string[] {
+function onlyPoisonFails(sent: readonly SentCommand[], outcomes: readonly OutcomeRow[]): string[] {
   const healthy = new Set(sent.filter(({ poisoned }) => !poisoned).map(scoped))
   return outcomes
     .filter(({ id, status }) => status === 'failed' && healthy.has(id))

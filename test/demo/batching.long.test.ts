@@ -1,7 +1,7 @@
 /** People copy the examples, so no command of an example may fall back to round trips of its own. */
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { App } from '../../src/index.ts'
-import { Costs } from '../../src/owner/costs/accounting.ts'
+import { CostAccounting } from '../../src/owner/costs/accounting.ts'
 import { createRandom, type Random } from '../../src/std/random.ts'
 import { createTestApp } from '../../src/testing/test-app.ts'
 import { temporaryFolder } from '../support/apps.ts'
@@ -46,7 +46,7 @@ it.each(Object.entries(workloads))('every command of %s is batched', async (fold
   // The chat example creates its queue file in the working directory.
   const cwd = process.cwd()
   process.chdir(temporaryFolder())
-  const fellBack = vi.spyOn(Costs.prototype, 'fellBack')
+  const fellBack = vi.spyOn(CostAccounting.prototype, 'recordFallback')
   onTestFinished(() => {
     process.chdir(cwd)
     vi.unstubAllEnvs()

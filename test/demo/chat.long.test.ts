@@ -28,7 +28,7 @@ describe.each(placesOf('chat'))('the chat on $engine, with $nodes node(s)$becaus
         expect(await chat.send(person, 'room.join', `join-${room}`, { room })).toMatchObject({ status: 'committed' })
 
     // Each writes one message after the other, and now and then reads up to one that is there.
-    const told: Message[] = []
+    const posted: Message[] = []
     const seen = new Map<string, number>()
     const see = (person: string, { room, number }: Message): void =>
       void seen.set(`${person} ${room}`, Math.max(number, seen.get(`${person} ${room}`) ?? 0))
@@ -37,10 +37,10 @@ describe.each(placesOf('chat'))('the chat on $engine, with $nodes node(s)$becaus
         const random = createRandom(seed).fork(person)
         for (let n = 0; n < each; n++) {
           const { result } = await chat.send(person, 'message.post', `${n}`, { room: random.pick(rooms), text: `${person} says ${n}` })
-          told.push(result as Message)
+          posted.push(result as Message)
           see(person, result as Message)
           if (random.chance(0.7)) continue
-          const message = random.pick(told)
+          const message = random.pick(posted)
           await chat.send(person, 'room.read', `${n}`, { room: message.room, number: message.number })
           see(person, message)
         }
@@ -48,25 +48,25 @@ describe.each(placesOf('chat'))('the chat on $engine, with $nodes node(s)$becaus
     )
 
     // All have their answers, and then somebody has the last word: an answer that is kept too long shows.
-    for (const person of people) await chat.ask(person, 'rooms.unread')
+    for (const person of people) await chat.query(person, 'rooms.unread')
     for (const room of rooms) {
-      await chat.ask('person-0', 'room.messages', { room })
+      await chat.query('person-0', 'room.messages', { room })
       const { result } = await chat.send('person-0', 'message.post', `last-${room}`, { room, text: `person-0 says ${each}` })
-      told.push(result as Message)
+      posted.push(result as Message)
       see('person-0', result as Message)
     }
 
     const rows = (await chat.rows('select room, number, author, text from messages order by room, number')) as unknown as Message[]
-    expect(rows, `seed ${seed}`).toEqual(told.toSorted((a, b) => (a.room < b.room ? -1 : a.room > b.room ? 1 : a.number - b.number)))
+    expect(rows, `seed ${seed}`).toEqual(posted.toSorted((a, b) => (a.room < b.room ? -1 : a.room > b.room ? 1 : a.number - b.number)))
     expect(rows).toHaveLength(people.length * each + rooms.length)
     for (const room of rooms) {
       const own = rows.filter((row) => row.room === room)
       expect(own.map(({ number }) => number)).toEqual(own.map((_, place) => place + 1))
       for (const person of people) {
-        const said = own.filter(({ author }) => author === person).map(({ text }) => Number(text.split(' ').at(-1)))
-        expect(said, 'in the order in which they were written').toEqual(said.toSorted((a, b) => a - b))
+        const numbers = own.filter(({ author }) => author === person).map(({ text }) => Number(text.split(' ').at(-1)))
+        expect(numbers, 'in the order in which they were written').toEqual(numbers.toSorted((a, b) => a - b))
       }
-      expect(await chat.ask('person-0', 'room.messages', { room })).toEqual(
+      expect(await chat.query('person-0', 'room.messages', { room })).toEqual(
         own
           .slice(-50)
           .reverse()
@@ -77,7 +77,7 @@ describe.each(placesOf('chat'))('the chat on $engine, with $nodes node(s)$becaus
     for (const person of people) {
       const unread = (room: string): number =>
         rows.filter((row) => row.room === room && row.number > (seen.get(`${person} ${room}`) ?? 0)).length
-      expect(await chat.ask(person, 'rooms.unread'), `seed ${seed}`).toEqual(
+      expect(await chat.query(person, 'rooms.unread'), `seed ${seed}`).toEqual(
         rooms.toSorted().map((room) => ({ room, unread: unread(room) })),
       )
     }

@@ -2,8 +2,8 @@
 import { describe, expect, it } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { onlyDocument } from '../cli/headrace.ts'
-import { because } from '../crash/disk.ts'
-import { nowhere } from '../support/nowhere.ts'
+import { skipSuffix } from '../crash/disk.ts'
+import { refusingAddress } from '../support/nowhere.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 import { sell } from './sale.ts'
 
@@ -20,9 +20,9 @@ it.each([
 })
 
 it.each([
-  ['an unknown queue', `--queue kafka://me:secret@${nowhere}`],
+  ['an unknown queue', `--queue kafka://me:secret@${refusingAddress}`],
   ['to kill a queue that has no server', '--queue sqlite --kill-queue 1'],
-  ['an unknown database', `--databases oracle://me:secret@${nowhere}/sale`],
+  ['an unknown database', `--databases oracle://me:secret@${refusingAddress}/sale`],
   ['more engines than it has databases', '--databases postgres,mariadb,sqlite,postgres'],
 ])('the flash sale refuses %s, and prints no password', async (_, flags) => {
   const ended = await sell(...flags.split(' '))
@@ -31,7 +31,7 @@ it.each([
   expect(ended.stdout + ended.stderr).not.toContain('secret')
 })
 
-describe.skipIf(missing !== null)(`the flash sale on the user's database${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`the flash sale on the user's database${skipSuffix(missing)}`, () => {
   it('sells once, and then refuses the database because it is not empty', async () => {
     const flags = ['--databases', await newDatabase('postgres'), '--kill', '0', '--orders', '100']
     expect((await sell(...flags)).code).toBe(0)

@@ -13,7 +13,7 @@ export function playOn(...places: readonly Place[]): void {
       const random = createRandom(seed)
       const game = await startExample('match', 'game', place)
       // Answered now, so that an answer that is kept too long shows at the end.
-      expect(await game.ask('anybody', 'leaderboard')).toEqual([])
+      expect(await game.query('anybody', 'leaderboard')).toEqual([])
       /** What everybody must have at the end. */
       const points = new Map<string, number>()
       const played = Array.from({ length: matches }, (_, n) => {
@@ -31,15 +31,15 @@ export function playOn(...places: readonly Place[]): void {
           expect(await game.send('matchmaker', 'match.start', match, teams)).toMatchObject({ status: 'committed' })
           expect(await game.send('matchmaker', 'match.start', `${match}-again`, teams)).toMatchObject({ code: 'started-already' })
           // Two of them lie, and everybody says it twice.
-          const say = (id: string) =>
+          const report = (id: string) =>
             ten.map((player, seat) =>
               game.send(player, 'match.report', `${match}-${id}`, { match, winner: seat % 5 === 0 ? loser : winner }),
             )
-          return Promise.all([...say('one'), ...say('two'), ...say('one')])
+          return Promise.all([...report('one'), ...report('two'), ...report('one')])
         }),
       )
-      for (const answers of reports) {
-        const [one, two, again] = [answers.slice(0, 10), answers.slice(10, 20), answers.slice(20)]
+      for (const responses of reports) {
+        const [one, two, again] = [responses.slice(0, 10), responses.slice(10, 20), responses.slice(20)]
         expect(again, `seed ${seed}`).toEqual(one)
         const results = [...one, ...two].map(({ code, result }) => code ?? (result as { rewarded: boolean }).rewarded)
         expect(results.filter((result) => result === true)).toHaveLength(1)
@@ -53,7 +53,7 @@ export function playOn(...places: readonly Place[]): void {
       const best = rows
         .map(([id, points]) => ({ id, points }))
         .sort((a, b) => b.points - a.points || (String(a.id) < String(b.id) ? -1 : 1))
-      expect(await game.ask('anybody', 'leaderboard')).toEqual(best.slice(0, 10))
+      expect(await game.query('anybody', 'leaderboard')).toEqual(best.slice(0, 10))
     })
   })
 }

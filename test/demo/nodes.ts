@@ -8,7 +8,7 @@ import { expect, onTestFinished } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { onPostgres } from '../cli/databases.ts'
 import { headrace, post, startNode } from '../cli/headrace.ts'
-import { because } from '../crash/disk.ts'
+import { skipSuffix } from '../crash/disk.ts'
 import { rowsOf, temporaryFolder } from '../support/apps.ts'
 import { sampled } from '../support/sample.ts'
 import { newDatabase } from '../support/shared-servers.ts'
@@ -27,7 +27,7 @@ const onThreeNodes = sampled(['chat', 'match'] as const, 1)
 /** Each example runs on SQLite on every commit. The examples on three nodes are sampled. */
 export function placesOf(example: 'chat' | 'match'): Place[] {
   const places: Place[] = [{ engine: 'SQLite', nodes: 1, because: '' }]
-  if (onThreeNodes.includes(example)) places.push({ engine: 'PostgreSQL', nodes: 3, because: because(missing) })
+  if (onThreeNodes.includes(example)) places.push({ engine: 'PostgreSQL', nodes: 3, because: skipSuffix(missing) })
   return places
 }
 
@@ -37,7 +37,7 @@ export interface Example {
   /** Sends a command for somebody, each time to the next node. */
   send(user: string, command: string, id: string, input: unknown): Promise<Record<string, unknown>>
   /** Asks every node, which must all answer alike. */
-  ask(user: string, query: string, parameters?: Readonly<Record<string, string>>): Promise<unknown>
+  query(user: string, query: string, parameters?: Readonly<Record<string, string>>): Promise<unknown>
   rows(sql: string): Promise<Record<string, unknown>[]>
 }
 
@@ -62,15 +62,15 @@ export async function startExample(name: string, database: string, { engine, nod
       const { url } = started[sent++ % nodes] as (typeof started)[number]
       return (await post(url, command, id, input, { 'x-forwarded-user': user })).body
     },
-    ask: async (user, query, parameters = {}) => {
+    query: async (user, query, parameters = {}) => {
       const search = new URLSearchParams(parameters)
-      const answers = await Promise.all(
+      const results = await Promise.all(
         started.map(async ({ url }) =>
           (await fetch(`${url}/queries/${query}?${search}`, { headers: { 'x-forwarded-user': user } })).json(),
         ),
       )
-      for (const answer of answers) expect(answer).toEqual(answers[0])
-      return answers[0]
+      for (const result of results) expect(result).toEqual(results[0])
+      return results[0]
     },
     rows: async (sql) => (url === '' ? rowsOf(join(folder, 'data-0', `${database}.sqlite`), sql) : onPostgres(url, sql)),
   }

@@ -1,6 +1,6 @@
 /** Runs the flash sale of `headrace demo`, and reads its verdict. */
 import { expect } from 'vitest'
-import { type Ended, headrace, onlyDocument } from '../cli/headrace.ts'
+import { type CliResult, headrace, onlyDocument } from '../cli/headrace.ts'
 
 export interface Sale {
   readonly ok: boolean
@@ -22,7 +22,7 @@ export interface Sale {
   readonly checks: readonly { readonly name: string; readonly ok: boolean }[]
 }
 
-export const sell = (...more: string[]): Promise<Ended> =>
+export const sell = (...more: string[]): Promise<CliResult> =>
   headrace(['demo', 'flash-sale', '--orders', '2000', '--buyers', '100', '--seed', '7', '--once', '--json', ...more])
 
 /** Sells while the server is killed: everything must add up. */

@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { onlyDocument } from '../cli/headrace.ts'
-import { because } from '../crash/disk.ts'
+import { skipSuffix } from '../crash/disk.ts'
 import { sampled } from '../support/sample.ts'
 import { type Sale, sell } from './sale.ts'
 
@@ -71,7 +71,7 @@ const others: readonly Setup[] = [
 describe('the flash sale adds up', { timeout: 300_000 }, () => {
   for (const { title, flags, needs, figures, check } of [fixed, ...sampled(others, 1)]) {
     const missing = needs.map(serverMissing).find((why) => why !== null) ?? null
-    it.skipIf(missing !== null)(title + because(missing), async () => {
+    it.skipIf(missing !== null)(title + skipSuffix(missing), async () => {
       const ended = await sell('--orders', '1500', ...flags.split(' '))
       const sale = onlyDocument<Sale>(ended)
       expect(sale, ended.stdout).toHaveProperty('checks')

@@ -10,12 +10,12 @@ import { afterEach, describe, expect, it } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
 import { buy, putStock, putWallet, stockLeft } from '../../examples/flash-sale/app.ts'
 import { testSeed as seed } from '../../src/testing/seed.ts'
-import { rounds } from '../support/sample.ts'
+import { repeatCount } from '../support/sample.ts'
 
 const skus = ['hot', 'warm', 'cold']
 const initial = 2_000
 const buyers = 3
-const orders = rounds({ some: 200, all: 600 })
+const orders = repeatCount({ some: 200, all: 600 })
 const callers = 8
 const readers = 8
 
@@ -94,7 +94,7 @@ describe('the stock that the sale shows', () => {
   it('is never more than was left at the last acknowledged order', async () => {
     const { reads, tooMuch, ends } = await sell(await openSale(buy), buy, seed)
     expect(tooMuch, again).toEqual([])
-    for (const [shown, left] of ends) expect(shown, again).toBe(left)
+    for (const [displayed, left] of ends) expect(displayed, again).toBe(left)
     expect(reads).toBeGreaterThan(orders)
   })
 

@@ -9,7 +9,7 @@ import { promisify } from 'node:util'
 import pg from 'pg'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { type Running, spawnHeadrace, temporaryFolder } from '../cli/headrace.ts'
+import { type CliProcess, spawnHeadrace, temporaryFolder } from '../cli/headrace.ts'
 import { root } from '../structure/tree.ts'
 import { installingEnvironment } from '../support/certificate-authorities.ts'
 import { newDatabase } from '../support/shared-servers.ts'
@@ -17,15 +17,15 @@ import { installMsMax } from './installed-app.ts'
 
 const example = path.join(root, 'examples/beside')
 const readme = readFileSync(path.join(example, 'README.md'), 'utf8')
-const [setUp = '', starts = '', requests = '', askWaiting = ''] = [...readme.matchAll(/^```\w+\n(.*?)^```/gms)].map(([, text]) => text)
+const [setUp = '', starts = '', requests = '', waitingSql = ''] = [...readme.matchAll(/^```\w+\n(.*?)^```/gms)].map(([, text]) => text)
 const missing = serverMissing('postgres')
 
 const temporary = temporaryFolder()
-const started: Running[] = []
+const started: CliProcess[] = []
 let database: pg.Pool
 let environment: Record<string, string>
 
-interface Shop extends Running {
+interface Shop extends CliProcess {
   readonly url: string
 }
 
@@ -118,15 +118,15 @@ describe.skipIf(missing !== null)(`the shop with Prisma ${missing ?? ''}`.trim()
   })
 
   test('answers as printed', async () => {
-    const said = await sh(requests.replaceAll('127.0.0.1:3000', old.url).replaceAll('127.0.0.1:3001', moved.url))
-    expect(/^(\{"orderId":"[\w-]+"\})\1(.*)$/.exec(said)?.[2]).toBe(/^# (.*)$/m.exec(requests)?.[1] ?? '')
+    const output = await sh(requests.replaceAll('127.0.0.1:3000', old.url).replaceAll('127.0.0.1:3001', moved.url))
+    expect(/^(\{"orderId":"[\w-]+"\})\1(.*)$/.exec(output)?.[2]).toBe(/^# (.*)$/m.exec(requests)?.[1] ?? '')
   })
 
   test('refuses alike in the old code and the new', async () => {
     await addProduct('gone', 0)
     for (const shop of [old, moved]) {
-      const answers = await Promise.all([order(shop, 'a', 'gone'), order(shop, 'b', 'none'), order(shop, 'c', 'tea', 'nobody')])
-      expect(answers).toEqual(['409 sold-out', '409 product-unknown', '409 customer-unknown'])
+      const responses = await Promise.all([order(shop, 'a', 'gone'), order(shop, 'b', 'none'), order(shop, 'c', 'tea', 'nobody')])
+      expect(responses).toEqual(['409 sold-out', '409 product-unknown', '409 customer-unknown'])
     }
   })
 
@@ -139,9 +139,9 @@ describe.skipIf(missing !== null)(`the shop with Prisma ${missing ?? ''}`.trim()
       for (let key = keys.pop(); key !== undefined; key = keys.pop()) {
         const sent = order(first, key, 'hot')
         if (n % 4 < 2) await sent
-        const [answer, again] = await Promise.all([sent, order(second, key, 'hot')])
-        expect(again).toBe(answer)
-        if (answer !== '409 sold-out') sold.push(answer)
+        const [response, again] = await Promise.all([sent, order(second, key, 'hot')])
+        expect(again).toBe(response)
+        if (response !== '409 sold-out') sold.push(response)
       }
     }
     await Promise.all(Array.from({ length: 16 }, buyer))
@@ -150,15 +150,15 @@ describe.skipIf(missing !== null)(`the shop with Prisma ${missing ?? ''}`.trim()
   })
 
   test('applies what waits after the switch back, once', async () => {
-    const waiting = async (): Promise<unknown> => (await database.query(askWaiting)).rows[0]
+    const waiting = async (): Promise<unknown> => (await database.query(waitingSql)).rows[0]
     await addProduct('held', 10)
     const holder = await database.connect()
     await holder.query(`begin; select from "Product" where id = 'held' for update`)
     const keys = ['held-1', 'held-2', 'held-3']
-    const unanswered = Promise.allSettled(keys.map((key) => order(moved, key, 'held')))
+    const inFlight = Promise.allSettled(keys.map((key) => order(moved, key, 'held')))
     await expect.poll(waiting).toMatchObject({ waiting: '3' })
     for (const { child } of [moved, old]) child.kill('SIGKILL')
-    await unanswered
+    await inFlight
     await holder.query('rollback')
     holder.release()
 
@@ -182,10 +182,10 @@ describe.skipIf(missing !== null)(`the shop with Prisma ${missing ?? ''}`.trim()
     await database.query('create schema orms')
     cpSync(path.join(root, 'test/docs/orm-transactions.mjs'), path.join(temporary.path, 'orms.ts'))
     await sh('npm install knex@3.3.0 sequelize@6.37.8 typeorm@1.1.4')
-    const told = Object.entries(JSON.parse(await sh('npx headrace run orms.ts')) as object)
-    expect(told).toHaveLength(8)
-    expect(told).toEqual(
-      told.map(([topic]) => [topic, { kept: [odd, 'second'], refusals: ['option-invalid'], elsewhere: 'tables-missing' }]),
+    const results = Object.entries(JSON.parse(await sh('npx headrace run orms.ts')) as object)
+    expect(results).toHaveLength(8)
+    expect(results).toEqual(
+      results.map(([topic]) => [topic, { kept: [odd, 'second'], refusals: ['option-invalid'], elsewhere: 'tables-missing' }]),
     )
   })
 })

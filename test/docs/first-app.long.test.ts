@@ -6,7 +6,7 @@ import { readFileSync, symlinkSync } from 'node:fs'
 import path from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { because } from '../crash/disk.ts'
+import { skipSuffix } from '../crash/disk.ts'
 import { root } from '../structure/tree.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 import { app, checkTypes, fromPack, InstalledApp, installMsMax, readme } from './installed-app.ts'
@@ -22,8 +22,8 @@ afterAll(() => installed.drop())
 
 describe('the first app of the README', () => {
   test('installs without a warning about the version of Node', () => {
-    expect(installed.said).toMatch(/added \d+ packages/)
-    expect(installed.said).not.toContain('EBADENGINE')
+    expect(installed.installOutput).toMatch(/added \d+ packages/)
+    expect(installed.installOutput).not.toContain('EBADENGINE')
   })
 
   test('answers as printed, in TypeScript and JavaScript; the demo and each part run beside it', () => installed.expectAllToRun())
@@ -42,12 +42,12 @@ describe('the first app of the README', () => {
       `Type '"query"' is not assignable to type '"command"'`,
     ],
     ['a command without a key', app.replace(/^ +key: .*$/m, ''), "Property 'key' is missing"],
-  ])('gets a plain answer from the compiler for %s', async (_, wrong, answer) => {
+  ])('gets a plain answer from the compiler for %s', async (_, wrong, expectedMessage) => {
     installed.write('wrong.ts', wrong)
-    const said = await installed.tsc('--ignoreConfig', '--noEmit', '--strict', '--skipLibCheck', '--module', 'nodenext', 'wrong.ts')
-    const [, last] = /((?:^ .*\n)+)/m.exec(said) ?? []
-    expect(last?.trimEnd().split('\n').at(-1)).toContain(answer)
-    expect(said).not.toContain('No overload')
+    const output = await installed.tsc('--ignoreConfig', '--noEmit', '--strict', '--skipLibCheck', '--module', 'nodenext', 'wrong.ts')
+    const [, last] = /((?:^ .*\n)+)/m.exec(output) ?? []
+    expect(last?.trimEnd().split('\n').at(-1)).toContain(expectedMessage)
+    expect(output).not.toContain('No overload')
   })
 
   test('has its documents with it', () => {
@@ -58,13 +58,13 @@ describe('the first app of the README', () => {
     for (const link of links) expect(() => readFileSync(link)).not.toThrow()
   })
 
-  test.skipIf(missing !== null)(`answers the same on PostgreSQL, with its commands as they are${because(missing)}`, async () => {
+  test.skipIf(missing !== null)(`answers the same on PostgreSQL, with its commands as they are${skipSuffix(missing)}`, async () => {
     const url = await newDatabase('postgres')
     const moved = app.replace(/import \{ sqlite \}.*/, "import { postgres } from 'headrace/postgres'")
     installed.write('moved.ts', moved.replace("sqlite('social', {", `postgres('social', { url: '${url}',`))
     symlinkSync(path.join(root, 'node_modules/pg'), path.join(installed.folder, 'node_modules/pg'))
     expect(await installed.shell('npx headrace migrate moved.ts')).toContain('No problems found.')
-    await installed.expectAnswers('moved.ts')
+    await installed.expectResponses('moved.ts')
   })
 
   test('has a place in a server that is as old as Fastify 5', async () => {

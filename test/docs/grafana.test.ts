@@ -7,7 +7,7 @@ import { z } from 'zod'
 import { serve } from '../../src/edge/index.ts'
 import { accept, command, defineApp, query } from '../../src/index.ts'
 import { programPath, serverMissing } from '../../src/dev-servers/binaries.ts'
-import { because } from '../crash/disk.ts'
+import { skipSuffix } from '../crash/disk.ts'
 import { call, post } from '../http/fixture.ts'
 import { root } from '../structure/tree.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
@@ -41,9 +41,9 @@ test('every metric of the dashboard is at /metrics, with the labels by which it 
       if (names.length === 0) return [`${title}: no metric in ${expr}`]
       const grouped = [...expr.matchAll(/\bby \(([^)]+)\)/g)].flatMap(([, list = '']) => list.split(', '))
       const matched = [...expr.matchAll(/(\w+)[!=]=?~?"/g)].map(([, label = '']) => label)
-      const shown = [...legendFormat.matchAll(/\{\{(\w+)\}\}/g)].map(([, label = '']) => label)
+      const inLegend = [...legendFormat.matchAll(/\{\{(\w+)\}\}/g)].map(([, label = '']) => label)
       // Prometheus adds `instance` to all that it finds on a node.
-      const labels = new Set([...grouped, ...matched, ...shown].filter((label) => label !== 'instance'))
+      const labels = new Set([...grouped, ...matched, ...inLegend].filter((label) => label !== 'instance'))
       return names
         .filter(
           (name) => !series.some((line) => /^\w+/.exec(line)?.[0] === name && [...labels].every((label) => line.includes(`${label}="`))),
@@ -57,7 +57,7 @@ test('every metric of the dashboard is at /metrics, with the labels by which it 
 
 const why = serverMissing('prometheus')
 
-test.skipIf(why !== null)(`the dashboard says no while a node is dead, and only then${because(why)}`, () => {
+test.skipIf(why !== null)(`the dashboard says no while a node is dead, and only then${skipSuffix(why)}`, () => {
   const expr = panels.find(({ title }) => title === 'Accepts commands')?.targets[0]?.expr.replaceAll('$instance', '.*')
   // A value for each minute: b is dead in the second, and not ready in the fourth; at last Prometheus knows of no node.
   const series = {

@@ -27,13 +27,13 @@ export class InstalledApp {
   readonly clone = path.join(this.#temporary.path, 'headrace')
   readonly folder = path.join(this.#temporary.path, 'app')
   /** What npm said. */
-  said = ''
+  installOutput = ''
 
   static async open(install: string): Promise<InstalledApp> {
     const installed = new InstalledApp()
     await installed.#makeClone()
     mkdirSync(installed.folder)
-    installed.said = await installed.shell(install)
+    installed.installOutput = await installed.shell(install)
     installed.write('app.ts', app)
     return installed
   }
@@ -72,7 +72,7 @@ export class InstalledApp {
   }
 
   /** The requests of the README get from the app in a file what is printed there. */
-  async expectAnswers(file: string): Promise<void> {
+  async expectResponses(file: string): Promise<void> {
     expect(start).toBe('npx headrace start app.ts\n')
     expect(printed).toHaveLength(2)
     rmSync(path.join(this.folder, 'data'), { recursive: true, force: true })
@@ -82,8 +82,8 @@ export class InstalledApp {
     })
     try {
       const { url } = JSON.parse(await server.line(/^\{"event":"ready"/)) as { url: string }
-      const said = await this.shell(requests.replaceAll('localhost:8080', url).replaceAll('curl ', 'curl -sS -w "\\n" '))
-      expect(said.trimEnd().split('\n')).toEqual(printed)
+      const output = await this.shell(requests.replaceAll('localhost:8080', url).replaceAll('curl ', 'curl -sS -w "\\n" '))
+      expect(output.trimEnd().split('\n')).toEqual(printed)
     } finally {
       server.child.kill()
       await server.ended
@@ -92,9 +92,9 @@ export class InstalledApp {
 
   /** The first app in both languages, the demo, and each part alone. */
   async expectAllToRun(): Promise<void> {
-    await this.expectAnswers('app.ts')
+    await this.expectResponses('app.ts')
     this.write('app.js', app.replaceAll(/(?<=\btable)<.*?>/g, ''))
-    await this.expectAnswers('app.js')
+    await this.expectResponses('app.js')
     expect(await this.shell('npx headrace demo flash-sale --once --orders 500 --kill 1')).toContain('it all adds up')
     cpSync(path.join(root, 'test/package/parts.mjs'), path.join(this.folder, 'parts.mjs'))
     expect(await this.shell('node parts.mjs')).toBe('lock held\ncache first\nqueue hello\ntransaction 1\nsaga completed\nclient function\n')

@@ -35,8 +35,8 @@ async function sh(command: string, cwd = project): Promise<string> {
 
 /** The path of the package as it would be published. */
 async function pack(): Promise<string> {
-  const said = await sh('npm pack --ignore-scripts --silent --pack-destination "$TMPDIR"', root)
-  return path.join(temporary.path, said.trim())
+  const output = await sh('npm pack --ignore-scripts --silent --pack-destination "$TMPDIR"', root)
+  return path.join(temporary.path, output.trim())
 }
 
 /** Each block of TypeScript is a file, which its first line names. The main file for Fastify lies beside the other: one build makes both. */
@@ -77,7 +77,7 @@ function linkPeers(): void {
 }
 
 /** Starts a main file of the build, and expects the answers of the page. `more` asks what else there is. */
-async function expectAnswers(main: string, more: (url: string) => Promise<void> = async () => {}): Promise<void> {
+async function expectResponses(main: string, more: (url: string) => Promise<void> = async () => {}): Promise<void> {
   rmSync(path.join(project, 'data'), { recursive: true, force: true })
   const port = await freePort()
   const server = spawnHeadrace([], { cwd: project, main, environment: { PORT: String(port) }, timeoutMs: stepMsMax })
@@ -115,14 +115,14 @@ describe('a project of the Nest CLI', { timeout: 2 * stepMsMax }, () => {
   ])('passes %s, and Jest ends by itself', async (command, files) => {
     expect(tests.split('\n')).toContain(command)
     // In one process: Jest kills a worker that something keeps alive.
-    const said = await sh(`exec ${command} -- --runInBand --no-colors --testTimeout ${stepMsMax}`)
-    expect(said).toContain(`Test Suites: ${files} passed, ${files} total`)
+    const output = await sh(`exec ${command} -- --runInBand --no-colors --testTimeout ${stepMsMax}`)
+    expect(output).toContain(`Test Suites: ${files} passed, ${files} total`)
   })
 
-  test('answers as printed', () => expectAnswers(serve.replace(/^node /, '')))
+  test('answers as printed', () => expectResponses(serve.replace(/^node /, '')))
 
   test('answers the same on Fastify, beside the routes of Headrace', async () => {
-    await expectAnswers('dist/on-fastify.js', async (url) => {
+    await expectResponses('dist/on-fastify.js', async (url) => {
       const { body } = await post(`${url}/polls`, 'poll.vote', 'ballot-2', { voter: 'ann', choice: 'coffee' })
       expect(body['code']).toBe('voted-already')
     })

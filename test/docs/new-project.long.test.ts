@@ -4,7 +4,7 @@ import path from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { freePort, serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { get, headrace, onlyDocument, post, spawnHeadrace } from '../cli/headrace.ts'
-import { because } from '../crash/disk.ts'
+import { skipSuffix } from '../crash/disk.ts'
 import { packageJson, root } from '../structure/tree.ts'
 import { temporaryFolder } from '../support/apps.ts'
 import { newDatabase } from '../support/shared-servers.ts'
@@ -20,7 +20,7 @@ beforeAll(async () => {
 }, installMsMax)
 afterAll(() => place.drop())
 
-const beside = (name: string): string => path.join(place.folder, '..', name)
+const siblingPath = (name: string): string => path.join(place.folder, '..', name)
 
 async function expectToRun(folder: string, environment: Readonly<Record<string, string>> = {}): Promise<void> {
   expect(await place.shell('npm run check && npm test', folder)).toMatch(/pass 2/)
@@ -43,7 +43,7 @@ async function expectToRun(folder: string, environment: Readonly<Record<string, 
 }
 
 test('a project on SQLite passes its checks and serves, and its test can fail', async () => {
-  const folder = beside('shop')
+  const folder = siblingPath('shop')
   await expectToRun(folder)
   expect(readFileSync(path.join(folder, 'README.md'), 'utf8').trimEnd().split('\n').length).toBeLessThanOrEqual(10)
   expect(readFileSync(path.join(folder, '.gitignore'), 'utf8')).toContain('data')
@@ -53,23 +53,23 @@ test('a project on SQLite passes its checks and serves, and its test can fail', 
 })
 
 test.skipIf(missing !== null)(
-  `so does one on PostgreSQL, made by a Headrace that is installed${because(missing)}`,
+  `so does one on PostgreSQL, made by a Headrace that is installed${skipSuffix(missing)}`,
   async () => {
-    await place.shell('npx headrace new "../Shop № 2" --database postgres', beside('shop'))
-    await expectToRun(beside('Shop № 2'), { DATABASE_URL: await newDatabase('postgres') })
+    await place.shell('npx headrace new "../Shop № 2" --database postgres', siblingPath('shop'))
+    await expectToRun(siblingPath('Shop № 2'), { DATABASE_URL: await newDatabase('postgres') })
   },
   installMsMax,
 )
 
 test('the packed copy has nothing that was left in the folders of the examples', async () => {
-  const files = await place.shell('tar -tf headrace-*.tgz', beside('shop'))
+  const files = await place.shell('tar -tf headrace-*.tgz', siblingPath('shop'))
   expect(files).toContain('examples/wallet/app.ts')
   expect(files).not.toMatch(/wallet\.sqlite|\.env/)
 })
 
 test('a published Headrace makes a project that depends on its version', async () => {
   expect(readFileSync(path.join(root, '.github/workflows/publish.yml'), 'utf8')).toContain('npm pkg set --json published=true')
-  const copy = beside('published')
+  const copy = siblingPath('published')
   await place.shell(
     `mkdir ${copy} && cp -R bin dist templates package.json ${copy} && cd ${copy} && npm pkg set --json published=true`,
     place.clone,
@@ -87,11 +87,11 @@ test('a published Headrace makes a project that depends on its version', async (
 test.each([
   ['shop', 'is not empty: it has app.ts'],
   ['shop/app.ts', 'is a file'],
-])('nothing is written over in %s', async (given, why) => {
+])('nothing is written over in %s', async (target, why) => {
   const cwd = temporaryFolder()
   mkdirSync(path.join(cwd, 'shop'))
   writeFileSync(path.join(cwd, 'shop/app.ts'), 'mine')
-  const { code, stderr } = await headrace(['new', given], { cwd })
+  const { code, stderr } = await headrace(['new', target], { cwd })
   expect([code, readdirSync(path.join(cwd, 'shop')), readFileSync(path.join(cwd, 'shop/app.ts'), 'utf8')]).toEqual([2, ['app.ts'], 'mine'])
   expect(stderr).toContain(why)
 })

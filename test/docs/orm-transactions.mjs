@@ -20,7 +20,7 @@ const clients = {
 const odd = process.env.ODD
 const queue = createQueue({ engine: postgresQueue({ url, headraceSchema: 'orms' }) })
 const codeOf = (call) => call.catch((error) => error.code)
-const told = {}
+const results = {}
 // A low bound takes another statement.
 for (const [name, { begin, slips }] of Object.entries(clients))
   for (const messagesMax of [100, 1_000_000]) {
@@ -37,7 +37,7 @@ for (const [name, { begin, slips }] of Object.entries(clients))
     const elsewhere = await codeOf(begin((transaction) => publish('moved', transaction)))
     await knex.raw('alter schema moved rename to orms')
     const refusals = new Set(await Promise.all([...slips, ended].map((slip) => codeOf(publish('slipped', slip)))))
-    told[topic] = { kept: (await admin.peek({ partition: 0 })).map(({ body }) => JSON.parse(body)), refusals: [...refusals], elsewhere }
+    results[topic] = { kept: (await admin.peek({ partition: 0 })).map(({ body }) => JSON.parse(body)), refusals: [...refusals], elsewhere }
   }
-console.log(JSON.stringify(told))
+console.log(JSON.stringify(results))
 await Promise.all([queue.close(), prisma.$disconnect(), typeorm.destroy(), sequelize.close(), knex.destroy()])

@@ -43,7 +43,9 @@ export function compile(pages: readonly string[]): Map<string, CompiledPage> {
       page,
       {
         ...each,
-        errors: errors.filter(({ file }) => file === undefined || file.fileName.startsWith(each.folder)).map((error) => told(page, error)),
+        errors: errors
+          .filter(({ file }) => file === undefined || file.fileName.startsWith(each.folder))
+          .map((error) => formatDiagnostic(page, error)),
       },
     ]),
   )
@@ -59,7 +61,7 @@ function write(page: string): Omit<CompiledPage, 'errors'> {
   return { folder, programs }
 }
 
-function told(page: string, { file, start, messageText }: ts.Diagnostic): string {
+function formatDiagnostic(page: string, { file, start, messageText }: ts.Diagnostic): string {
   const line = file === undefined || start === undefined ? '' : `:${file.getLineAndCharacterOfPosition(start).line + 1}`
   return `${page}${line} ${ts.flattenDiagnosticMessageText(messageText, '\n')}`
 }
@@ -78,10 +80,10 @@ export async function run(folder: string, program: Program, environment: Readonl
     killSignal: 'SIGKILL',
   })
   const lines: string[] = []
-  let complaints = ''
+  let stderr = ''
   let done = false
   child.stderr.setEncoding('utf8').on('data', (text: string) => {
-    complaints += text
+    stderr += text
   })
   createInterface({ input: child.stdout }).on('line', (line) => {
     lines.push(line)
@@ -89,6 +91,6 @@ export async function run(folder: string, program: Program, environment: Readonl
     if (done) child.kill()
   })
   const [code] = await once(child, 'close')
-  if (!done && code !== 0) throw new Error(`${program.file} ended with ${code}:\n${complaints}`)
+  if (!done && code !== 0) throw new Error(`${program.file} ended with ${code}:\n${stderr}`)
   return lines.filter((line) => line !== endMark)
 }

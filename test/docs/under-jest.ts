@@ -117,11 +117,11 @@ test('refuses a lock while another holds it', async () => {
 test('keeps a frozen value in a cache until it is invalidated', async () => {
   const cache = closedAfter(createCache({ ttlMs: 3_600_000 }))
   const first = await cache.get('seat', () => structuredClone({ price: 5 }))
-  const kept = await cache.get('seat', () => ({ price: 6 }))
+  const cached = await cache.get('seat', () => ({ price: 6 }))
   await cache.invalidate('seat')
   const renewed = await cache.get('seat', () => ({ price: 7 }))
-  expect([first, kept, renewed]).toEqual([{ price: 5 }, { price: 5 }, { price: 7 }])
-  expect(Object.isFrozen(kept)).toBe(true)
+  expect([first, cached, renewed]).toEqual([{ price: 5 }, { price: 5 }, { price: 7 }])
+  expect(Object.isFrozen(cached)).toBe(true)
 })
 
 test('answers a client through the Fastify plugin', async () => {

@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { sqlite, sqliteLocks, sqliteSagaLog, sqliteTransactions } from '../../src/entries/sqlite.ts'
 import { createLocks } from '../../src/lock/index.ts'
 import { freePort, serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { Answerers } from '../balance/answering.ts'
+import { FakeCluster } from '../balance/answering.ts'
 import { headrace, onlyDocument, post, spawnHeadrace, startNode } from '../cli/headrace.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { asRoot, isRoot, modeOf, modesIn, nobody, notPrivateIn, useUmask } from './modes.ts'
@@ -106,7 +106,7 @@ describe('whatever Headrace makes', () => {
         const temporary = temporaryFolder()
         chmodSync(temporary, 0o711)
         useUmask(0)
-        const [node] = (await Answerers.start(1)).all
+        const [node] = (await FakeCluster.start(1)).all
         const running = spawnHeadrace(
           ['balance', '--with', program, '--node', node?.url ?? '', '--port', String(await freePort()), '--json'],
           {
@@ -131,12 +131,12 @@ describe('the operator', () => {
     const program = `const { requireReadableData } = await import(${JSON.stringify(new URL('../../dist/cli/shell/file-permissions.js', import.meta.url).href)})
       process.setuid(${nobody})
       try { requireReadableData(process.argv[1]) } catch ({ code, message }) { console.log(code, message) }`
-    const told = (): string => execFileSync(process.execPath, ['--input-type=module', '--eval', program, data], { encoding: 'utf8' })
-    expect(told()).toBe(`data-unreadable This user may not read ${data}.\n`)
+    const runProgram = (): string => execFileSync(process.execPath, ['--input-type=module', '--eval', program, data], { encoding: 'utf8' })
+    expect(runProgram()).toBe(`data-unreadable This user may not read ${data}.\n`)
     chmodSync(data, 0o755)
-    expect(told()).toBe('')
+    expect(runProgram()).toBe('')
     writeFileSync(join(data, 'shop.sqlite'), '', { mode: 0o600 })
-    expect(told()).toBe(`data-unreadable This user may not read ${join(data, 'shop.sqlite')}.\n`)
+    expect(runProgram()).toBe(`data-unreadable This user may not read ${join(data, 'shop.sqlite')}.\n`)
   })
 
   it('hears once of each open file from headrace start, whichever processes open it, and from headrace doctor', async () => {

@@ -15,7 +15,7 @@ import { randomUUID } from 'node:crypto'
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
-import { checkPrivacy, contentsOf } from '../../src/cli/doctor/databases.ts'
+import { checkPrivacy, readContents } from '../../src/cli/doctor/databases.ts'
 import { lockFile } from '../../src/connections/sqlite/file-lock.ts'
 import { sqlite, sqliteLocks, sqliteQueue } from '../../src/entries/sqlite.ts'
 import { copyApp } from '../../src/home/sqlite/backup/backup.ts'
@@ -103,11 +103,11 @@ describe('a start on what an earlier version left open', () => {
     expect(modesIn(data)).toMatchObject({ 'home.sqlite': '600', 'home.sqlite.lock': '600', 'stock.sqlite': '644', 'orders.sqlite': '644' })
     const [warning = '', ...more] = warnings
     expect(more).toEqual([])
-    expect(checkPrivacy(data, contentsOf(data))).toMatchObject({ level: 'warn', remedy: expect.stringContaining(`chmod go= '`) })
+    expect(checkPrivacy(data, readContents(data))).toMatchObject({ level: 'warn', remedy: expect.stringContaining(`chmod go= '`) })
     execSync(warning.slice(warning.indexOf('chmod')))
     await run(data)
     expect(notPrivateIn(join(data, '..'))).toEqual([])
-    expect(checkPrivacy(data, contentsOf(data)).level).toBe('ok')
+    expect(checkPrivacy(data, readContents(data)).level).toBe('ok')
   })
 
   it('leaves a folder that is named like the default', async () => {

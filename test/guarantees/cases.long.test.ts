@@ -12,10 +12,10 @@ import { rocketmqArtifacts, rocketmqMissing } from '../../src/dev-servers/test-s
 import { whyNoPowerCut, whyNoSmallDisk, whyNoStrace } from '../crash/disk.ts'
 import { root } from '../structure/tree.ts'
 import { temporaryFolder } from '../support/apps.ts'
-import { brokerSkipped } from '../support/java-brokers.ts'
+import { brokerSkipSuffix } from '../support/java-brokers.ts'
 import { type FixedCase, fixedCases, type Requirement } from './cases.ts'
 
-const kafkaSkipped = await brokerSkipped(javaMissing(kafkaArtifacts) ?? programMissing('kcat'), kafkaArtifacts)
+const kafkaSkipped = await brokerSkipSuffix(javaMissing(kafkaArtifacts) ?? programMissing('kcat'), kafkaArtifacts)
 /** The tests of Kafka run on the Node.js that `npm run test:kafka` uses. */
 const kafkaNode = kafkaSkipped === '' ? nodeForKafka() : null
 
@@ -24,7 +24,7 @@ const isMet: Readonly<Record<Requirement, boolean>> = {
   'mariadb': serverMissing('mariadb') === null,
   'rabbitmq': serverMissing('rabbitmq') === null,
   'kafka': kafkaNode !== null,
-  'rocketmq': (await brokerSkipped(rocketmqMissing(), rocketmqArtifacts)) === '',
+  'rocketmq': (await brokerSkipSuffix(rocketmqMissing(), rocketmqArtifacts)) === '',
   'small disk': whyNoSmallDisk() === null,
   'power cut': whyNoPowerCut() === null,
   'strace': whyNoStrace() === null,

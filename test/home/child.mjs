@@ -11,7 +11,7 @@ const { dist, dataDir, names, schema, until } = JSON.parse(process.argv[2])
 const { openHome } = await import(`${dist}/home/open.js`)
 const { sqlite } = await import(`${dist}/entries/sqlite.js`)
 const { postgres } = await import(`${dist}/entries/postgres.js`)
-const say = (text) => writeSync(1, `${text}\n`)
+const writeLine = (text) => writeSync(1, `${text}\n`)
 
 const home = await openHome({
   app: 'crash',
@@ -56,17 +56,17 @@ async function decide(positions, done) {
   if (mayDefer && batch.together !== undefined) batch.together(write, true).catch(() => {})
   else await write()
   const outcomes = fresh.map((position) => ({ id: `id-${position}`, status: 'committed', digest: 'digest', body: '{}', position, at: 1 }))
-  const { shown } = await batch.commit({ position: next - 1, outcomes, done, parked: [], blocked: [], dead: [], events: [], stale: [] })
-  await shown
-  for (const position of positions) say(`decided ${position}`)
+  const { visible } = await batch.commit({ position: next - 1, outcomes, done, parked: [], blocked: [], dead: [], events: [], stale: [] })
+  await visible
+  for (const position of positions) writeLine(`decided ${position}`)
 }
 
 let next = home.firstPosition
-say('ready')
+writeLine('ready')
 while (next <= until) {
-  const kept = entryOf(next)
-  await home.append([kept])
-  say(`kept ${next}`)
+  const entry = entryOf(next)
+  await home.append([entry])
+  writeLine(`kept ${next}`)
   next += 3
   await decide([next - 2, next - 1], [])
   const waiting = await home.read({ after: 0, limit: 2, bytesMax: 1_000_000 })
@@ -76,4 +76,4 @@ while (next <= until) {
   }
 }
 await home.close()
-say('closed')
+writeLine('closed')

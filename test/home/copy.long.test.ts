@@ -6,12 +6,12 @@ import { promisify } from 'node:util'
 import { describe, expect, test } from 'vitest'
 import { newFolder, openOn, put, rowsIn, tamper } from '../../src/home/sqlite/test-support/homes.ts'
 import { headrace, main } from '../cli/headrace.ts'
-import { because, Disk, whyNoPowerCut, whyNoStrace } from '../crash/disk.ts'
+import { skipSuffix, Disk, whyNoPowerCut, whyNoStrace } from '../crash/disk.ts'
 
 const names = ['left', 'right'] as const
 const why = whyNoPowerCut()
 
-describe.skipIf(why !== null)(`a power cut${because(why)}`, () => {
+describe.skipIf(why !== null)(`a power cut${skipSuffix(why)}`, () => {
   test('takes neither a backup nor a restore', async ({ onTestFinished }) => {
     const disk = new Disk(onTestFinished)
     const [copy, restored] = [join(disk.folder, 'backup'), join(disk.folder, 'data')]
@@ -41,7 +41,7 @@ describe.skipIf(why !== null)(`a power cut${because(why)}`, () => {
 
 const whyNoTrace = whyNoStrace()
 
-describe.skipIf(whyNoTrace !== null)(`a backup beside an app${because(whyNoTrace)}`, () => {
+describe.skipIf(whyNoTrace !== null)(`a backup beside an app${skipSuffix(whyNoTrace)}`, () => {
   // The file is read, and its copy is written; that is summed through the cache if it can stay there for the check.
   test.for([
     { freeBytes: 1e9, inContainer: 1e9, passes: 2 },

@@ -12,8 +12,8 @@ import type { CrashPointName } from '../../src/std/crash-point.ts'
 import { createRandom } from '../../src/std/random.ts'
 import { testSeed as seed } from '../../src/testing/seed.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { because, Disk, whyNoPowerCut } from '../crash/disk.ts'
-import { rounds, sampled } from '../support/sample.ts'
+import { skipSuffix, Disk, whyNoPowerCut } from '../crash/disk.ts'
+import { repeatCount, sampled } from '../support/sample.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 import { builtDist, temporaryFolder } from '../crash/world.ts'
 
@@ -31,7 +31,7 @@ const postgresSchema = `
 const child = fileURLToPath(new URL('child.mjs', import.meta.url))
 
 /** What the processes on one data directory have said is safe. */
-interface Said {
+interface Acknowledged {
   readonly decided: Set<number>
   readonly kept: Set<number>
 }
@@ -46,7 +46,7 @@ interface Run {
 }
 
 /** Runs the process until it ends. True when it closed its home. */
-async function run(dataDir: string, names: readonly string[], said: Said, options: Run): Promise<boolean> {
+async function run(dataDir: string, names: readonly string[], acknowledged: Acknowledged, options: Run): Promise<boolean> {
   const { crashAt, until = 10_000, afterLines = Number.POSITIVE_INFINITY, powerOff } = options
   const running = spawn(process.execPath, [child, JSON.stringify({ dist: builtDist, dataDir, names, schema, until })], {
     env: { ...process.env, ...(crashAt === undefined ? {} : { HEADRACE_CRASH_POINT: crashAt }) },
@@ -64,7 +64,7 @@ async function run(dataDir: string, names: readonly string[], said: Said, option
     // While ext4 shuts down, a sync that is under way may succeed although its metadata is lost: nobody hears of it.
     if (cut !== null) continue
     const [what, number] = line.split(' ')
-    if (what === 'decided' || what === 'kept') said[what].add(Number(number))
+    if (what === 'decided' || what === 'kept') acknowledged[what].add(Number(number))
     closed ||= what === 'closed'
     lines += 1
     if (lines !== afterLines) continue
@@ -78,7 +78,7 @@ async function run(dataDir: string, names: readonly string[], said: Said, option
 }
 
 /** Opens home as the next owner does, and finds what is wrong with it. */
-async function findings(dataDir: string, names: readonly string[], { decided, kept }: Said): Promise<string[]> {
+async function findings(dataDir: string, names: readonly string[], { decided, kept }: Acknowledged): Promise<string[]> {
   const options = {
     app: 'crash',
     dataDir,
@@ -118,7 +118,7 @@ async function findings(dataDir: string, names: readonly string[], { decided, ke
   }
 }
 
-const nothingSaid = (): Said => ({ decided: new Set(), kept: new Set() })
+const noneAcknowledged = (): Acknowledged => ({ decided: new Set(), kept: new Set() })
 const sets = [['left'], ['left', 'middle', 'right']] as const
 
 /** An empty home in PostgreSQL. */
@@ -131,31 +131,31 @@ async function newPostgres(): Promise<string> {
 }
 
 const missing = serverMissing('postgres')
-const kills = rounds({ some: 4, all: 8 })
-const cuts = rounds({ some: 3, all: 6 })
+const kills = repeatCount({ some: 4, all: 8 })
+const cuts = repeatCount({ some: 3, all: 6 })
 
-describe.skipIf(missing !== null)(`home in PostgreSQL${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`home in PostgreSQL${skipSuffix(missing)}`, () => {
   const names = ['left']
   test.for(sampled(['append.before-commit', 'append.after-commit', 'commit.before-decision', 'commit.after-decision'] as const, 2))(
     'keeps its word when its process is killed at %s',
     async (place) => {
       const url = await newPostgres()
-      const said = nothingSaid()
+      const acknowledged = noneAcknowledged()
       // The sixth batch sends its writes with the commit, and the first does not.
       for (const visit of [1, 6]) {
-        expect(await run(url, names, said, { crashAt: `${place}:${visit}`, until: said.decided.size + 60 })).toBe(false)
-        expect(await findings(url, names, said)).toEqual([])
+        expect(await run(url, names, acknowledged, { crashAt: `${place}:${visit}`, until: acknowledged.decided.size + 60 })).toBe(false)
+        expect(await findings(url, names, acknowledged)).toEqual([])
       }
-      expect(said.decided.size).toBeGreaterThan(0)
+      expect(acknowledged.decided.size).toBeGreaterThan(0)
     },
   )
 
   test('keeps its word through kills at any time', async () => {
     const url = await newPostgres()
     const random = createRandom(seed)
-    const said = nothingSaid()
-    for (let kill = 0; kill < kills; kill++) await run(url, names, said, { afterLines: random.between(1, 200) })
-    expect(await findings(url, names, said), `with HEADRACE_SEED=${seed}`).toEqual([])
+    const acknowledged = noneAcknowledged()
+    for (let kill = 0; kill < kills; kill++) await run(url, names, acknowledged, { afterLines: random.between(1, 200) })
+    expect(await findings(url, names, acknowledged), `with HEADRACE_SEED=${seed}`).toEqual([])
   })
 })
 
@@ -172,22 +172,22 @@ describe.each(sets.map((names) => ({ names })))('home in $names', ({ names }) =>
   // `test/crash/points.long.test.ts` kills a whole app at each of these points on every commit.
   test.for(sampled(ofWork, 2))('keeps its word when its process is killed at %s', async (place, { onTestFinished }) => {
     const dataDir = temporaryFolder(onTestFinished)
-    const said = nothingSaid()
+    const acknowledged = noneAcknowledged()
     // Files are brought to disk once, at the end, unless there is much to redo.
     for (const visit of place === 'checkpoint.before-drop' ? [1, 1] : [1, 5]) {
-      const closed = await run(dataDir, names, said, { crashAt: `${place}:${visit}`, until: said.decided.size + 60 })
+      const closed = await run(dataDir, names, acknowledged, { crashAt: `${place}:${visit}`, until: acknowledged.decided.size + 60 })
       expect(closed).toBe(false)
-      expect(await findings(dataDir, names, said)).toEqual([])
+      expect(await findings(dataDir, names, acknowledged)).toEqual([])
     }
-    expect(said.decided.size).toBeGreaterThan(0)
+    expect(acknowledged.decided.size).toBeGreaterThan(0)
   })
 
   test('keeps its word through kills at any time', async ({ onTestFinished }) => {
     const dataDir = temporaryFolder(onTestFinished)
     const random = createRandom(seed)
-    const said = nothingSaid()
-    for (let kill = 0; kill < kills; kill++) await run(dataDir, names, said, { afterLines: random.between(1, 200) })
-    expect(await findings(dataDir, names, said), `with HEADRACE_SEED=${seed}`).toEqual([])
+    const acknowledged = noneAcknowledged()
+    for (let kill = 0; kill < kills; kill++) await run(dataDir, names, acknowledged, { afterLines: random.between(1, 200) })
+    expect(await findings(dataDir, names, acknowledged), `with HEADRACE_SEED=${seed}`).toEqual([])
   })
 })
 
@@ -196,28 +196,28 @@ test.for(sampled(['redo.before-apply', 'redo.between-files', 'redo.after-apply']
   async (place, { onTestFinished }) => {
     const dataDir = temporaryFolder(onTestFinished)
     const [, names] = sets
-    const said = nothingSaid()
-    await run(dataDir, names, said, { crashAt: 'commit.after-decision:9' })
-    for (const visit of [1, 2]) await run(dataDir, names, said, { crashAt: `${place}:${visit}`, until: 60 })
-    expect(await findings(dataDir, names, said)).toEqual([])
+    const acknowledged = noneAcknowledged()
+    await run(dataDir, names, acknowledged, { crashAt: 'commit.after-decision:9' })
+    for (const visit of [1, 2]) await run(dataDir, names, acknowledged, { crashAt: `${place}:${visit}`, until: 60 })
+    expect(await findings(dataDir, names, acknowledged)).toEqual([])
   },
 )
 
 const why = whyNoPowerCut()
 
-describe.skipIf(why !== null)(`a power cut${because(why)}`, () => {
+describe.skipIf(why !== null)(`a power cut${skipSuffix(why)}`, () => {
   test.for(sets.map((names) => ({ names })))('takes nothing that home has said is safe: $names', async ({ names }, { onTestFinished }) => {
     const disk = new Disk(onTestFinished)
     const random = createRandom(seed)
-    const said = nothingSaid()
+    const acknowledged = noneAcknowledged()
     for (let cut = 0; cut < cuts; cut++) {
       const powerOff = await disk.switch()
-      await run(disk.folder, names, said, { afterLines: random.between(2, 150), powerOff })
+      await run(disk.folder, names, acknowledged, { afterLines: random.between(2, 150), powerOff })
       disk.powerOn()
       // The driver closes a file when its statements are collected, and the disk could not be taken off before.
       const copy = temporaryFolder(onTestFinished)
       cpSync(disk.folder, copy, { recursive: true })
-      expect(await findings(copy, names, said), `with HEADRACE_SEED=${seed}, cut ${cut + 1}`).toEqual([])
+      expect(await findings(copy, names, acknowledged), `with HEADRACE_SEED=${seed}, cut ${cut + 1}`).toEqual([])
     }
   })
 })

@@ -5,12 +5,12 @@ import { entryOf, outcomeOf, recordOf } from '../../src/home/test-support/harnes
 import { newStore } from '../../src/home/postgres/test-support/homes.ts'
 import { HeadraceError } from '../../src/std/errors/errors.ts'
 import { serverMissing, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
-import { because, fill, smallDisk, whyNoSmallDisk } from '../crash/disk.ts'
+import { skipSuffix, fill, smallDisk, whyNoSmallDisk } from '../crash/disk.ts'
 
 const diskBytes = 400 * 1024 ** 2
 const why = whyNoSmallDisk() ?? serverMissing('postgres')
 
-describe.skipIf(why !== null)(`a server with a small disk${because(why)}`, () => {
+describe.skipIf(why !== null)(`a server with a small disk${skipSuffix(why)}`, () => {
   test('that is full loses and halves nothing', async ({ onTestFinished }) => {
     vi.stubEnv('TMPDIR', smallDisk(diskBytes, onTestFinished))
     expect(tmpdir()).toBe(process.env['TMPDIR'])

@@ -3,21 +3,21 @@ import { gzipSync } from 'node:zlib'
 import { request } from 'node:http'
 import { describe, expect, test } from 'vitest'
 import { errorTable, HeadraceError } from '../../src/index.ts'
-import { type Answer, call, post, shop, startShop } from './fixture.ts'
+import { type TestResponse, call, post, shop, startShop } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { memoryLog } from './memory-log.ts'
 import { chunk, postHead, rawClient } from './raw.ts'
-import { changed, withLink } from './wrapped-app.ts'
+import { withMembers, withLink } from './wrapped-app.ts'
 import { serve } from './path-selection.ts'
 
 const key = { 'idempotency-key': 'k1' }
 
-function expectProblem(answer: Answer, status: number, code: keyof typeof errorTable): void {
-  expect([answer.status, answer.json['code']]).toEqual([status, code])
-  expect(answer.headers.get('content-type')).toMatch(/^application\/problem\+json/)
-  expect(answer.json).toMatchObject({ type: `urn:headrace:error:${code}`, title: errorTable[code].title, status })
-  expect(String(answer.json['detail'])).not.toBe('')
-  expect(answer.text).not.toMatch(/node_modules|\bat .*:\d+:\d+/)
+function expectProblem(response: TestResponse, status: number, code: keyof typeof errorTable): void {
+  expect([response.status, response.json['code']]).toEqual([status, code])
+  expect(response.headers.get('content-type')).toMatch(/^application\/problem\+json/)
+  expect(response.json).toMatchObject({ type: `urn:headrace:error:${code}`, title: errorTable[code].title, status })
+  expect(String(response.json['detail'])).not.toBe('')
+  expect(response.text).not.toMatch(/node_modules|\bat .*:\d+:\d+/)
 }
 
 describe('a body', () => {
@@ -106,9 +106,9 @@ describe('an Idempotency-Key', () => {
     const { url } = await startShop()
     const alphabet = Array.from({ length: 94 }, (_, index) => String.fromCharCode(0x21 + index)).join('')
     for (const id of ['x'.repeat(128), `k${alphabet}`, '%2F..%2F', '...', 'a//b', '/', '?', '%']) {
-      const answer = await post(`${url}/commands/echo.any`, { id }, { 'idempotency-key': id, prefer: 'respond-async' })
-      expect(answer.status, id).toBe(202)
-      const place = new URL(answer.headers.get('location') ?? '', url).href
+      const response = await post(`${url}/commands/echo.any`, { id }, { 'idempotency-key': id, prefer: 'respond-async' })
+      expect(response.status, id).toBe(202)
+      const place = new URL(response.headers.get('location') ?? '', url).href
       const outcome = await call(place, { headers: { accept: 'text/event-stream' } })
       expect(outcome.text, id).toContain(`"id":${JSON.stringify(id)}`)
     }
@@ -149,18 +149,18 @@ describe('a path', () => {
     ['PATCH', '/metrics', 'GET, HEAD'],
   ])('%s %s is refused with the methods that it has', async (method, path, allow) => {
     const { url } = await startShop()
-    const answer = await call(`${url}${path}`, {
+    const response = await call(`${url}${path}`, {
       method,
       ...(method === 'GET' ? {} : { body: '<x/>', headers: { 'content-type': 'text/xml' } }),
     })
-    expectProblem(answer, 405, 'method-not-allowed')
-    expect(answer.headers.get('allow')).toBe(allow)
+    expectProblem(response, 405, 'method-not-allowed')
+    expect(response.headers.get('allow')).toBe(allow)
   })
 
   test('tells its methods to who asks with OPTIONS', async () => {
     const { url } = await startShop()
-    const answer = await call(`${url}/commands/stock.buy`, { method: 'OPTIONS' })
-    expect([answer.status, answer.headers.get('allow')]).toEqual([204, 'POST'])
+    const response = await call(`${url}/commands/stock.buy`, { method: 'OPTIONS' })
+    expect([response.status, response.headers.get('allow')]).toEqual([204, 'POST'])
   })
 })
 
@@ -248,15 +248,15 @@ describe('a slow client', () => {
 describe('limits of connections', () => {
   test('more than the allowed number are closed, and the others go on', async () => {
     const { url } = await startShop({ server: { connectionsMax: 2 } })
-    const kept = [await rawClient(url), await rawClient(url)]
-    for (const client of kept) client.send('GET /livez HTTP/1.1\r\nhost: a\r\n\r\n')
-    for (const client of kept) await client.until(/alive/)
+    const openClients = [await rawClient(url), await rawClient(url)]
+    for (const client of openClients) client.send('GET /livez HTTP/1.1\r\nhost: a\r\n\r\n')
+    for (const client of openClients) await client.until(/alive/)
     const dropped = await rawClient(url)
     dropped.send('GET /livez HTTP/1.1\r\nhost: a\r\n\r\n')
     dropped.socket.on('end', () => dropped.socket.end())
     await dropped.closed
     expect(dropped.received).toBe('')
-    for (const client of kept) {
+    for (const client of openClients) {
       client.received = ''
       client.send('GET /livez HTTP/1.1\r\nhost: a\r\n\r\n')
       await client.until(/alive/)
@@ -280,39 +280,39 @@ describe('limits of connections', () => {
 describe('what went wrong inside', () => {
   test('is not told: a query that throws', async () => {
     const { url } = await startShop()
-    const answer = await call(`${url}/queries/query.broken`)
-    expectProblem(answer, 500, 'query-failed')
-    expect(answer.text).not.toContain('hunter2')
+    const response = await call(`${url}/queries/query.broken`)
+    expectProblem(response, 500, 'query-failed')
+    expect(response.text).not.toContain('hunter2')
   })
 
   test('is not told: a command that becomes a dead letter; its position finds the reason', async () => {
     const { url, app } = await startShop()
-    const answer = await post(`${url}/commands/boom.now`, { secret: 'hunter2' }, key)
-    expect(answer.json).toMatchObject({ status: 'failed', code: 'handler-failed' })
-    expect(answer.text).not.toContain('hunter2')
-    expect(await app.deadLetters.get(Number(answer.json['position']))).toMatchObject({ message: 'the hunter2 is out' })
+    const response = await post(`${url}/commands/boom.now`, { secret: 'hunter2' }, key)
+    expect(response.json).toMatchObject({ status: 'failed', code: 'handler-failed' })
+    expect(response.text).not.toContain('hunter2')
+    expect(await app.deadLetters.get(Number(response.json['position']))).toMatchObject({ message: 'the hunter2 is out' })
   })
 
   test('is not told: why the node is not ready, but at /readyz', async () => {
     const app = shop({ dataDir: temporaryFolder() })
-    const away = new HeadraceError('not-ready', "PostgreSQL 'wallet' at db.internal is away.")
+    const unavailable = new HeadraceError('not-ready', "PostgreSQL 'wallet' at db.internal is away.")
     const waiting = withLink(app, {
       take: (_message, caller) => {
-        caller.refused(away)
+        caller.refused(unavailable)
         return { keep: () => {} }
       },
-      ask: () => Promise.reject(away),
+      ask: () => Promise.reject(unavailable),
     })
     let down = false
-    const status = (): ReturnType<typeof app.status> => (down ? Promise.reject(away) : app.status())
-    const server = await serve(changed(waiting, { status }), { port: 0, logLevel: 'silent' })
+    const status = (): ReturnType<typeof app.status> => (down ? Promise.reject(unavailable) : app.status())
+    const server = await serve(withMembers(waiting, { status }), { port: 0, logLevel: 'silent' })
     afterTest(() => server.close())
     down = true
-    for (const answer of [await post(`${server.url}/commands/echo.any`, 1, key), await call(`${server.url}/queries/stock.left?sku=a`)]) {
-      expectProblem(answer, 503, 'not-ready')
-      expect(answer.text).not.toContain('db.internal')
+    for (const response of [await post(`${server.url}/commands/echo.any`, 1, key), await call(`${server.url}/queries/stock.left?sku=a`)]) {
+      expectProblem(response, 503, 'not-ready')
+      expect(response.text).not.toContain('db.internal')
     }
-    expect((await call(`${server.url}/readyz`)).json).toMatchObject({ status: 503, code: 'not-ready', detail: away.message })
+    expect((await call(`${server.url}/readyz`)).json).toMatchObject({ status: 503, code: 'not-ready', detail: unavailable.message })
   })
 
   test('is not told: a defect of our own, which goes to the log under the instance of the answer', async () => {
@@ -328,18 +328,18 @@ describe('what went wrong inside', () => {
     const { log, lines } = memoryLog()
     const server = await serve(broken, { port: 0, logger: log })
     afterTest(() => server.close())
-    const answers = [
+    const responses = [
       await post(`${server.url}/commands/echo.any`, 1, key),
       await call(`${server.url}/queries/stock.left?sku=a`),
       await call(`${server.url}/outcomes/echo.any/k`),
     ]
-    for (const answer of answers) {
-      expectProblem(answer, 500, 'internal')
-      expect(answer.text).not.toContain('secret')
+    for (const response of responses) {
+      expectProblem(response, 500, 'internal')
+      expect(response.text).not.toContain('secret')
     }
     const errors = lines.filter(({ level }) => level === 'error')
-    expect(errors.map(({ fields }) => fields['instance'])).toEqual(answers.map(({ json }) => json['instance']))
-    expect(new Set(answers.map(({ json }) => json['instance'])).size).toBe(3)
+    expect(errors.map(({ fields }) => fields['instance'])).toEqual(responses.map(({ json }) => json['instance']))
+    expect(new Set(responses.map(({ json }) => json['instance'])).size).toBe(3)
     expect(String((errors[0]?.fields['err'] as Error | undefined)?.cause)).toContain('secret of the house')
   })
 })

@@ -2,7 +2,7 @@
 import type { App } from '../../src/index.ts'
 import type { Link } from '../../src/link/contract.ts'
 import type { CreateServerOptions } from '../../src/edge/index.ts'
-import { type Answer, call, shop } from './fixture.ts'
+import { type TestResponse, call, shop } from './fixture.ts'
 import { afterTest, Gates, temporaryFolder } from '../support/apps.ts'
 import { withLink } from './wrapped-app.ts'
 import { serve } from './path-selection.ts'
@@ -16,12 +16,12 @@ export function bulk(
   command: string,
   lines: readonly unknown[] | string,
   headers: Record<string, string> = {},
-): Promise<Answer & { lines: Line[] }> {
+): Promise<TestResponse & { lines: Line[] }> {
   const body =
     typeof lines === 'string' ? lines : `${lines.map((line) => (typeof line === 'string' ? line : JSON.stringify(line))).join('\n')}\n`
-  return call(`${url}/commands/${command}`, { method: 'POST', headers: { ...ndjson, ...headers }, body }).then((answer) => ({
-    ...answer,
-    lines: linesOf(answer.text),
+  return call(`${url}/commands/${command}`, { method: 'POST', headers: { ...ndjson, ...headers }, body }).then((response) => ({
+    ...response,
+    lines: linesOf(response.text),
   }))
 }
 

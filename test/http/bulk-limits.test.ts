@@ -13,7 +13,7 @@ import { chunk, postHead, rawClient } from './raw.ts'
 describe('back-pressure', () => {
   test('no more lines are taken than may be in flight, until earlier ones are answered', async () => {
     const { url, gates, taken } = await countingShop({ server: { bulkInFlightMax: 8 } })
-    const answering = bulk(
+    const pendingResponse = bulk(
       url,
       'gate.pass',
       Array.from({ length: 50 }, (_, n) => ({ id: `k${n}`, input: { gate: 'g' } })),
@@ -22,12 +22,12 @@ describe('back-pressure', () => {
     for (let round = 0; round < 5; round++) await call(`${url}/livez`)
     expect(taken.length).toBe(8)
     gates.open('g')
-    expect((await answering).lines.filter(({ status }) => status === 'committed')).toHaveLength(50)
+    expect((await pendingResponse).lines.filter(({ status }) => status === 'committed')).toHaveLength(50)
   })
 
   test('no more bytes are taken than may be in flight', async () => {
     const { url, gates, taken } = await countingShop({ server: { bulkInFlightBytesMax: 10_000, lineBytesMax: 4_000 } })
-    const answering = bulk(
+    const pendingResponse = bulk(
       url,
       'gate.pass',
       Array.from({ length: 50 }, (_, n) => ({ id: `k${n}`, input: { gate: 'g', padding: 'x'.repeat(2_000) } })),
@@ -36,7 +36,7 @@ describe('back-pressure', () => {
     for (let round = 0; round < 5; round++) await call(`${url}/livez`)
     expect(taken.length).toBe(5)
     gates.open('g')
-    expect((await answering).lines.filter(({ status }) => status === 'committed')).toHaveLength(50)
+    expect((await pendingResponse).lines.filter(({ status }) => status === 'committed')).toHaveLength(50)
   })
 
   test('a client that does not read its answers is not read from, and then given up', async () => {
@@ -61,8 +61,8 @@ describe('back-pressure', () => {
         'stock.buy',
         Array.from({ length: 60 }, (_, n) => ({ id: `${name}${n}`, input: { sku: 'a' } })),
       )
-    const answers = await Promise.all([send('a'), send('b'), send('c')])
-    for (const { lines } of answers) {
+    const responses = await Promise.all([send('a'), send('b'), send('c')])
+    for (const { lines } of responses) {
       expect(lines.map(({ status }) => status)).toEqual(Array.from({ length: 60 }, () => 'committed'))
       const left = lines.map(({ result }) => (result as { left: number }).left)
       expect(left).toEqual([...left].sort((x, y) => y - x))
@@ -103,12 +103,12 @@ describe('back-pressure', () => {
 describe('limits of size and time', () => {
   test('a request that says it is too large is refused as a whole', async () => {
     const { url } = await startShop({ server: { bulkBytesMax: 2_000, lineBytesMax: 1_000 } })
-    const answer = await bulk(url, 'echo.any', [
+    const response = await bulk(url, 'echo.any', [
       { id: 'a', input: 'x'.repeat(900) },
       { id: 'b', input: 'x'.repeat(900) },
       { id: 'c', input: 'x'.repeat(900) },
     ])
-    expect([answer.status, answer.json['code']]).toEqual([413, 'body-too-large'])
+    expect([response.status, response.json['code']]).toEqual([413, 'body-too-large'])
   })
 
   test('a request that grows too large ends after the lines that were taken, with the reason', async () => {
@@ -196,22 +196,22 @@ describe('limits of size and time', () => {
   })
 
   test('a line has its whole keepMsMax after the process stood still', async () => {
-    const [taken, asked] = [deferred<Caller>(), deferred<void>()]
+    const [taken, persistRequested] = [deferred<Caller>(), deferred<void>()]
     const take = (_message: unknown, caller: Caller) => {
       taken.resolve(caller)
-      return { keep: asked.resolve }
+      return { keep: persistRequested.resolve }
     }
     const { url } = await countingShop({ server: { keepMsMax: 30_000 }, change: () => ({ take }) })
-    const answering = bulk(url, 'echo.any', [{ id: 'a', input: 1 }], { prefer: 'wait=10' })
+    const pendingResponse = bulk(url, 'echo.any', [{ id: 'a', input: 1 }], { prefer: 'wait=10' })
     const caller = await taken.promise
     const now = performance.now.bind(performance)
     const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + 50_000)
     afterTest(() => clock.mockRestore())
-    await asked.promise
+    await persistRequested.promise
     // Longer than between two looks at the lines.
     await pause(350)
     caller.kept()
-    expect((await answering).lines).toMatchObject([{ id: 'a', status: 'pending' }])
+    expect((await pendingResponse).lines).toMatchObject([{ id: 'a', status: 'pending' }])
   })
 
   test('a line that is not kept within keepMsMax is answered with outcome-unknown', async () => {

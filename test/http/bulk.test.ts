@@ -5,26 +5,26 @@ import { bulk, countingShop, ndjson } from './bulk-client.ts'
 import { blockEcho, call, post, shop, startShop } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { chunk, postHead, rawClient } from './raw.ts'
-import { delayKept } from './wrapped-app.ts'
+import { delayPersistNotice } from './wrapped-app.ts'
 import { serve } from './path-selection.ts'
 
 describe('a bulk request', () => {
   test('is answered line by line, in the same order, with the outcomes that single requests would get', async () => {
     const { url } = await startShop()
     await post(`${url}/commands/stock.fill`, { sku: 'a', left: 700 }, { 'idempotency-key': 'fill' })
-    const answer = await bulk(
+    const response = await bulk(
       url,
       'stock.buy',
       Array.from({ length: 1_000 }, (_, n) => ({ id: `k${n}`, input: { sku: 'a' } })),
     )
-    expect(answer.status).toBe(200)
-    expect(answer.headers.get('content-type')).toMatch(/^application\/x-ndjson/)
-    expect(answer.lines.map(({ id }) => id)).toEqual(Array.from({ length: 1_000 }, (_, n) => `k${n}`))
-    expect(answer.lines.map(({ status }) => status)).toEqual([
+    expect(response.status).toBe(200)
+    expect(response.headers.get('content-type')).toMatch(/^application\/x-ndjson/)
+    expect(response.lines.map(({ id }) => id)).toEqual(Array.from({ length: 1_000 }, (_, n) => `k${n}`))
+    expect(response.lines.map(({ status }) => status)).toEqual([
       ...Array.from({ length: 700 }, () => 'committed'),
       ...Array.from({ length: 300 }, () => 'rejected'),
     ])
-    expect(answer.text.split('\n')[7]).toBe((await call(`${url}/outcomes/stock.buy/k7`)).text)
+    expect(response.text.split('\n')[7]).toBe((await call(`${url}/outcomes/stock.buy/k7`)).text)
     expect((await call(`${url}/queries/stock.left?sku=a`)).text).toBe('0')
   })
 
@@ -40,8 +40,8 @@ describe('a bulk request', () => {
 
   test('takes lines that end with CRLF, blank lines, and a last line without an end', async () => {
     const { url } = await startShop()
-    const answer = await bulk(url, 'echo.any', '{"id":"a","input":"ü€"}\r\n\n  \r\n {"id":"b","input":2}')
-    expect(answer.lines).toMatchObject([
+    const response = await bulk(url, 'echo.any', '{"id":"a","input":"ü€"}\r\n\n  \r\n {"id":"b","input":2}')
+    expect(response.lines).toMatchObject([
       { id: 'a', result: 'ü€' },
       { id: 'b', result: 2 },
     ])
@@ -119,16 +119,16 @@ describe('Prefer', () => {
 
   test('respond-async: no line is answered before it is durable', async () => {
     const app = shop({ dataDir: temporaryFolder() })
-    const { wrapped, keepAsked, letKept } = delayKept(app)
+    const { wrapped, persistRequested, releaseNotice } = delayPersistNotice(app)
     const server = await serve(wrapped, { port: 0, logLevel: 'silent' })
     afterTest(() => server.close())
     const client = await rawClient(server.url)
     client.send(postHead('/commands/echo.any', { ...ndjson, prefer: 'respond-async', 'transfer-encoding': 'chunked' }))
     client.send(chunk('{"id":"a","input":1}\n'))
-    await keepAsked
+    await persistRequested
     await call(`${server.url}/livez`)
     expect(client.received).not.toContain('pending')
-    letKept()
+    releaseNotice()
     await client.until(/"status":"pending"/)
   })
 

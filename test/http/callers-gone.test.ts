@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { sqliteQueue } from '../../src/entries/sqlite.ts'
-import { awaited, stateOf, temporaryFolder } from '../support/apps.ts'
+import { waitForOutcome, stateOf, temporaryFolder } from '../support/apps.ts'
 import { bulk, countingShop } from './bulk-client.ts'
 import { blockEcho, post, startShop } from './fixture.ts'
 import { postHead, rawClient } from './raw.ts'
@@ -36,7 +36,8 @@ describe.each([
     for (const { socket } of clients) socket.destroy()
     await inFlight.toBe(0)
     await unblock()
-    for (const id of 'abcd') expect(await awaited(app, 'echo.any', id, AbortSignal.timeout(10_000))).toMatchObject({ status: 'committed' })
+    for (const id of 'abcd')
+      expect(await waitForOutcome(app, 'echo.any', id, AbortSignal.timeout(10_000))).toMatchObject({ status: 'committed' })
   })
 })
 

@@ -96,8 +96,8 @@ describe('closing', () => {
     const startedAt = performance.now()
     await server.close()
     expect(performance.now() - startedAt).toBeLessThan(20_000)
-    const answer = await waiting
-    expect([answer.status, answer.json['code']]).toEqual([503, 'stopping'])
+    const response = await waiting
+    expect([response.status, response.json['code']]).toEqual([503, 'stopping'])
     stuck.socket.on('end', () => stuck.socket.end())
     await stuck.closed
     expect(stuck.received).toBe('')
@@ -119,8 +119,8 @@ describe('closing', () => {
   })
 
   test('lets an answer leave whole that its client reads slowly', async () => {
-    const answer = JSON.stringify('x'.repeat(16 * 1024 ** 2))
-    const { url, server } = await countingShop({ app: { stopTimeoutMs: 60_000 }, change: () => ({ ask: async () => answer }) })
+    const largeResult = JSON.stringify('x'.repeat(16 * 1024 ** 2))
+    const { url, server } = await countingShop({ app: { stopTimeoutMs: 60_000 }, change: () => ({ ask: async () => largeResult }) })
     const client = await rawClient(url)
     client.send('GET /queries/stock.left?sku=a HTTP/1.1\r\nhost: a\r\n\r\n')
     await once(client.socket, 'data')
@@ -132,26 +132,26 @@ describe('closing', () => {
     await expect.poll(() => server.fastify.server.listening).toBe(false)
     client.socket.resume()
     await Promise.all([closing, client.closed])
-    expect(client.received.length).toBeGreaterThan(answer.length)
+    expect(client.received.length).toBeGreaterThan(largeResult.length)
   })
 
   test('refuses a bulk request that waited for the app when it began', async () => {
-    const [asked, told] = [deferred<void>(), deferred<void>()]
+    const [describeCalled, describeAllowed] = [deferred<void>(), deferred<void>()]
     const { url, server } = await countingShop({
       change: (app) => ({
         describe: () => {
-          asked.resolve()
-          return told.promise.then(() => app.link.describe())
+          describeCalled.resolve()
+          return describeAllowed.promise.then(() => app.link.describe())
         },
       }),
       server: { statusTimeoutMs: 30_000 },
     })
-    const answering = bulk(url, 'echo.any', [{ id: 'a', input: 1 }])
-    await asked.promise
+    const pendingResponse = bulk(url, 'echo.any', [{ id: 'a', input: 1 }])
+    await describeCalled.promise
     const closing = server.close()
     await expect.poll(() => server.fastify.server.listening).toBe(false)
-    told.resolve()
-    expect(await answering).toMatchObject({ status: 503, json: { code: 'stopping' } })
+    describeAllowed.resolve()
+    expect(await pendingResponse).toMatchObject({ status: 503, json: { code: 'stopping' } })
     await closing
   })
 
@@ -175,9 +175,9 @@ describe('closing', () => {
     await server.close()
     await client.closed
     clearInterval(sending)
-    const answered = [...client.received.matchAll(/"id":"k(\d+)","command":"echo.any","status":"committed"/g)].map(([, n]) => Number(n))
-    expect(answered).toEqual(Array.from({ length: answered.length }, (_, n) => n))
-    expect(client.received).toMatch(new RegExp(`"code":"stopping".*"line":${answered.length + 1}\\b`))
+    const committed = [...client.received.matchAll(/"id":"k(\d+)","command":"echo.any","status":"committed"/g)].map(([, n]) => Number(n))
+    expect(committed).toEqual(Array.from({ length: committed.length }, (_, n) => n))
+    expect(client.received).toMatch(new RegExp(`"code":"stopping".*"line":${committed.length + 1}\\b`))
     expect((await app.status()).state).toBe('stopped')
   })
 })

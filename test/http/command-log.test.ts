@@ -1,16 +1,16 @@
 /** A line for each command in the log, for whoever asks for the level 'debug'. */
 import { fastify as createFastify } from 'fastify'
 import { expect, test } from 'vitest'
-import { createLog } from '../../src/cli/start/console-log.ts'
+import { createConsoleLog } from '../../src/cli/start/console-log.ts'
 import { createTerminal } from '../../src/cli/shell/terminal.ts'
 import { headrace } from '../../src/edge/index.ts'
-import { afterTest, type Notes, notes, started } from '../support/apps.ts'
+import { afterTest, type Notes, createNotesApp, startForTest } from '../support/apps.ts'
 
 type Line = Readonly<Record<string, unknown>>
 
-async function logged(level: string, options: Parameters<typeof notes>[0] = {}): Promise<Notes & { readonly lines: Line[] }> {
-  const n = notes({ ...options, does: ({ value }) => (value === 1 ? 'accept' : value === 2 ? 'reject' : 'throw') })
-  await started(n.app)
+async function logged(level: string, options: Parameters<typeof createNotesApp>[0] = {}): Promise<Notes & { readonly lines: Line[] }> {
+  const n = createNotesApp({ ...options, does: ({ value }) => (value === 1 ? 'accept' : value === 2 ? 'reject' : 'throw') })
+  await startForTest(n.app)
   const lines: Line[] = []
   const server = createFastify({ logger: { level, stream: { write: (line) => void lines.push(JSON.parse(line) as Line) } } })
   afterTest(() => server.close())
@@ -45,7 +45,7 @@ test('says nothing of them at the level info, but tells the server of a dead let
 test('a key begins no line of its own, and gives a terminal no orders', () => {
   const written: string[] = []
   const stream = { write: (chunk: string) => void written.push(chunk) } as unknown as NodeJS.WritableStream
-  createLog(createTerminal(false, { stdout: stream, stderr: stream, environment: {} }), 'debug').debug(
+  createConsoleLog(createTerminal(false, { stdout: stream, stderr: stream, environment: {} }), 'debug').debug(
     { key: 'a\nb\u001b[2J' },
     'committed',
   )

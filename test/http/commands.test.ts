@@ -3,35 +3,35 @@ import { describe, expect, test } from 'vitest'
 import { blockEcho, call, post, shop, startShop } from './fixture.ts'
 import { afterTest, Gates, temporaryFolder } from '../support/apps.ts'
 import { freezeFor, useSteppedClock } from '../support/stepped-clock.ts'
-import { delayKept } from './wrapped-app.ts'
+import { delayPersistNotice } from './wrapped-app.ts'
 import { serve } from './path-selection.ts'
 
 describe('the outcome of a command', () => {
   test('is answered with 200 when it was committed, and can be read from the database', async () => {
     const { url } = await startShop()
     await post(`${url}/commands/stock.fill`, { sku: 'a', left: 3 }, { 'idempotency-key': 'fill' })
-    const answer = await post(`${url}/commands/stock.buy`, { sku: 'a', quantity: 2 }, { 'idempotency-key': 'k1' })
-    expect(answer.status).toBe(200)
-    expect(answer.headers.get('content-type')).toMatch(/^application\/json/)
-    expect(answer.headers.get('headrace-status')).toBe('committed')
-    expect(answer.json).toMatchObject({ id: 'k1', command: 'stock.buy', status: 'committed', result: { left: 1 } })
+    const response = await post(`${url}/commands/stock.buy`, { sku: 'a', quantity: 2 }, { 'idempotency-key': 'k1' })
+    expect(response.status).toBe(200)
+    expect(response.headers.get('content-type')).toMatch(/^application\/json/)
+    expect(response.headers.get('headrace-status')).toBe('committed')
+    expect(response.json).toMatchObject({ id: 'k1', command: 'stock.buy', status: 'committed', result: { left: 1 } })
     expect((await call(`${url}/queries/stock.left?sku=a`)).text).toBe('1')
   })
 
   test('is answered with 200 when it was rejected, and nothing was changed', async () => {
     const { url } = await startShop()
     await post(`${url}/commands/stock.fill`, { sku: 'a', left: 1 }, { 'idempotency-key': 'fill' })
-    const answer = await post(`${url}/commands/stock.buy`, { sku: 'a', quantity: 2 }, { 'idempotency-key': 'k1' })
-    expect([answer.status, answer.headers.get('headrace-status')]).toEqual([200, 'rejected'])
-    expect(answer.json).toMatchObject({ id: 'k1', status: 'rejected', code: 'sold-out' })
+    const response = await post(`${url}/commands/stock.buy`, { sku: 'a', quantity: 2 }, { 'idempotency-key': 'k1' })
+    expect([response.status, response.headers.get('headrace-status')]).toEqual([200, 'rejected'])
+    expect(response.json).toMatchObject({ id: 'k1', status: 'rejected', code: 'sold-out' })
     expect((await call(`${url}/queries/stock.left?sku=a`)).text).toBe('1')
   })
 
   test('is answered with 500 when it failed in the code of the app', async () => {
     const { url } = await startShop()
-    const answer = await post(`${url}/commands/boom.now`, { secret: 's' }, { 'idempotency-key': 'k1' })
-    expect([answer.status, answer.headers.get('headrace-status')]).toEqual([500, 'failed'])
-    expect(answer.json).toMatchObject({ id: 'k1', status: 'failed', code: 'handler-failed' })
+    const response = await post(`${url}/commands/boom.now`, { secret: 's' }, { 'idempotency-key': 'k1' })
+    expect([response.status, response.headers.get('headrace-status')]).toEqual([500, 'failed'])
+    expect(response.json).toMatchObject({ id: 'k1', status: 'failed', code: 'handler-failed' })
   })
 })
 
@@ -71,10 +71,10 @@ describe('a repeated Idempotency-Key', () => {
   test('sent at the same time shares one outcome', async () => {
     const { url } = await startShop()
     await post(`${url}/commands/stock.fill`, { sku: 'a', left: 50 }, { 'idempotency-key': 'fill' })
-    const answers = await Promise.all(
+    const responses = await Promise.all(
       Array.from({ length: 20 }, () => post(`${url}/commands/stock.buy`, { sku: 'a' }, { 'idempotency-key': 'k1' })),
     )
-    expect(new Set(answers.map(({ text }) => text)).size).toBe(1)
+    expect(new Set(responses.map(({ text }) => text)).size).toBe(1)
     expect((await call(`${url}/queries/stock.left?sku=a`)).text).toBe('49')
   })
 
@@ -94,11 +94,11 @@ describe('a repeated Idempotency-Key', () => {
 
   test('is another command for another command', async () => {
     const { url } = await startShop()
-    const answers = await Promise.all([
+    const responses = await Promise.all([
       post(`${url}/commands/echo.any`, 1, { 'idempotency-key': 'k1' }),
       post(`${url}/commands/stock.fill`, { sku: 'a', left: 1 }, { 'idempotency-key': 'k1' }),
     ])
-    expect(answers.map(({ status, json }) => [status, json['result']])).toEqual([
+    expect(responses.map(({ status, json }) => [status, json['result']])).toEqual([
       [200, 1],
       [200, null],
     ])
@@ -111,12 +111,12 @@ describe('Prefer', () => {
     const served = await startShop({ server: { waitMsDefault: 60_000 } })
     const { url } = served
     const free = await blockEcho(served)
-    const answer = await post(`${url}/commands/echo.any`, 1, { 'idempotency-key': 'k/1?#%&', prefer: 'wait=1' })
-    expect(answer.status).toBe(202)
-    expect(answer.json).toEqual({ id: 'k/1?#%&', command: 'echo.any', status: 'pending' })
-    expect(answer.headers.get('preference-applied')).toBe('wait=1')
-    expect(answer.headers.get('headrace-status')).toBe('pending')
-    const place = new URL(answer.headers.get('location') ?? '', url).href
+    const response = await post(`${url}/commands/echo.any`, 1, { 'idempotency-key': 'k/1?#%&', prefer: 'wait=1' })
+    expect(response.status).toBe(202)
+    expect(response.json).toEqual({ id: 'k/1?#%&', command: 'echo.any', status: 'pending' })
+    expect(response.headers.get('preference-applied')).toBe('wait=1')
+    expect(response.headers.get('headrace-status')).toBe('pending')
+    const place = new URL(response.headers.get('location') ?? '', url).href
     expect((await call(place)).status).toBe(202)
     await free()
     const done = await call(place, { headers: { accept: 'text/event-stream' } })
@@ -136,70 +136,70 @@ describe('Prefer', () => {
 
   test('wait: answers at once when the outcome is there sooner', async () => {
     const { url } = await startShop()
-    const answer = await post(`${url}/commands/echo.any`, 1, { 'idempotency-key': 'k1', prefer: 'wait=30' })
-    expect([answer.status, answer.headers.get('preference-applied')]).toEqual([200, 'wait=30'])
+    const response = await post(`${url}/commands/echo.any`, 1, { 'idempotency-key': 'k1', prefer: 'wait=30' })
+    expect([response.status, response.headers.get('preference-applied')]).toEqual([200, 'wait=30'])
   })
 
   test('wait: longer than the server allows is cut, and the answer says so', async () => {
     useSteppedClock(10)
     const served = await startShop({ server: { waitMsMax: 1_000, waitMsDefault: 500 } })
     const free = await blockEcho(served)
-    const answer = await post(`${served.url}/commands/echo.any`, 1, { 'idempotency-key': 'k1', prefer: 'wait=3600' })
-    expect([answer.status, answer.headers.get('preference-applied')]).toEqual([202, 'wait=1'])
+    const response = await post(`${served.url}/commands/echo.any`, 1, { 'idempotency-key': 'k1', prefer: 'wait=3600' })
+    expect([response.status, response.headers.get('preference-applied')]).toEqual([202, 'wait=1'])
     await free()
   })
 
   test('nothing: waits as long as the server is set to', async () => {
     const served = await startShop({ server: { waitMsDefault: 50 } })
     const free = await blockEcho(served)
-    const answer = await post(`${served.url}/commands/echo.any`, 1, { 'idempotency-key': 'k1' })
-    expect([answer.status, answer.headers.get('preference-applied')]).toEqual([202, null])
+    const response = await post(`${served.url}/commands/echo.any`, 1, { 'idempotency-key': 'k1' })
+    expect([response.status, response.headers.get('preference-applied')]).toEqual([202, null])
     await free()
   })
 
   test('wait: a command whose batch is under way when the time is up is answered with its outcome, once it has one', async () => {
     const gates = new Gates()
-    const { wrapped, keepAsked, letKept } = delayKept(shop({ dataDir: temporaryFolder(), gates }))
-    letKept()
+    const { wrapped, persistRequested, releaseNotice } = delayPersistNotice(shop({ dataDir: temporaryFolder(), gates }))
+    releaseNotice()
     const server = await serve(wrapped, { port: 0, logLevel: 'silent', waitMsDefault: 50 })
     afterTest(() => server.close())
     const waiting = post(`${server.url}/commands/gate.pass`, { gate: 'g' }, { 'idempotency-key': 'k1' })
     await gates.reached('g')
-    await keepAsked
+    await persistRequested
     gates.open('g')
     expect((await waiting).json).toMatchObject({ status: 'committed', result: { passed: 'g' } })
   })
 
   test('respond-async: a command that was kept while the process stood still is answered with 202', async () => {
     useSteppedClock()
-    const { wrapped, keepAsked, letKept } = delayKept(shop({ dataDir: temporaryFolder(), gates: new Gates() }))
+    const { wrapped, persistRequested, releaseNotice } = delayPersistNotice(shop({ dataDir: temporaryFolder(), gates: new Gates() }))
     const server = await serve(wrapped, { port: 0, logLevel: 'silent', keepMsMax: 300 })
     afterTest(() => server.close())
-    const answering = post(`${server.url}/commands/echo.any`, 1, { 'idempotency-key': 'k1', prefer: 'respond-async' })
-    await keepAsked
+    const pendingResponse = post(`${server.url}/commands/echo.any`, 1, { 'idempotency-key': 'k1', prefer: 'respond-async' })
+    await persistRequested
     freezeFor(600)
-    setTimeout(letKept, 20)
-    expect((await answering).status).toBe(202)
+    setTimeout(releaseNotice, 20)
+    expect((await pendingResponse).status).toBe(202)
   })
 
   test('respond-async: answers 202 only after the command is durable, and it is then committed', async () => {
     const app = shop({ dataDir: temporaryFolder(), gates: new Gates() })
-    const { wrapped, keepAsked, letKept } = delayKept(app)
+    const { wrapped, persistRequested, releaseNotice } = delayPersistNotice(app)
     const server = await serve(wrapped, { port: 0, logLevel: 'silent' })
     afterTest(() => server.close())
-    let answered = false
-    const answering = post(`${server.url}/commands/echo.any`, { n: 1 }, { 'idempotency-key': 'k1', prefer: 'respond-async' }).finally(
+    let hasResponded = false
+    const pendingResponse = post(`${server.url}/commands/echo.any`, { n: 1 }, { 'idempotency-key': 'k1', prefer: 'respond-async' }).finally(
       () => {
-        answered = true
+        hasResponded = true
       },
     )
-    await keepAsked
+    await persistRequested
     // A whole round trip later, there is still no answer.
     await call(`${server.url}/livez`)
-    expect(answered).toBe(false)
-    letKept()
-    const answer = await answering
-    expect([answer.status, answer.headers.get('preference-applied'), answer.headers.get('location')]).toEqual([
+    expect(hasResponded).toBe(false)
+    releaseNotice()
+    const response = await pendingResponse
+    expect([response.status, response.headers.get('preference-applied'), response.headers.get('location')]).toEqual([
       202,
       'respond-async',
       '/outcomes/echo.any/k1',
@@ -209,29 +209,29 @@ describe('Prefer', () => {
   })
 
   test('respond-async: who hears of nothing within keepMsMax gets 503 outcome-unknown, and the outcome under the same id', async () => {
-    const { wrapped, keepAsked, letKept } = delayKept(shop({ dataDir: temporaryFolder() }))
+    const { wrapped, persistRequested, releaseNotice } = delayPersistNotice(shop({ dataDir: temporaryFolder() }))
     const server = await serve(wrapped, { port: 0, logLevel: 'silent', keepMsMax: 50 })
     afterTest(() => server.close())
     const send = () => post(`${server.url}/commands/echo.any`, 1, { 'idempotency-key': 'k1', prefer: 'respond-async' })
-    const answering = send()
-    await keepAsked
-    const { status, json } = await answering
+    const pendingResponse = send()
+    await persistRequested
+    const { status, json } = await pendingResponse
     expect([status, json['code']]).toEqual([503, 'outcome-unknown'])
-    letKept()
+    releaseNotice()
     await expect.poll(async () => (await send()).json['status']).toBe('committed')
   })
 
   test('respond-async, a hundred times: every command is decided once', async () => {
     const { url } = await startShop()
     await post(`${url}/commands/stock.fill`, { sku: 'a', left: 500 }, { 'idempotency-key': 'fill' })
-    const answers = await Promise.all(
+    const responses = await Promise.all(
       Array.from({ length: 100 }, (_, n) =>
         post(`${url}/commands/stock.buy`, { sku: 'a' }, { 'idempotency-key': `k${n}`, prefer: 'respond-async' }),
       ),
     )
-    expect(new Set(answers.map(({ status }) => status))).toEqual(new Set([202]))
+    expect(new Set(responses.map(({ status }) => status))).toEqual(new Set([202]))
     await Promise.all(
-      answers.map(({ headers }) => call(new URL(headers.get('location') ?? '', url).href, { headers: { accept: 'text/event-stream' } })),
+      responses.map(({ headers }) => call(new URL(headers.get('location') ?? '', url).href, { headers: { accept: 'text/event-stream' } })),
     )
     expect((await call(`${url}/queries/stock.left?sku=a`)).text).toBe('400')
   })

@@ -126,14 +126,14 @@ export async function blockEcho({ url, app }: Pick<Shop, 'url' | 'app'>): Promis
   return () => app.deadLetters.drop(Number(json['position']))
 }
 
-export interface Answer {
+export interface TestResponse {
   readonly status: number
   readonly headers: Headers
   readonly text: string
   readonly json: Record<string, unknown>
 }
 
-export async function call(url: string, init: RequestInit = {}): Promise<Answer> {
+export async function call(url: string, init: RequestInit = {}): Promise<TestResponse> {
   const response = await fetch(url, init)
   const text = await response.text()
   let json: Record<string, unknown> = {}
@@ -142,7 +142,7 @@ export async function call(url: string, init: RequestInit = {}): Promise<Answer>
   return { status: response.status, headers: response.headers, text, json }
 }
 
-export function post(url: string, body: unknown, headers: Record<string, string> = {}): Promise<Answer> {
+export function post(url: string, body: unknown, headers: Record<string, string> = {}): Promise<TestResponse> {
   return call(url, {
     method: 'POST',
     headers: { 'content-type': 'application/json', ...headers },

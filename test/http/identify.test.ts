@@ -9,7 +9,7 @@ import { accept, type App, type AppOptions, command, defineApp, type IdentifyOpt
 import { LinkClient } from '../../src/link/client.ts'
 import { LinkServer } from '../../src/link/server.ts'
 import { deferred } from '../../src/std/async/deferred.ts'
-import { type Answer, call, post } from './fixture.ts'
+import { type TestResponse, call, post } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { useSteppedClock } from '../support/stepped-clock.ts'
 import { serve } from './path-selection.ts'
@@ -51,7 +51,7 @@ function notes(identify: Partial<IdentifyOptions> = {}, limits: AppOptions = {})
       return accept()
     },
   })
-  const who = command('who.sends', {
+  const callerCommand = command('who.sends', {
     input: z.unknown(),
     key: () => 'k',
     run: ({ tenant, caller }) => accept({ tenant, caller }),
@@ -63,13 +63,13 @@ function notes(identify: Partial<IdentifyOptions> = {}, limits: AppOptions = {})
     databases: { notes },
     load: async (_input, { notes }, { caller }) => (await notes.selectIn('note', 'author', [caller.id])).length,
   })
-  const asks = query('who.asks', { input: z.object({}), load: (_input, _databases, { tenant, caller }) => ({ tenant, caller }) })
+  const callerQuery = query('who.asks', { input: z.object({}), load: (_input, _databases, { tenant, caller }) => ({ tenant, caller }) })
   const careless = query('who.careless', { input: z.object({}), key: () => 'all', load: (_input, _databases, { caller }) => caller })
   return defineApp({
     name: 'notes',
     identify: { headers: ['Authorization'], check, ...identify },
-    commands: [add, wipe, who],
-    queries: [mine, asks, careless],
+    commands: [add, wipe, callerCommand],
+    queries: [mine, callerQuery, careless],
     ...limits,
   })
 }
@@ -93,7 +93,7 @@ async function edgeOf(app: App, options: CreateServerOptions = {}): Promise<{ ur
   afterTest(() => app.stop())
   await app.start()
   const path = `${temporaryFolder()}/owner`
-  const link = new LinkClient({ connect: () => connect(path), awayMsMax: 60_000, waitingMax: 100, waitingUnitsMax: 1e6 })
+  const link = new LinkClient({ connect: () => connect(path), unavailableMsMax: 60_000, waitingMax: 100, waitingUnitsMax: 1e6 })
   const served = {
     link,
     apart: true,
@@ -115,11 +115,11 @@ async function edgeOf(app: App, options: CreateServerOptions = {}): Promise<{ ur
   return { url: server.url, open }
 }
 
-const lines = (url: string, name: string, body: string, headers: Record<string, string>): Promise<Answer> =>
+const lines = (url: string, name: string, body: string, headers: Record<string, string>): Promise<TestResponse> =>
   call(`${url}/commands/${name}`, { method: 'POST', headers: { 'content-type': 'application/x-ndjson', ...headers }, body })
 
 /** The same question on every route that knows its caller. */
-const asked = (url: string, headers: Record<string, string>): Promise<Answer[]> =>
+const callAllRoutes = (url: string, headers: Record<string, string>): Promise<TestResponse[]> =>
   Promise.all([
     post(`${url}/commands/who.sends`, 1, { 'idempotency-key': 'k', ...headers }),
     lines(url, 'who.sends', '{"id":"l","input":1}\n', headers),
@@ -143,11 +143,13 @@ describe.each(Object.entries(places))('%s', (_place, start) => {
 
   test('has ids and outcomes for each tenant, which no other one sees', async () => {
     const url = await started()
-    const add = (authorization: string): Promise<Answer> => post(`${url}/commands/note.add`, {}, { 'idempotency-key': '1', authorization })
+    const add = (authorization: string): Promise<TestResponse> =>
+      post(`${url}/commands/note.add`, {}, { 'idempotency-key': '1', authorization })
     expect((await add('ann')).json).toMatchObject({ result: { author: 'ann' } })
     expect((await add('bob')).json).toMatchObject({ result: { author: 'bob' } })
     for (const accept of ['application/json', 'text/event-stream']) {
-      const see = (authorization: string): Promise<Answer> => call(`${url}/outcomes/note.add/1`, { headers: { authorization, accept } })
+      const see = (authorization: string): Promise<TestResponse> =>
+        call(`${url}/outcomes/note.add/1`, { headers: { authorization, accept } })
       expect((await see('ann')).text).toContain('"author":"ann"')
       expect((await see('eve')).json).toMatchObject({ status: 404, code: 'outcome-missing' })
     }
@@ -161,11 +163,11 @@ describe.each(Object.entries(places))('%s', (_place, start) => {
 
   test('refuses whom it does not know with 401, and whom it knows too well with 403, on every route', async () => {
     const url = await started()
-    for (const { json, headers } of await asked(url, {})) {
+    for (const { json, headers } of await callAllRoutes(url, {})) {
       expect(json).toMatchObject({ status: 401, code: 'caller-unknown' })
       expect(headers.get('www-authenticate')).toBe('Bearer')
     }
-    for (const { json } of await asked(url, { authorization: 'banned' }))
+    for (const { json } of await callAllRoutes(url, { authorization: 'banned' }))
       expect(json).toMatchObject({ status: 403, code: 'caller-refused', reason: 'banned', detail: 'You have posted too much.' })
     for (const path of ['livez', 'readyz', 'metrics', 'openapi.json']) expect((await call(`${url}/${path}`)).status).toBe(200)
   })
@@ -174,17 +176,17 @@ describe.each(Object.entries(places))('%s', (_place, start) => {
     useSteppedClock()
     const url = await started({ queryTimeoutMs: 50 })
     for (const authorization of ['throws', 'hangs', 'no tenant', 'nothing']) {
-      for (const { json, text } of await asked(url, { authorization })) {
+      for (const { json, text } of await callAllRoutes(url, { authorization })) {
         expect([authorization, json]).toMatchObject([authorization, { status: 503, code: 'identify-failed' }])
         expect(text).not.toContain('hunter2')
       }
     }
-    expect((await asked(url, { authorization: 'ann' })).map(({ status }) => status)).toEqual([200, 200, 200, expect.any(Number)])
+    expect((await callAllRoutes(url, { authorization: 'ann' })).map(({ status }) => status)).toEqual([200, 200, 200, expect.any(Number)])
   })
 
   test('opens a command or a query only to callers that fit its schema', async () => {
     const url = await started()
-    const wipe = (authorization: string, input: unknown): Promise<Answer> =>
+    const wipe = (authorization: string, input: unknown): Promise<TestResponse> =>
       post(`${url}/commands/note.wipe`, input, { 'idempotency-key': authorization, authorization })
     expect((await wipe('root', { all: true })).json).toMatchObject({ status: 'committed' })
     // Nor is anybody else told what would be wrong with the input.
@@ -215,11 +217,11 @@ describe('an edge whose app is in another process', () => {
 
   const counted = async (identityMs: number): Promise<{ url: string; calls: string[] }> => {
     const calls: string[] = []
-    const counting: IdentifyOptions['check'] = async (given) => {
-      calls.push(given.headers['authorization'] ?? '')
-      expect(Object.keys(given)).toEqual(['headers'])
-      expect(Object.keys(given.headers)).toEqual(['authorization'])
-      return check(given)
+    const counting: IdentifyOptions['check'] = async (request) => {
+      calls.push(request.headers['authorization'] ?? '')
+      expect(Object.keys(request)).toEqual(['headers'])
+      expect(Object.keys(request.headers)).toEqual(['authorization'])
+      return check(request)
     }
     const app = notes({ check: counting }, { dataDir: temporaryFolder(), identityMs })
     return { url: await places['an app in a process of its own'](app), calls }
@@ -234,16 +236,16 @@ describe('an edge whose app is in another process', () => {
   test('asks once for the same headers, also when they come at the same time, and sends no others', async () => {
     const { url, calls } = await counted(60_000)
     const headers = { authorization: 'ann', 'x-secret': 'not for the app' }
-    await Promise.all(Array.from({ length: 5 }, () => asked(url, headers)))
-    await asked(url, headers)
-    await asked(url, { authorization: 'bob' })
+    await Promise.all(Array.from({ length: 5 }, () => callAllRoutes(url, headers)))
+    await callAllRoutes(url, headers)
+    await callAllRoutes(url, { authorization: 'bob' })
     expect(calls).toEqual(['ann', 'bob'])
   })
 
   test('asks again after identityMs, and after every refusal', async () => {
-    const kept = await counted(60_000)
-    for (const authorization of ['banned', 'banned']) await call(`${kept.url}/queries/who.asks`, { headers: { authorization } })
-    expect(kept.calls).toEqual(['banned', 'banned'])
+    const cached = await counted(60_000)
+    for (const authorization of ['banned', 'banned']) await call(`${cached.url}/queries/who.asks`, { headers: { authorization } })
+    expect(cached.calls).toEqual(['banned', 'banned'])
     const fresh = await counted(0)
     for (const authorization of ['ann', 'ann']) await call(`${fresh.url}/queries/who.asks`, { headers: { authorization } })
     expect(fresh.calls).toEqual(['ann', 'ann'])
@@ -274,5 +276,5 @@ test('in a server of the user, check sees the request, with what hooks have put 
   // No header tells them apart: nothing may be kept from one request to the next.
   for (const id of ['ann', 'bob'])
     expect((await call(`${url}/queries/who.asks`, { headers: { 'x-session': id } })).json).toEqual({ tenant: id, caller: { id } })
-  for (const { json } of await asked(url, {})) expect(json).toMatchObject({ code: 'caller-unknown' })
+  for (const { json } of await callAllRoutes(url, {})) expect(json).toMatchObject({ code: 'caller-unknown' })
 })

@@ -58,9 +58,9 @@ describe('/openapi.json', () => {
 
   test('is valid OpenAPI 3.1, and every reference leads somewhere', async () => {
     const { url } = await startShop()
-    const answer = await call(`${url}/openapi.json`)
-    expect(answer.status).toBe(200)
-    await expectValid(answer.json)
+    const response = await call(`${url}/openapi.json`)
+    expect(response.status).toBe(200)
+    await expectValid(response.json)
   })
 
   test('has the schema of every command and the parameters of every query', async () => {
@@ -91,9 +91,9 @@ describe('/openapi.json', () => {
     const { paths } = (await call(`${url}/openapi.json`)).json as unknown as Description
     for (const [path, methods] of Object.entries(paths)) {
       for (const method of Object.keys(methods)) {
-        const answer = await call(url + path.replace('{command}', 'echo.any').replace('{id}', 'none'), { method: method.toUpperCase() })
-        expect([path, answer.json['code']]).not.toEqual([path, 'route-unknown'])
-        expect(answer.status, path).not.toBe(405)
+        const response = await call(url + path.replace('{command}', 'echo.any').replace('{id}', 'none'), { method: method.toUpperCase() })
+        expect([path, response.json['code']]).not.toEqual([path, 'route-unknown'])
+        expect(response.status, path).not.toBe(405)
       }
     }
   })

@@ -5,24 +5,24 @@ import { call, post, shop, startShop } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { useSteppedClock } from '../support/stepped-clock.ts'
 import { listeningUrl, memoryLog } from './memory-log.ts'
-import { changed } from './wrapped-app.ts'
+import { withMembers } from './wrapped-app.ts'
 import { serve } from './path-selection.ts'
 
 describe('a query', () => {
   test('takes its input from the query string, a repeated parameter as an array', async () => {
     const { url } = await startShop()
     await post(`${url}/commands/stock.fill`, { sku: 'a b/ü', left: 3 }, { 'idempotency-key': 'fill' })
-    const answer = await call(`${url}/queries/stock.left?sku=${encodeURIComponent('a b/ü')}&least=2`)
-    expect([answer.status, answer.text, answer.headers.get('content-type')]).toEqual([200, '3', 'application/json; charset=utf-8'])
+    const response = await call(`${url}/queries/stock.left?sku=${encodeURIComponent('a b/ü')}&least=2`)
+    expect([response.status, response.text, response.headers.get('content-type')]).toEqual([200, '3', 'application/json; charset=utf-8'])
     expect((await call(`${url}/queries/stock.many?sku=a&sku=b`)).text).toBe('2')
     expect((await call(`${url}/queries/stock.left?sku=none`)).text).toBe('null')
   })
 
   test('with an input that does not fit is told which parameter is wrong', async () => {
     const { url } = await startShop()
-    const answer = await call(`${url}/queries/stock.left?sku=a&least=x`)
-    expect([answer.status, answer.json['code']]).toEqual([400, 'input-invalid'])
-    expect(answer.json['issues']).toMatchObject([{ path: 'least' }])
+    const response = await call(`${url}/queries/stock.left?sku=a&least=x`)
+    expect([response.status, response.json['code']]).toEqual([400, 'input-invalid'])
+    expect(response.json['issues']).toMatchObject([{ path: 'least' }])
     expect((await call(`${url}/queries/stock.left?sku=a&__proto__=x`)).json['code']).toBe('parameter-invalid')
   })
 })
@@ -39,7 +39,7 @@ describe('/readyz and /livez', () => {
     const app = shop({ dataDir: temporaryFolder() })
     const hold = deferred<void>()
     const starting = deferred<void>()
-    const slow = changed(app, {
+    const slow = withMembers(app, {
       start: async () => {
         starting.resolve()
         await hold.promise
@@ -65,21 +65,21 @@ describe('/readyz and /livez', () => {
   test('a node whose state hangs is not ready after statusTimeoutMs, and looks once for all who ask', async () => {
     useSteppedClock()
     const app = shop({ dataDir: temporaryFolder() })
-    let looks = 0
+    let probes = 0
     let hang = false
-    const hanging = changed(app, {
+    const hanging = withMembers(app, {
       status: () => {
         if (!hang) return app.status()
-        looks += 1
+        probes += 1
         return new Promise<never>(() => {})
       },
     })
     const server = await serve(hanging, { port: 0, logLevel: 'silent', statusTimeoutMs: 50 })
     afterTest(() => server.close())
     hang = true
-    const answers = await Promise.all(Array.from({ length: 5 }, () => call(`${server.url}/readyz`)))
-    expect(answers.map(({ json }) => json['code'])).toEqual(Array.from({ length: 5 }, () => 'not-ready'))
-    expect(looks).toBe(1)
+    const responses = await Promise.all(Array.from({ length: 5 }, () => call(`${server.url}/readyz`)))
+    expect(responses.map(({ json }) => json['code'])).toEqual(Array.from({ length: 5 }, () => 'not-ready'))
+    expect(probes).toBe(1)
     expect((await call(`${server.url}/metrics`)).status).toBe(200)
   })
 })
@@ -91,9 +91,9 @@ describe('/metrics', () => {
     for (const key of ['k1', 'k2', 'k2']) await post(`${url}/commands/stock.buy`, { sku: 'a' }, { 'idempotency-key': key })
     await post(`${url}/commands/boom.now`, { secret: 's' }, { 'idempotency-key': 'k' })
     await call(`${url}/queries/stock.left?sku=a`)
-    const answer = await call(`${url}/metrics`)
-    expect(answer.headers.get('content-type')).toContain('text/plain; version=0.0.4')
-    const lines = answer.text.split('\n')
+    const response = await call(`${url}/metrics`)
+    expect(response.headers.get('content-type')).toContain('text/plain; version=0.0.4')
+    const lines = response.text.split('\n')
     expect(lines).toContain('headrace_ready 1')
     expect(lines).toContain('headrace_outcomes_total{command="stock.buy",status="committed"} 1')
     expect(lines).toContain('headrace_rejections_total{command="stock.buy",code="sold-out"} 2')
@@ -102,8 +102,8 @@ describe('/metrics', () => {
     expect(lines).toContain('headrace_dead_letters 1')
     expect(lines).toContain('headrace_query_duration_seconds_count{query="stock.left",ok="true"} 1')
     expect(lines).toContain('headrace_in_flight_commands 0')
-    expect(answer.text).toMatch(/^process_resident_memory_bytes \d+/m)
-    expect(answer.text).toMatch(/^headrace_batch_phase_duration_seconds_bucket\{phase="commit",le="0.01"\} \d+/m)
+    expect(response.text).toMatch(/^process_resident_memory_bytes \d+/m)
+    expect(response.text).toMatch(/^headrace_batch_phase_duration_seconds_bucket\{phase="commit",le="0.01"\} \d+/m)
   })
 })
 

@@ -6,7 +6,7 @@ import type { App } from '../../src/index.ts'
 import { deferred } from '../../src/std/async/deferred.ts'
 import { HeadraceError } from '../../src/std/errors/errors.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
-import { type Answer, blockEcho, call, post, shop, startShop } from './fixture.ts'
+import { type TestResponse, blockEcho, call, post, shop, startShop } from './fixture.ts'
 import { type RawClient, rawClient } from './raw.ts'
 import { serve } from './path-selection.ts'
 import { withLink } from './wrapped-app.ts'
@@ -32,9 +32,9 @@ describe('an outcome', () => {
       ['stock.buy', rejected, 'rejected'],
       ['boom.now', failed, 'failed'],
     ] as const) {
-      const answer = await call(`${url}/outcomes/${command}/k1`)
-      expect([answer.status, answer.text, answer.headers.get('headrace-status')]).toEqual([200, text, status])
-      expect(answer.headers.get('cache-control')).toBe('no-store')
+      const response = await call(`${url}/outcomes/${command}/k1`)
+      expect([response.status, response.text, response.headers.get('headrace-status')]).toEqual([200, text, status])
+      expect(response.headers.get('cache-control')).toBe('no-store')
     }
   })
 
@@ -42,8 +42,8 @@ describe('an outcome', () => {
     const served = await startShop()
     const free = await blockEcho(served)
     await post(`${served.url}/commands/echo.any`, 1, { 'idempotency-key': 'k1', prefer: 'respond-async' })
-    const answer = await call(`${served.url}/outcomes/echo.any/k1`)
-    expect([answer.status, answer.json, answer.headers.get('retry-after')]).toEqual([
+    const response = await call(`${served.url}/outcomes/echo.any/k1`)
+    expect([response.status, response.json, response.headers.get('retry-after')]).toEqual([
       202,
       { id: 'k1', command: 'echo.any', status: 'pending' },
       '1',
@@ -54,8 +54,8 @@ describe('an outcome', () => {
   test('of an id that was never accepted is answered with 404', async () => {
     const { url } = await startShop()
     for (const headers of [{}, events]) {
-      const answer = await call(`${url}/outcomes/echo.any/never`, { headers })
-      expect([answer.status, answer.json['code']]).toEqual([404, 'outcome-missing'])
+      const response = await call(`${url}/outcomes/echo.any/never`, { headers })
+      expect([response.status, response.json['code']]).toEqual([404, 'outcome-missing'])
     }
     expect((await call(`${url}/outcomes/no.such/never`)).json['code']).toBe('command-unknown')
     expect((await call(`${url}/outcomes/echo.any/`)).json['code']).toBe('id-invalid')
@@ -64,8 +64,8 @@ describe('an outcome', () => {
   test('answers HEAD like GET, without the body', async () => {
     const { url } = await startShop()
     await post(`${url}/commands/echo.any`, 1, { 'idempotency-key': 'k1' })
-    const answer = await call(`${url}/outcomes/echo.any/k1`, { method: 'HEAD', headers: events })
-    expect([answer.status, answer.text, answer.headers.get('headrace-status')]).toEqual([200, '', 'committed'])
+    const response = await call(`${url}/outcomes/echo.any/k1`, { method: 'HEAD', headers: events })
+    expect([response.status, response.text, response.headers.get('headrace-status')]).toEqual([200, '', 'committed'])
   })
 })
 
@@ -87,8 +87,8 @@ describe('an event stream', () => {
     const { url } = await startShop()
     const { text } = await post(`${url}/commands/echo.any`, 1, { 'idempotency-key': 'k1' })
     for (const last of ['7', '', 'x"y']) {
-      const answer = await call(`${url}/outcomes/echo.any/k1`, { headers: { ...events, 'last-event-id': last } })
-      expect(answer.text).toContain(`event: outcome\nid: outcome\ndata: ${text}\n\n`)
+      const response = await call(`${url}/outcomes/echo.any/k1`, { headers: { ...events, 'last-event-id': last } })
+      expect(response.text).toContain(`event: outcome\nid: outcome\ndata: ${text}\n\n`)
     }
   })
 
@@ -102,8 +102,8 @@ describe('an event stream', () => {
     const served = await startShop({ server: { eventStreamMsMax: 50 } })
     const free = await blockEcho(served)
     await post(`${served.url}/commands/echo.any`, 1, { 'idempotency-key': 'k1', prefer: 'respond-async' })
-    const answer = await call(`${served.url}/outcomes/echo.any/k1`, { headers: events })
-    expect(answer.text).toContain('event: pending\ndata: {"id":"k1","command":"echo.any","status":"pending"}\n\n')
+    const response = await call(`${served.url}/outcomes/echo.any/k1`, { headers: events })
+    expect(response.text).toContain('event: pending\ndata: {"id":"k1","command":"echo.any","status":"pending"}\n\n')
     await free()
   })
 
@@ -135,9 +135,9 @@ describe('an event stream', () => {
 })
 
 describe('a browser, which gives up on any status but 200,', () => {
-  const ask = (url: string, headers = {}) => call(`${url}/outcomes/echo.any/k1`, { headers: { ...events, ...headers } })
+  const getOutcome = (url: string, headers = {}) => call(`${url}/outcomes/echo.any/k1`, { headers: { ...events, ...headers } })
 
-  function expectRetry({ status, headers, text }: Answer, code: string, retryMs = 1_000): void {
+  function expectRetry({ status, headers, text }: TestResponse, code: string, retryMs = 1_000): void {
     expect([status, headers.get('content-type')]).toEqual([200, 'text/event-stream; charset=utf-8'])
     expect(text).toMatch(new RegExp(`^retry: ${retryMs}\nevent: problem\ndata: .*"code":"${code}".*\n\n$`))
   }
@@ -152,25 +152,25 @@ describe('a browser, which gives up on any status but 200,', () => {
   test('is told to come again before the app has started, and after it has stopped', async () => {
     const app = shop({ dataDir: temporaryFolder() })
     const url = await (await plugged(app)).listen({ host: '127.0.0.1', port: 0 })
-    expectRetry(await ask(url), 'app-not-started')
-    expect((await ask(url, { accept: 'application/json' })).status).toBe(503)
-    expect((await ask(url, { 'last-event-id': 'outcome' })).status).toBe(204)
+    expectRetry(await getOutcome(url), 'app-not-started')
+    expect((await getOutcome(url, { accept: 'application/json' })).status).toBe(503)
+    expect((await getOutcome(url, { 'last-event-id': 'outcome' })).status).toBe(204)
     await app.start()
     await app.stop()
-    expectRetry(await ask(url), 'stopping')
+    expectRetry(await getOutcome(url), 'stopping')
   })
 
   test('is told to come again, on another connection, while the server closes', async () => {
     const app = shop({ dataDir: temporaryFolder() })
     await app.start()
     const server = await plugged(app)
-    const answer = deferred<Answer>()
-    await server.register(async (later) => later.addHook('preClose', async () => answer.resolve(await ask(url))))
+    const response = deferred<TestResponse>()
+    await server.register(async (later) => later.addHook('preClose', async () => response.resolve(await getOutcome(url))))
     const url = await server.listen({ host: '127.0.0.1', port: 0 })
     await post(`${url}/commands/echo.any`, 1, { 'idempotency-key': 'k1' })
     await server.close()
-    expectRetry(await answer.promise, 'stopping')
-    expect((await answer.promise).headers.get('connection')).toBe('close')
+    expectRetry(await response.promise, 'stopping')
+    expect((await response.promise).headers.get('connection')).toBe('close')
   })
 
   test.each(['not-ready', 'owner-changed', 'overloaded', 'link-broken', 'stopping'] as const)(
@@ -179,9 +179,9 @@ describe('a browser, which gives up on any status but 200,', () => {
       const outcome = () => Promise.reject(new HeadraceError(code, undefined, { retryAfterMs: 3_000 }))
       const server = await serve(withLink(shop({ dataDir: temporaryFolder() }), { outcome }), { port: 0, logLevel: 'silent' })
       afterTest(() => server.close())
-      const answer = await ask(server.url)
-      expectRetry(answer, code, code === 'link-broken' ? 1_000 : 3_000)
-      expect(answer.headers.get('connection') === 'close').toBe(code === 'stopping')
+      const response = await getOutcome(server.url)
+      expectRetry(response, code, code === 'link-broken' ? 1_000 : 3_000)
+      expect(response.headers.get('connection') === 'close').toBe(code === 'stopping')
     },
   )
 })

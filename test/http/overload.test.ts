@@ -1,6 +1,6 @@
 /** What clients meet who send more than an app takes. */
 import { describe, expect, test, vi } from 'vitest'
-import { afterTest, heard } from '../support/apps.ts'
+import { afterTest, collectEvents } from '../support/apps.ts'
 import { call, post, startShop } from './fixture.ts'
 
 describe('a tenant over its rate', () => {
@@ -8,10 +8,10 @@ describe('a tenant over its rate', () => {
 
   test('gets 429 with Retry-After and the RateLimit fields', async () => {
     const { url } = await startShop({ app: { rates } })
-    const answers = []
-    for (const id of ['1', '2', '3']) answers.push(await post(`${url}/commands/echo.any`, {}, { 'idempotency-key': id }))
-    expect(answers.map(({ status }) => status)).toEqual([200, 200, 429])
-    const { headers, json } = answers[2] as (typeof answers)[number]
+    const responses = []
+    for (const id of ['1', '2', '3']) responses.push(await post(`${url}/commands/echo.any`, {}, { 'idempotency-key': id }))
+    expect(responses.map(({ status }) => status)).toEqual([200, 200, 429])
+    const { headers, json } = responses[2] as (typeof responses)[number]
     const retryAfter = headers.get('retry-after')
     expect(Number(retryAfter)).toBeGreaterThan(1_700)
     expect(headers.get('ratelimit-policy')).toBe('"tenant";q=2;w=3600')
@@ -27,14 +27,14 @@ describe('a tenant over its rate', () => {
     const send = (id: number) => post(`${url}/commands/echo.any`, {}, { 'idempotency-key': String(id) })
     for (let id = 0; id < 4; id++) await send(id)
     await Promise.all(Array.from({ length: 99 }, () => send(3)))
-    const asked = heard('headrace:admission')
-    const answers = await Promise.all(Array.from({ length: 200 }, (_, id) => send(id + 4)))
-    expect(new Set(answers.map(({ status, headers }) => `${status} ${headers.get('ratelimit-policy')}`))).toEqual(
+    const admissionEvents = collectEvents('headrace:admission')
+    const responses = await Promise.all(Array.from({ length: 200 }, (_, id) => send(id + 4)))
+    expect(new Set(responses.map(({ status, headers }) => `${status} ${headers.get('ratelimit-policy')}`))).toEqual(
       new Set(['429 "tenant";q=2;w=3600']),
     )
-    expect(asked.length).toBeLessThan(10)
+    expect(admissionEvents.length).toBeLessThan(10)
     const { text } = await call(`${url}/metrics`)
-    expect(text).toContain(`headrace_http_refusals_total{command="echo.any",answer="rate-limited"} ${200 - asked.length}`)
+    expect(text).toContain(`headrace_http_refusals_total{command="echo.any",answer="rate-limited"} ${200 - admissionEvents.length}`)
   })
 
   test('gets the stored outcome of a command that it resends, alone or in a bulk request', async () => {
@@ -45,7 +45,7 @@ describe('a tenant over its rate', () => {
     const refused = await Promise.all(Array.from({ length: 10 }, (_, id) => send(id + 2)))
     expect(refused.map(({ status }) => status)).toEqual(Array(10).fill(429))
     const resent = await Promise.all(Array.from({ length: 10 }, () => send(0)))
-    expect(resent.map((answer) => answer.text)).toEqual(Array(10).fill(text))
+    expect(resent.map((response) => response.text)).toEqual(Array(10).fill(text))
     const bulk = await post(`${url}/commands/echo.any`, '{"id":"0","input":0}\n', { 'content-type': 'application/x-ndjson' })
     expect(JSON.parse(bulk.text)).toMatchObject(JSON.parse(text) as object)
   })

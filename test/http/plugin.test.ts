@@ -2,12 +2,12 @@
 import { PassThrough } from 'node:stream'
 import { fastify as createFastify, type FastifyInstance } from 'fastify'
 import { describe, expect, test } from 'vitest'
-import { askAdmin } from '../../src/admin/request.ts'
+import { fetchAdmin } from '../../src/admin/request.ts'
 import type { AnyCommand, App } from '../../src/index.ts'
 import { closeOnSignals, headrace, type HeadraceOptions } from '../../src/edge/index.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import { deferred } from '../../src/std/async/deferred.ts'
-import { late, within } from '../../src/std/async/timeout.ts'
+import { timedOut, withTimeout } from '../../src/std/async/timeout.ts'
 import { freePort } from '../../src/dev-servers/test-support/servers.ts'
 import { call, post, shop } from './fixture.ts'
 import { postHead, rawClient } from './raw.ts'
@@ -112,10 +112,10 @@ describe('the plugin under a prefix', () => {
     await server.register(headrace, { app: two, prefix: '/two' })
     const url = await server.listen({ host: '127.0.0.1', port: 0 })
     afterTest(() => server.close())
-    const answers = await Promise.all(
+    const responses = await Promise.all(
       ['one', 'two'].map((name) => post(`${url}/${name}/commands/echo.any`, name, { ...key, 'content-type': 'application/json' })),
     )
-    expect(answers.map(({ status }) => status)).toEqual([400, 400])
+    expect(responses.map(({ status }) => status)).toEqual([400, 400])
     await Promise.all(['one', 'two'].map((name) => post(`${url}/${name}/commands/echo.any`, JSON.stringify(name), key)))
     expect((await call(`${url}/one/outcomes/echo.any/k1`)).json).toMatchObject({ result: 'one' })
     expect((await call(`${url}/two/outcomes/echo.any/k1`)).json).toMatchObject({ result: 'two' })
@@ -140,7 +140,7 @@ describe('a port for operators', () => {
     expect((await call(`${operators}/metrics`)).text).toContain('headrace_ready 1')
     const boom = app.definition.commands.get('boom.now') as AnyCommand
     const { position } = await app.submit(boom, { secret: 's' } as never)
-    expect(await (await askAdmin(`${operators}/admin/dead-letters`)).json()).toMatchObject({
+    expect(await (await fetchAdmin(`${operators}/admin/dead-letters`)).json()).toMatchObject({
       deadLetters: [{ position, message: 'the s is out' }],
     })
     expect((await call(`${operators}/commands/echo.any`, { method: 'POST' })).json).toMatchObject({ code: 'route-unknown' })
@@ -155,9 +155,9 @@ describe('a port for operators', () => {
     const [one, two] = [createFastify(), createFastify()]
     await one.register(headrace, { app, prefix: '/hr', operations: { port, token } })
     afterTest(() => one.close())
-    const letters = `http://127.0.0.1:${port}/admin/dead-letters`
-    expect((await call(letters)).status).toBe(403)
-    expect((await call(letters, { headers: { authorization: `Bearer ${token}` } })).status).toBe(200)
+    const deadLettersUrl = `http://127.0.0.1:${port}/admin/dead-letters`
+    expect((await call(deadLettersUrl)).status).toBe(403)
+    expect((await call(deadLettersUrl, { headers: { authorization: `Bearer ${token}` } })).status).toBe(200)
     afterTest(() => two.close())
     two.register(headrace, { app, prefix: '/hr', operations: { port } })
     await expect(two.ready()).rejects.toMatchObject({ code: 'listen-failed' })
@@ -204,15 +204,15 @@ test('the server closes though a client keeps the connection of a command that w
   await expect.poll(() => server.server.listening, { interval: 5 }).toBe(false)
   gates.open('g')
   await client.until(/"status":"committed"/)
-  expect(await within(closing, 10_000)).not.toBe(late)
+  expect(await withTimeout(closing, 10_000)).not.toBe(timedOut)
 })
 
 test.each(['Fastify', 'NestJS'])('closeOnSignals ends %s without the plugin, though its client keeps the connection', async (kind) => {
   const server = createFastify()
-  const [asked, mayAnswer, ended] = [deferred<void>(), deferred<string>(), deferred<number>()]
+  const [requestArrived, mayRespond, ended] = [deferred<void>(), deferred<string>(), deferred<number>()]
   server.get('/slow', () => {
-    asked.resolve()
-    return mayAnswer.promise
+    requestArrived.resolve()
+    return mayRespond.promise
   })
   const nest = { close: () => server.close(), getHttpServer: () => server.server }
   afterTest(closeOnSignals(kind === 'Fastify' ? server : nest, ended.resolve))
@@ -221,12 +221,12 @@ test.each(['Fastify', 'NestJS'])('closeOnSignals ends %s without the plugin, tho
   await rawClient(url)
   const client = await rawClient(url)
   client.send('GET /slow HTTP/1.1\r\nhost: a\r\n\r\n')
-  await asked.promise
+  await requestArrived.promise
   process.emit('SIGTERM', 'SIGTERM')
   await expect.poll(() => server.server.listening, { interval: 5 }).toBe(false)
-  mayAnswer.resolve('done')
+  mayRespond.resolve('done')
   await client.until(/done/)
-  expect(await within(ended.promise, 10_000)).toBe(0)
+  expect(await withTimeout(ended.promise, 10_000)).toBe(0)
 })
 
 test('a bulk request is answered under inject, also when it is given up', async () => {
@@ -263,26 +263,26 @@ test('a port for operators tells balancers how large header fields may be in the
   const [server, port] = [createFastify({ http: { maxHeaderSize: 50_000 } }), await freePort()]
   afterTest(() => server.close())
   await server.register(headrace, { app: await startedShop(), operations: { port } })
-  expect(await (await askAdmin(`http://127.0.0.1:${port}/admin/nodes`, {})).json()).toMatchObject({ headerBytesMax: 50_000 })
+  expect(await (await fetchAdmin(`http://127.0.0.1:${port}/admin/nodes`, {})).json()).toMatchObject({ headerBytesMax: 50_000 })
 })
 
 test('an answer of the server that is read late is not cut when the server closes', async () => {
   const server = createFastify()
-  const [asked, mayAnswer] = [deferred<void>(), deferred<void>()]
+  const [requestArrived, mayRespond] = [deferred<void>(), deferred<void>()]
   const body = Buffer.alloc(16 * 1024 ** 2)
   server.get('/large', () => {
-    asked.resolve()
-    return mayAnswer.promise.then(() => body)
+    requestArrived.resolve()
+    return mayRespond.promise.then(() => body)
   })
   await server.register(headrace, { app: await startedShop() })
-  const answer = fetch(`${await server.listen({ host: '127.0.0.1', port: 0 })}/large`)
-  await asked.promise
+  const response = fetch(`${await server.listen({ host: '127.0.0.1', port: 0 })}/large`)
+  await requestArrived.promise
   const closing = server.close()
   await expect.poll(() => server.server.listening, { interval: 5 }).toBe(false)
-  mayAnswer.resolve()
-  await answer
+  mayRespond.resolve()
+  await response
   await pause(80)
-  expect((await (await answer).arrayBuffer()).byteLength).toBe(body.length)
+  expect((await (await response).arrayBuffer()).byteLength).toBe(body.length)
   await closing
 })
 

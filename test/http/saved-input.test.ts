@@ -86,8 +86,8 @@ describe('a bulk file', () => {
       [`// orders\n[\n${lines.join(',\n')}\n]`, 'JSON array'],
       [`{"id":"x",\n "input":1}\n${second}\n`, 'pretty-printed'],
     ] as const) {
-      const answer = await bulk(url, 'echo.any', text)
-      expect(answer.lines).toMatchObject([{ line: 1 }, { line: 2, detail: expect.stringContaining(words) as string }])
+      const response = await bulk(url, 'echo.any', text)
+      expect(response.lines).toMatchObject([{ line: 1 }, { line: 2, detail: expect.stringContaining(words) as string }])
     }
     expect(taken).toEqual([])
   })
@@ -95,8 +95,8 @@ describe('a bulk file', () => {
   test('whose first line is wrong loses that line alone', async () => {
     const { url } = await startShop()
     for (const wrong of ['{"id":"x","input":', '{"id":"x",', '{"id":"x","input":"{', '{"id":"x","input":1,}', '# orders', '[1]']) {
-      const answer = await bulk(url, 'echo.any', [wrong, first, second])
-      expect(answer.lines).toMatchObject([{ line: 1 }, { status: 'committed' }, { status: 'committed' }])
+      const response = await bulk(url, 'echo.any', [wrong, first, second])
+      expect(response.lines).toMatchObject([{ line: 1 }, { status: 'committed' }, { status: 'committed' }])
     }
   })
 
@@ -141,13 +141,13 @@ describe('a bulk file', () => {
   test.each(['{"id":"cut","input":{', '{"input":[{"a":1},', '{"id":"cut","input":"```js'])(
     'a first line that is cut off fails alone: %s',
     async (cut) => {
-      const { lines: answers } = await bulk((await startShop()).url, 'echo.any', [cut, first])
-      expect(answers).toMatchObject([{ code: 'body-not-json', line: 1 }, { status: 'committed' }])
+      const { lines: responseLines } = await bulk((await startShop()).url, 'echo.any', [cut, first])
+      expect(responseLines).toMatchObject([{ code: 'body-not-json', line: 1 }, { status: 'committed' }])
     },
   )
 
   test('lines that end in CR CR LF, as a text mode writes CRLF, keep their numbers', async () => {
-    const { lines: answers } = await bulk((await startShop()).url, 'echo.any', `${first}\r\r\n${first}\r\r\nwrong\r\r\n`)
-    expect(answers.at(-1)).toMatchObject({ code: 'body-not-json', line: 3 })
+    const { lines: responseLines } = await bulk((await startShop()).url, 'echo.any', `${first}\r\r\n${first}\r\r\nwrong\r\r\n`)
+    expect(responseLines.at(-1)).toMatchObject({ code: 'body-not-json', line: 3 })
   })
 })

@@ -2,7 +2,7 @@
 import { fastify as createFastify, type FastifyInstance, type FastifyRequest } from 'fastify'
 import { setTimeout as pause } from 'node:timers/promises'
 import { describe, expect, test } from 'vitest'
-import { askAdmin } from '../../src/admin/request.ts'
+import { fetchAdmin } from '../../src/admin/request.ts'
 import { headrace, type HeadraceOptions, type ServeOptions } from '../../src/edge/index.ts'
 import type { IdentifyOptions } from '../../src/index.ts'
 import { deferred } from '../../src/std/async/deferred.ts'
@@ -112,9 +112,9 @@ describe('before a body is read', { timeout: 60_000 }, () => {
   })
 
   test('and a command that came whole is applied, though its client has gone meanwhile', async () => {
-    const [asked, gone] = [deferred<void>(), deferred<void>()]
+    const [requestArrived, gone] = [deferred<void>(), deferred<void>()]
     const check = async () => {
-      asked.resolve()
+      requestArrived.resolve()
       await gone.promise
       return { tenant: 'ann' }
     }
@@ -124,7 +124,7 @@ describe('before a body is read', { timeout: 60_000 }, () => {
     client.socket.end(
       `${postHead('/commands/echo.any', { 'content-type': 'application/json', 'idempotency-key': 'k', 'content-length': '2' })}42`,
     )
-    await asked.promise
+    await requestArrived.promise
     await expect.poll(async () => (await call(`${url}/outcomes/echo.any/k`)).json['result'], { timeout: 15_000 }).toBe(42)
   })
 
@@ -212,7 +212,7 @@ describe('a port for operators', () => {
     for (const [url, operators] of pairs) {
       expect(await statuses(url, [...routes, '/', '/admin/status'])).toEqual([status, status, status, status, status, 404])
       expect(await statuses(operators)).toEqual([200, 200, 200, 200])
-      expect((await askAdmin(`${operators}/admin/status`)).status).toBe(200)
+      expect((await fetchAdmin(`${operators}/admin/status`)).status).toBe(200)
       expect((await post(`${url}/commands/echo.any`, 1, as('ann', 'k'))).status).toBe(200)
       const paths = Object.keys((await call(`${operators}/openapi.json`)).json['paths'] as object)
       expect([paths.includes('/commands/echo.any'), paths.includes('/metrics')]).toEqual([true, !exclusive])

@@ -5,11 +5,11 @@ import { deferred } from '../../src/std/async/deferred.ts'
 
 export function withLink(app: App, changes: Partial<Link>): App {
   const link = new Proxy(app.link, { get: (target, name) => Reflect.get(name in changes ? changes : target, name) as unknown })
-  return changed(app, { link })
+  return withMembers(app, { link })
 }
 
 /** The app with members of the test's own. */
-export function changed(app: App, members: Partial<App>): App {
+export function withMembers(app: App, members: Partial<App>): App {
   return new Proxy(app, {
     get(target, name) {
       if (name in members) return Reflect.get(members, name) as unknown
@@ -20,8 +20,8 @@ export function changed(app: App, members: Partial<App>): App {
 }
 
 /** Callers hear that their command is kept only when the test lets them. */
-export function delayKept(app: App): { wrapped: App; keepAsked: Promise<void>; letKept: () => void } {
-  const asked = deferred<void>()
+export function delayPersistNotice(app: App): { wrapped: App; persistRequested: Promise<void>; releaseNotice: () => void } {
+  const requested = deferred<void>()
   const gate = deferred<void>()
   const wrapped = withLink(app, {
     take: (message, caller) => {
@@ -32,11 +32,11 @@ export function delayKept(app: App): { wrapped: App; keepAsked: Promise<void>; l
       })
       return {
         keep: () => {
-          asked.resolve()
+          requested.resolve()
           taken.keep()
         },
       }
     },
   })
-  return { wrapped, keepAsked: asked.promise, letKept: () => gate.resolve() }
+  return { wrapped, persistRequested: requested.promise, releaseNotice: () => gate.resolve() }
 }

@@ -7,8 +7,8 @@ import { inspect } from 'node:util'
 import { afterAll, describe, expect, it } from 'vitest'
 import { pause } from '../../src/std/async/backoff.ts'
 import { freePort } from '../../src/dev-servers/test-support/servers.ts'
-import { errorOf, heard } from '../support/apps.ts'
-import { allPublished, expectOnceInOrder, Scene, skipped, steps, useKafka } from './harness.ts'
+import { errorOf, collectEvents } from '../support/apps.ts'
+import { waitUntilPublished, expectOnceInOrder, KafkaFixture, skipped, steps, useKafka } from './harness.ts'
 
 const password = 'p@ss/w?rd'
 /** Of the protocol. */
@@ -63,9 +63,9 @@ describe.skipIf(skipped)(`a user of Kafka${skipped}`, () => {
       `kafka://127.0.0.1:${ports.MUTUAL}?sslrootcert=${file('broker.crt')}&sslcert=${file('app.crt')}&sslkey=${file('app.key')}`,
   }
 
-  type Right = readonly [keyof typeof operations, keyof typeof types, string]
+  type Privilege = readonly [keyof typeof operations, keyof typeof types, string]
   /** As docs/engines/kafka.md lists them. */
-  const rightsOf = ({ name, commands, events }: Scene): Right[] => [
+  const privilegesOf = ({ name, commands, events }: KafkaFixture): Privilege[] => [
     ['Write', 'topic', events],
     ['Read', 'topic', `${name}.receipts`],
     ['Create', 'topic', `${name}.receipts`],
@@ -75,8 +75,8 @@ describe.skipIf(skipped)(`a user of Kafka${skipped}`, () => {
     ['DescribeConfigs', 'topic', commands],
   ]
 
-  async function grant(rights: readonly Right[]): Promise<void> {
-    const acls = rights.map(([operation, type, resourceName]) => ({
+  async function grant(privileges: readonly Privilege[]): Promise<void> {
+    const acls = privileges.map(([operation, type, resourceName]) => ({
       ...{ resourceType: types[type], resourceName, resourcePatternType: literal },
       ...{ principal: 'User:app', host: '*', operation: operations[operation], permissionType: allow },
     }))
@@ -85,18 +85,18 @@ describe.skipIf(skipped)(`a user of Kafka${skipped}`, () => {
 
   it.each(Object.keys(urls) as (keyof typeof urls)[])(
     'with the rights on the page takes commands and publishes events: %s',
-    async (way) => {
-      const scene = await Scene.open(kafka)
-      await grant(rightsOf(scene))
-      const notices = heard('headrace:notice')
-      const app = await scene.start({ emits: true, log: { url: urls[way]() } })
+    async (mechanism) => {
+      const scene = await KafkaFixture.open(kafka)
+      await grant(privilegesOf(scene))
+      const notices = collectEvents('headrace:notice')
+      const app = await scene.start({ emits: true, log: { url: urls[mechanism]() } })
       // With PLAIN, longer than the broker lets a login last.
       for (let from = 0; from < 100; from += 10) {
         await scene.send(steps(from, from + 10))
-        await pause(way === 'plain' ? 500 : 0)
+        await pause(mechanism === 'plain' ? 500 : 0)
       }
-      await scene.reaches(100)
-      await allPublished(app)
+      await scene.waitForRows(100)
+      await waitUntilPublished(app)
       await expect.poll(async () => (await scene.published()).length).toBe(100)
       expectOnceInOrder(await scene.published(), 100)
       expect(notices.filter(({ message }) => !message.includes('did not respond in time'))).toEqual([])
@@ -104,28 +104,28 @@ describe.skipIf(skipped)(`a user of Kafka${skipped}`, () => {
   )
 
   it('is told each right that it lacks', async () => {
-    const scene = await Scene.open(kafka)
-    const rights = rightsOf(scene)
+    const scene = await KafkaFixture.open(kafka)
+    const privileges = privilegesOf(scene)
     const start = () => scene.start({ emits: true, log: { url: urls.plain() } })
-    for (const right of rights.slice(0, 5)) {
+    for (const privilege of privileges.slice(0, 5)) {
       expect(await errorOf(start())).toMatchObject({
         code: 'engine-refused',
-        message: expect.stringMatching(`'${right[2]}'.*Grant .*${right[0]}`),
+        message: expect.stringMatching(`'${privilege[2]}'.*Grant .*${privilege[0]}`),
       })
-      await grant([right])
+      await grant([privilege])
     }
-    const notices = heard('headrace:notice')
+    const notices = collectEvents('headrace:notice')
     const app = await start()
     await scene.send(steps(0, 1))
     await expect
       .poll(() => notices.map(({ message }) => message).join('\n'))
       .toMatch(/Grant DescribeConfigs.*\n.*Grant Write on the topic, and on '.*receipts'/)
-    await grant(rights.slice(5))
-    await allPublished(app)
+    await grant(privileges.slice(5))
+    await waitUntilPublished(app)
   })
 
   it('is told what is wrong with its url, and never its password', async () => {
-    const scene = await Scene.open(kafka)
+    const scene = await KafkaFixture.open(kafka)
     const cases: [url: string, said: RegExp][] = [
       [urls.plain().replace('app:', 'app:wrong-secret'), /refuses the user or the password \(mechanism PLAIN\)/],
       [urls.scram().replace('app:', 'app:wrong-secret'), /refuses the user or the password \(mechanism SCRAM-SHA-512\)/],
@@ -137,9 +137,9 @@ describe.skipIf(skipped)(`a user of Kafka${skipped}`, () => {
       [`${urls.plain()}?sslmode=require`, /not accept encrypted connections/],
       [urls.certificate().replace(/&.*/, ''), /refuses the TLS handshake/],
     ]
-    for (const [url, said] of cases) {
+    for (const [url, expectedMessage] of cases) {
       const error = await errorOf(scene.start({ log: { url } }))
-      expect.soft(error.message).toMatch(said)
+      expect.soft(error.message).toMatch(expectedMessage)
       expect(inspect(error, { depth: 9, showHidden: true })).not.toMatch(/wrong-secret|p@ss|p%40ss/)
     }
   })

@@ -6,9 +6,9 @@ import { SqliteHome } from '../../src/home/sqlite/home.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { type CompiledPage, compile, run } from '../docs/run.ts'
-import { afterTest, errorOf, Gates, heard, stateOf, take } from '../support/apps.ts'
-import { nowhere } from '../support/nowhere.ts'
-import { expectOnceInOrder, kcat, logVitals, Scene, setAside, skipped, spawnKcat, steps, useKafka } from './harness.ts'
+import { afterTest, errorOf, Gates, collectEvents, stateOf, sendCommand } from '../support/apps.ts'
+import { refusingAddress } from '../support/nowhere.ts'
+import { expectOnceInOrder, kcat, logHealthMetrics, KafkaFixture, listDeadEvents, skipped, spawnKcat, steps, useKafka } from './harness.ts'
 
 const lines = (from: number, to: number): string =>
   steps(from, to)
@@ -24,17 +24,17 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     it.skipIf(missing)(
       `are applied once and in order by their position alone, when their ids are forgotten: home in ${home} ${missing ?? ''}`,
       async () => {
-        const scene = await Scene.open(kafka, { home })
+        const scene = await KafkaFixture.open(kafka, { home })
         await scene.send(steps(0, 3_000))
         const first = await scene.start({ outcomeRetentionMs: 1_000 })
-        await scene.reaches(3_000)
+        await scene.waitForRows(3_000)
         await expect.poll(async () => (await first.status()).counts.outcomes).toBe(0)
         await first.stop()
         await scene.send(steps(3_000, 3_100))
         const second = await scene.start()
         await expect.poll(() => stateOf(second, 'step', 's3099')).toMatchObject({ state: 'done', status: 'committed' })
-        await expect.poll(() => logVitals(second)).toEqual({ behind: 0, troubleMs: 0 })
-        await scene.reaches(3_100)
+        await expect.poll(() => logHealthMetrics(second)).toEqual({ behind: 0, troubleMs: 0 })
+        await scene.waitForRows(3_100)
         expectOnceInOrder(await scene.applied(), 3_100)
       },
     )
@@ -48,39 +48,39 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
   })
 
   it('come from kcat with every compression, without ids, and without headers where the topic names the command', async () => {
-    const scene = await Scene.open(kafka)
+    const scene = await KafkaFixture.open(kafka)
     const plain = `${scene.name}.plain`
     await kafka.producer.makeTopic(plain, 2)
     await scene.start({ log: { url: `${kafka.server.url}?topics=${scene.commands},${plain}:step` } })
     for (const [index, codec] of ['none', 'gzip', 'snappy', 'lz4', 'zstd'].entries())
       await produce(scene.commands, lines(index * 500, index * 500 + 500), '-K|', '-H', 'type=step', '-X', `compression.codec=${codec}`)
-    await scene.reaches(2_500)
+    await scene.waitForRows(2_500)
     await produce(plain, lines(2_500, 2_600), '-K|', '-H', 'type=something.else')
-    await scene.reaches(2_600)
+    await scene.waitForRows(2_600)
     expectOnceInOrder(await scene.applied(), 2_600)
   })
 
   it('of a transaction are applied when it commits, and never when it is aborted', async () => {
-    const scene = await Scene.open(kafka, { partitions: 1 })
+    const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     const app = await scene.start()
     const args = ['-K|', '-H', 'type=step', '-X', `transactional.id=${scene.name}`]
     const aborted = spawnKcat(kafka.server, ['-P', '-t', scene.commands, ...args])
     // It reads its input in blocks.
     aborted.stdin.write(lines(1_000, 1_200))
-    await expect.poll(async () => (await logVitals(app))?.behind).toBeGreaterThan(0)
+    await expect.poll(async () => (await logHealthMetrics(app))?.behind).toBeGreaterThan(0)
     await scene.send(steps(0, 10))
     await pause(700)
     expect(await scene.count()).toBe(0)
     aborted.kill('SIGKILL')
     await once(aborted, 'close')
     await produce(scene.commands, lines(10, 20), ...args)
-    await scene.reaches(20)
-    await expect.poll(async () => (await logVitals(app))?.behind).toBe(0)
+    await scene.waitForRows(20)
+    await expect.poll(async () => (await logHealthMetrics(app))?.behind).toBe(0)
     expectOnceInOrder(await scene.applied(), 20)
   })
 
   it('are understood however they were saved, and whatever other headers they have', async () => {
-    const scene = await Scene.open(kafka, { partitions: 1 })
+    const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     const app = await scene.start()
     const text = (n: number): string => `{ "key": "ü", "n": ${n} }\r\n`
     await scene.send([
@@ -90,18 +90,18 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
       { key: '', headers: { type: 'step', id: 'upper' }, body: text(1) },
       { key: '', headers: { type: 'step', id: 'upper', tenant: 'other' }, body: text(3) },
     ])
-    await scene.reaches(4)
+    await scene.waitForRows(4)
     expect((await scene.applied()).map(({ id, n }) => `${n} ${id}`)).toEqual([
       expect.stringMatching(/^0 [\w-]{22}\.0\.0\.0$/),
       '1 upper',
       '2 cloud',
       '3 upper',
     ])
-    expect(await setAside(app)).toEqual([])
+    expect(await listDeadEvents(app)).toEqual([])
   })
 
   it('that are none are set aside once, with their place and the reason, and stop nothing', async () => {
-    const scene = await Scene.open(kafka, { partitions: 1 })
+    const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     const good = { key: 'k', headers: { type: 'step' }, body: '{"key":"k","n":0}' }
     await scene.send([
       { ...good, headers: { type: 'step', id: 'first' } },
@@ -119,89 +119,92 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     await produce(scene.commands, 'k|\n', '-K|', '-Z', '-H', 'type=step')
     await scene.send([{ ...good, body: '{"key":"k","n":1}' }])
     const first = await scene.start()
-    await expect.poll(async () => (await setAside(first)).length).toBe(11)
+    await expect.poll(async () => (await listDeadEvents(first)).length).toBe(11)
     await first.stop()
     const second = await scene.start()
     await scene.send([{ ...good, body: '{"key":"k","n":2}' }])
-    await scene.reaches(3)
-    const letters = await setAside(second)
-    expect(letters.map(({ code }) => code).join(' ')).toBe(
+    await scene.waitForRows(3)
+    const deadLetters = await listDeadEvents(second)
+    expect(deadLetters.map(({ code }) => code).join(' ')).toBe(
       'message-invalid command-unknown body-not-json body-not-json body-not-json input-invalid body-forbidden-key body-too-large id-invalid id-reused message-invalid',
     )
-    expect(letters[3]).toMatchObject({ topic: scene.commands, message: expect.stringMatching(/^At offset 4 of .*\/0: .*schema registry/) })
+    expect(deadLetters[3]).toMatchObject({
+      topic: scene.commands,
+      message: expect.stringMatching(/^At offset 4 of .*\/0: .*schema registry/),
+    })
     expect((await second.status()).counts).toMatchObject({ events: 0, deadEvents: 11 })
     expectOnceInOrder(await scene.applied(), 3)
   })
 
   it('whose check fails for a while wait with their partition, while other partitions go on', async () => {
-    const scene = await Scene.open(kafka, { partitions: 2 })
-    let isAway = true
+    const scene = await KafkaFixture.open(kafka, { partitions: 2 })
+    let isUnavailable = true
     const check = async ({ n }: { n: number }): Promise<void> => {
-      if (isAway && n === 1) throw new Error('away')
+      if (isUnavailable && n === 1) throw new Error('away')
     }
     const app = await scene.start({ check, retryBaseMs: 2_000 })
     await scene.send([...steps(0, 3, 1).map((each) => ({ ...each, partition: 0 })), { ...steps(3, 4)[0], partition: 1 } as never])
     await expect.poll(() => stateOf(app, 'step', 's3')).toMatchObject({ state: 'done' })
     expect((await scene.applied()).map(({ n }) => n).sort()).toEqual([0, 3])
-    isAway = false
-    await scene.reaches(4)
+    isUnavailable = false
+    await scene.waitForRows(4)
     expectOnceInOrder(await scene.applied(), 4)
   })
 
   it('that were applied are not set aside when they come again and their check fails by now', async () => {
-    const scene = await Scene.open(kafka, { partitions: 1 })
+    const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     let isBroken = false
     const check = async ({ n }: { n: number }): Promise<void> => {
       if (isBroken && n === 0) throw new Error('broken')
     }
     const app = await scene.start({ check, retryBaseMs: 5 })
     await scene.send(steps(0, 1))
-    await scene.reaches(1)
+    await scene.waitForRows(1)
     isBroken = true
     await scene.send(steps(0, 2))
-    await scene.reaches(2)
-    expect(await setAside(app)).toEqual([])
+    await scene.waitForRows(2)
+    expect(await listDeadEvents(app)).toEqual([])
   })
 
   it('that are invalid share the lookups of their ids', async () => {
-    const scene = await Scene.open(kafka, { partitions: 1 })
+    const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     const reads = vi.spyOn(SqliteHome.prototype, 'waitingAmong')
     afterTest(() => reads.mockRestore())
     await scene.send([...steps(1, 51).map((step) => ({ ...step, body: '{}' })), ...steps(0, 1)])
     const app = await scene.start()
-    await scene.reaches(1)
+    await scene.waitForRows(1)
     await expect.poll(async () => (await app.status()).counts.deadEvents).toBe(50)
     expect(reads.mock.calls.length).toBeLessThan(10)
   })
 
   it('that were set aside are read again under their id when they are redriven', async () => {
-    const scene = await Scene.open(kafka, { partitions: 1 })
+    const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     let isBroken = true
     const check = async ({ n }: { n: number }): Promise<void> => {
       if (isBroken && n === 0) throw new Error('broken')
     }
     const app = await scene.start({ check, retryBaseMs: 5 })
     await scene.send(steps(0, 2))
-    await expect.poll(() => setAside(app)).toMatchObject([{ code: 'handler-failed' }])
+    await expect.poll(() => listDeadEvents(app)).toMatchObject([{ code: 'handler-failed' }])
     isBroken = false
-    await app.link.operations.redriveEvent?.((await setAside(app))[0]?.position as number)
-    await scene.reaches(2)
+    await app.link.operations.redriveEvent?.((await listDeadEvents(app))[0]?.position as number)
+    await scene.waitForRows(2)
     expect((await scene.applied()).map(({ id }) => id)).toEqual(['s1', 's0'])
   })
 
   it('of a backlog keep no caller waiting, and pass no command of their key that went to home', async () => {
-    const scene = await Scene.open(kafka)
+    const scene = await KafkaFixture.open(kafka)
     await scene.send(steps(0, 6_000))
     const app = await scene.start({ batchCommandsMax: 16, memoryCommandsMax: 64, check: async () => undefined })
-    await scene.reaches(1)
-    await take(app, 'step', { key: 'own', n: -1 }).outcome
+    await scene.waitForRows(1)
+    await sendCommand(app, 'step', { key: 'own', n: -1 }).outcome
     expect(await scene.count()).toBeLessThan(3_000)
     for (let round = 0; round < 10; round++) {
-      const burst = Array.from({ length: 200 }, (_, index) => take(app, 'step', { key: 'other', n: 6_000 + round * 200 + index }))
+      const burst = Array.from({ length: 200 }, (_, index) => sendCommand(app, 'step', { key: 'other', n: 6_000 + round * 200 + index }))
       await Promise.all(burst.map(({ outcome }) => outcome))
       await pause(10)
     }
-    await scene.reaches(8_001)
+    await scene.waitForRows(8_001)
     expectOnceInOrder(
       (await scene.applied()).filter(({ n }) => n >= 0),
       8_000,
@@ -209,22 +212,22 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
   })
 
   it('wait in Kafka while the app is full, and say why', async () => {
-    const scene = await Scene.open(kafka, { partitions: 1 })
+    const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     const app = await scene.start({ deadEventsMax: 2 })
     await scene.send([{ key: '', body: 'no' }])
-    await expect.poll(async () => (await setAside(app)).length).toBe(1)
+    await expect.poll(async () => (await listDeadEvents(app)).length).toBe(1)
     await scene.send(steps(0, 5))
     await expect
       .poll(async () => (await app.link.operations.troubles?.())?.find(({ check }) => check === 'log')?.found)
       .toMatch(/half of deadEventsMax/)
-    expect(await logVitals(app)).toMatchObject({ behind: 5 })
-    await take(app, 'step', { key: 'own', n: 5 }).outcome
-    await app.link.operations.dropEvent?.((await setAside(app))[0]?.position as number)
-    await scene.reaches(6)
+    expect(await logHealthMetrics(app)).toMatchObject({ behind: 5 })
+    await sendCommand(app, 'step', { key: 'own', n: 5 }).outcome
+    await app.link.operations.dropEvent?.((await listDeadEvents(app))[0]?.position as number)
+    await scene.waitForRows(6)
   })
 
   it('of a backlog are read past outcomesMax, since no outcome is forgotten before it is read', async () => {
-    const scene = await Scene.open(kafka)
+    const scene = await KafkaFixture.open(kafka)
     await scene.send(steps(0, 6_000))
     const app = await scene.start({ outcomesMax: 1_000, outcomeRetentionMs: 1_000 })
     await expect.poll(() => scene.count(), { timeout: 30_000 }).toBe(6_000)
@@ -232,43 +235,43 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
   })
 
   it('that are none fill no more than half of deadEventsMax, and no more memory than commands', async () => {
-    const scene = await Scene.open(kafka, { partitions: 1 })
+    const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     const gates = new Gates()
     const app = await scene.start({ deadEventsMax: 100, batchCommandsMax: 8, saving: () => gates.pass('save') })
-    const held = take(app, 'step', { key: 'own', n: 0 })
+    const held = sendCommand(app, 'step', { key: 'own', n: 0 })
     await gates.reached('save')
     await scene.send(steps(0, 200).map((each) => ({ ...each, headers: {} })))
-    await expect.poll(async () => (await logVitals(app))?.behind).toBe(200 - 16)
+    await expect.poll(async () => (await logHealthMetrics(app))?.behind).toBe(200 - 16)
     gates.open('save')
     await held.outcome
-    await expect.poll(async () => (await logVitals(app))?.troubleMs).toBeGreaterThan(300)
+    await expect.poll(async () => (await logHealthMetrics(app))?.troubleMs).toBeGreaterThan(300)
     expect((await app.status()).counts.deadEvents).toBe(50)
-    await take(app, 'step', { key: 'own', n: 1 }).outcome
+    await sendCommand(app, 'step', { key: 'own', n: 1 }).outcome
   })
 
   it('of one topic do not wait for the backlog of another one', async () => {
-    const scene = await Scene.open(kafka, { partitions: 2 })
+    const scene = await KafkaFixture.open(kafka, { partitions: 2 })
     await scene.send(steps(0, 30_000).map((each) => ({ ...each, partition: 1 })))
     await kafka.producer.send(scene.events, steps(30_000, 30_001))
     await scene.start({ log: { topics: [scene.commands, scene.events] } })
-    await scene.reaches(30_001)
+    await scene.waitForRows(30_001)
     expect((await scene.applied()).findIndex(({ n }) => n === 30_000)).toBeLessThan(15_000)
   })
 
   it('go on in other partitions however many wait behind a check that fails, which is a trouble', async () => {
-    const scene = await Scene.open(kafka, { partitions: 2 })
+    const scene = await KafkaFixture.open(kafka, { partitions: 2 })
     await scene.send(steps(0, 20_000).map((each) => ({ ...each, partition: 0 })))
     const check = async ({ n }: { n: number }): Promise<void> => {
       if (n === 0) throw new Error('away')
     }
     const app = await scene.start({ check, retryBaseMs: 60_000, retryMaxMs: 60_000, memoryBytesMax: 8 * 1024 ** 2 })
-    await expect.poll(async () => (await logVitals(app))?.troubleMs, { timeout: 15_000 }).toBeGreaterThan(1_500)
+    await expect.poll(async () => (await logHealthMetrics(app))?.troubleMs, { timeout: 15_000 }).toBeGreaterThan(1_500)
     await scene.send(steps(20_000, 20_005).map((each) => ({ ...each, partition: 1 })))
     await expect.poll(() => scene.count(), { timeout: 15_000 }).toBe(5)
   })
 
   it('are a trouble, and cost no time, when another app has closed their engine', async () => {
-    const scene = await Scene.open(kafka)
+    const scene = await KafkaFixture.open(kafka)
     const log = kafkaLog({ url: kafka.server.url })
     let reads = 0
     const reader: typeof log.reader = async (options) => {
@@ -278,18 +281,18 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     }
     const app = await scene.start({ queue: { ...log, reader } } as never)
     await log.close()
-    await expect.poll(async () => (await logVitals(app))?.troubleMs, { timeout: 15_000 }).toBeGreaterThan(1_000)
+    await expect.poll(async () => (await logHealthMetrics(app))?.troubleMs, { timeout: 15_000 }).toBeGreaterThan(1_000)
     expect(reads).toBeLessThan(100)
   })
 
   it('are refused at the first start, by name, where the address is wrong or the topic is missing or compacted', async () => {
-    const scene = await Scene.open(kafka)
+    const scene = await KafkaFixture.open(kafka)
     await kafka.producer.makeTopic(`${scene.name}.compacted`, 1, { 'cleanup.policy': 'compact,delete' })
     const refusal = async (log: object): Promise<string> => {
       const { code, message } = await errorOf(scene.start({ log }))
       return `${code}: ${message}`
     }
-    expect(await refusal({ url: `kafka://${nowhere}` })).toMatch(
+    expect(await refusal({ url: `kafka://${refusingAddress}` })).toMatch(
       /^engine-unavailable: Kafka at 127.0.0.1:\d+ cannot be reached: .*ECONNREFUSED/,
     )
     expect(await refusal({ topics: ['absent'] })).toMatch(/^topic-unknown: Kafka has no topic 'absent'. Create it: /)
@@ -297,16 +300,16 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
   })
 
   it('hold up no later start while Kafka is away, and no outcome is forgotten meanwhile', async () => {
-    const scene = await Scene.open(kafka)
+    const scene = await KafkaFixture.open(kafka)
     await scene.send(steps(0, 10))
     const first = await scene.start()
-    await scene.reaches(10)
+    await scene.waitForRows(10)
     await first.stop()
-    const notices = heard('headrace:notice')
-    const second = await scene.start({ log: { url: `kafka://${nowhere}` }, outcomeRetentionMs: 1_000 })
-    await take(second, 'step', { key: 'own', n: 10 }).outcome
+    const notices = collectEvents('headrace:notice')
+    const second = await scene.start({ log: { url: `kafka://${refusingAddress}` }, outcomeRetentionMs: 1_000 })
+    await sendCommand(second, 'step', { key: 'own', n: 10 }).outcome
     expect(notices[0]?.message).toMatch(/^Commands wait in their log until it can be read: Kafka at/)
-    await expect.poll(async () => (await logVitals(second))?.troubleMs).toBeGreaterThan(4_000)
+    await expect.poll(async () => (await logHealthMetrics(second))?.troubleMs).toBeGreaterThan(4_000)
     expect((await second.status()).counts.outcomes).toBe(11)
   })
 })

@@ -6,14 +6,14 @@ import type { Home, QueuedEvent } from '../../src/home/contract.ts'
 import { commitOf } from '../../src/home/test-support/harness.ts'
 import { openHome } from '../../src/home/open.ts'
 import type { LogEvent } from '../../src/command-log/contract.ts'
-import { LogOutlet } from '../../src/owner/command-log/event-publisher.ts'
+import { LogEventPublisher } from '../../src/owner/command-log/event-publisher.ts'
 import { pause } from '../../src/std/async/backoff.ts'
-import { atEveryStep } from '../support/every-step.ts'
+import { injectAtEveryStep } from '../support/every-step.ts'
 import { freePort } from '../../src/dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
-import { afterTest, errorOf, take } from '../support/apps.ts'
-import { rounds } from '../support/sample.ts'
-import { allPublished, expectOnceInOrder, kcat, Scene, setAside, skipped, steps, useKafka } from './harness.ts'
+import { afterTest, errorOf, sendCommand } from '../support/apps.ts'
+import { repeatCount } from '../support/sample.ts'
+import { waitUntilPublished, expectOnceInOrder, kcat, KafkaFixture, listDeadEvents, skipped, steps, useKafka } from './harness.ts'
 
 const page = (from: number, to: number): LogEvent[] =>
   steps(from, to).map(({ key, body }, index) => ({ key, id: `e${from + index}`, headers: {}, body: `${body}` }))
@@ -34,7 +34,7 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
   }
 
   it("have their key, id and headers, and the partition that Java's producer gives their key", async () => {
-    const scene = await Scene.open(kafka, { partitions: 5 })
+    const scene = await KafkaFixture.open(kafka, { partitions: 5 })
     const writer = await engine().writer({ app: scene.name, topic: scene.events })
     const keys = ['a', 'b', 'sku-17', 'größe', '靴']
     await writer.publish(
@@ -47,13 +47,13 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
       keys.map((key) => `${key}|"theirs"\n`).join(''),
     )
     const lines = (await kcat(kafka.server, ['-C', '-e', '-q', '-t', scene.events, '-f', '%k %p %s %h\n'])).trimEnd().split('\n')
-    const placed = (who: string): string[] => lines.flatMap((line) => (line.includes(who) ? [line.split(' ', 2).join()] : [])).sort()
+    const placed = (marker: string): string[] => lines.flatMap((line) => (line.includes(marker) ? [line.split(' ', 2).join()] : [])).sort()
     expect(placed('"ours" id=e1,type=sold')).toHaveLength(5)
     expect(placed('ours')).toEqual(placed('theirs'))
   })
 
   it('of an older writer are refused, and the newer one finds the last receipt behind those of other topics', async () => {
-    const scene = await Scene.open(kafka)
+    const scene = await KafkaFixture.open(kafka)
     const [log, own] = [engine(), { app: scene.name, topic: scene.events }]
     const older = await log.writer(own)
     expect(older.receipt).toBe(null)
@@ -72,29 +72,29 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
   })
 
   it('go out page after page, without a failure between them', async () => {
-    const scene = await Scene.open(kafka)
+    const scene = await KafkaFixture.open(kafka)
     const writer = await engine().writer({ app: scene.name, topic: scene.events })
-    const pages = rounds({ some: 200, all: 1_000 })
+    const pages = repeatCount({ some: 200, all: 1_000 })
     for (let index = 0; index < pages; index++) await writer.publish(page(index * 3, index * 3 + 3), `${index}`)
     await expect.poll(async () => (await scene.published()).length).toBe(pages * 3)
     expectOnceInOrder(await scene.published(), pages * 3)
   })
 
   it('are published once, whichever piece of a page or of its answer is lost', async () => {
-    const scene = await Scene.open(kafka)
+    const scene = await KafkaFixture.open(kafka)
     const events = { topics: { [scene.events]: {} }, queue: kafkaLog(viaProxy()) }
     const app = await scene.start({ emits: true, events } as never)
     let count = 0
     // Three calls and their answers, of which the first may be repeated.
     for (const piece of [0, 1, 2, 3, 4, 5, 6, 7, 3, 4, 5]) {
-      await take(app, 'step', { key: 'k', n: count++ }).outcome
-      await allPublished(app)
+      await sendCommand(app, 'step', { key: 'k', n: count++ }).outcome
+      await waitUntilPublished(app)
       // Until the coordinator has ended that transaction.
       await pause(50)
       let left = piece
       const stop = proxy.beforeEachPiece(() => left-- === 0 && proxy.drop())
-      await take(app, 'step', { key: 'k', n: count++ }).outcome
-      await allPublished(app)
+      await sendCommand(app, 'step', { key: 'k', n: count++ }).outcome
+      await waitUntilPublished(app)
       stop()
     }
     await expect.poll(async () => (await scene.published()).length).toBeGreaterThanOrEqual(count)
@@ -103,7 +103,7 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
   })
 
   it('and commands go on when connections are cut or fall silent, and when the broker is paused or stopped', async () => {
-    const scene = await Scene.open(kafka)
+    const scene = await KafkaFixture.open(kafka)
     await (await scene.start({ emits: true })).stop()
     const app = await scene.start({ emits: true, log: viaProxy(), batchCommandsMax: 32 })
     const faults = [
@@ -118,44 +118,44 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
     ]
     for (const [index, fault] of faults.entries()) {
       await scene.send(steps(index * 4_000, index * 4_000 + 4_000))
-      await scene.reaches(index * 4_000 + 1)
+      await scene.waitForRows(index * 4_000 + 1)
       await fault()
     }
-    await scene.reaches(16_000)
-    await allPublished(app)
+    await scene.waitForRows(16_000)
+    await waitUntilPublished(app)
     expectOnceInOrder(await scene.applied(), 16_000)
     await expect.poll(async () => (await scene.published()).length).toBeGreaterThanOrEqual(16_000)
     expectOnceInOrder(await scene.published(), 16_000)
   })
 
   it('fit into the batches that their topic takes, and one that is too large is set aside', async () => {
-    const scene = await Scene.open(kafka, { partitions: 1, eventSettings: { 'max.message.bytes': '5000' } })
+    const scene = await KafkaFixture.open(kafka, { partitions: 1, eventSettings: { 'max.message.bytes': '5000' } })
     const app = await scene.start({ emits: true })
-    const sent = Array.from({ length: 300 }, (_, n) => take(app, 'step', { key: 'k', n, padding: n === 150 ? 6_000 : 100 }))
+    const sent = Array.from({ length: 300 }, (_, n) => sendCommand(app, 'step', { key: 'k', n, padding: n === 150 ? 6_000 : 100 }))
     await Promise.all(sent.map(({ outcome }) => outcome))
-    await allPublished(app)
-    expect(await setAside(app)).toMatchObject([{ code: 'message-too-large', message: expect.stringContaining('max.message.bytes') }])
+    await waitUntilPublished(app)
+    expect(await listDeadEvents(app)).toMatchObject([{ code: 'message-too-large', message: expect.stringContaining('max.message.bytes') }])
     await expect.poll(async () => (await scene.published()).map(({ n }) => n)).toEqual([...Array(300).keys()].filter((n) => n !== 150))
   })
 
   it('leave no transaction open behind one that is refused', async () => {
-    const scene = await Scene.open(kafka, { partitions: 1, eventSettings: { 'max.message.bytes': '5000' } })
+    const scene = await KafkaFixture.open(kafka, { partitions: 1, eventSettings: { 'max.message.bytes': '5000' } })
     const app = await scene.start({ emits: true })
-    await take(app, 'step', { key: 'k', n: 0, padding: 6_000 }).outcome
-    await expect.poll(() => setAside(app)).toHaveLength(1)
+    await sendCommand(app, 'step', { key: 'k', n: 0, padding: 6_000 }).outcome
+    await expect.poll(() => listDeadEvents(app)).toHaveLength(1)
     // A writer that opens waits for all that is open among the receipts, for a third of the time of a transaction.
     await engine().writer({ app: scene.name, topic: scene.commands })
   })
 
   it('have a topic that must be there at the first start', async () => {
-    const scene = await Scene.open(kafka)
+    const scene = await KafkaFixture.open(kafka)
     const refusal = await errorOf(scene.start({ events: { topics: { absent: {} } } } as never))
     expect(refusal).toMatchObject({ code: 'topic-unknown', details: { topic: 'absent' } })
   })
 
   describe('of home', () => {
     async function place() {
-      const scene = await Scene.open(kafka, { partitions: 1 })
+      const scene = await KafkaFixture.open(kafka, { partitions: 1 })
       const options = { app: scene.name, dataDir: scene.dataDir, databases: [sqlite('book')], home: 'book', queue: null }
       const open = async (): Promise<Home> => {
         const home = await openHome({ ...options, databaseWaitMs: 1_000, statementTimeoutMs: 1_000, outcomeRetentionMs: 60_000 })
@@ -166,52 +166,53 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
         const events = page(from, to).map((event) => ({ ...event, topic: scene.events, headers: '{}', at: 1 }))
         await commitOf(home, { events })
       }
-      const outlet = (home: Pick<Home, 'events' | 'isOwned'>) => new LogOutlet(scene.name, home, new Map([[scene.events, engine()]]))
+      const publisher = (home: Pick<Home, 'events' | 'isOwned'>) =>
+        new LogEventPublisher(scene.name, home, new Map([[scene.events, engine()]]))
       /** As the relay does. */
-      const drain = async (home: Home, through: LogOutlet, limit: number): Promise<void> => {
+      const drain = async (home: Home, through: LogEventPublisher, limit: number): Promise<void> => {
         for (let events = await home.events(limit); events.length > 0; events = await home.events(limit)) {
-          const { published, obstacle } = await through.send(scene.events, events)
-          expect(obstacle).toBe(null)
-          await home.forgetEvents(published.map(({ n }) => n))
+          const { published, blockedBy } = await through.send(scene.events, events)
+          expect(blockedBy).toBe(null)
+          await home.deleteEvents(published.map(({ n }) => n))
         }
       }
       const seen = async (): Promise<number[]> => (await scene.published()).map(({ n }) => n)
-      return { scene, open, emit, outlet, drain, seen }
+      return { scene, open, emit, publisher, drain, seen }
     }
 
     it('that a receipt names are forgotten, also when older ones were redriven and published meanwhile', async () => {
-      const { scene, open, emit, outlet, drain, seen } = await place()
+      const { scene, open, emit, publisher, drain, seen } = await place()
       const home = await open()
       await emit(home, 0, 8)
       const [first, second, third, ...rest] = (await home.events(6)) as [QueuedEvent, QueuedEvent, QueuedEvent, QueuedEvent]
-      await outlet(home).send(scene.events, [second, ...rest])
-      await outlet(home).send(scene.events, [first])
-      await drain(home, outlet(home), 2)
+      await publisher(home).send(scene.events, [second, ...rest])
+      await publisher(home).send(scene.events, [first])
+      await drain(home, publisher(home), 2)
       await expect.poll(seen).toEqual([1, 3, 4, 5, 0, 2, 6, 7])
       expect(third.n).toBe(3)
     })
 
     it('are published though they have the numbers that a receipt names, when home has given those again', async () => {
-      const { open, emit, outlet, drain, seen } = await place()
+      const { open, emit, publisher, drain, seen } = await place()
       for (const from of [0, 3]) {
         const home = await open()
         await emit(home, from, from + 3)
         expect((await home.events(1))[0]?.n).toBe(1)
-        await drain(home, outlet(home), 10)
+        await drain(home, publisher(home), 10)
         await home.close()
       }
       await expect.poll(seen).toEqual([0, 1, 2, 3, 4, 5])
     })
 
     it('are not published by a node that loses home while it takes the fence, which it then leaves alone', async () => {
-      const { scene, open, emit, outlet, drain, seen } = await place()
+      const { scene, open, emit, publisher, drain, seen } = await place()
       const home = await open()
       await emit(home, 0, 2)
       const stale = await home.events(10)
-      let looks = 0
-      const older = outlet({ events: (...given) => home.events(...given), isOwned: async () => looks++ === 0 })
-      expect((await older.send(scene.events, stale)).obstacle?.message).toMatch(/^Home does not confirm/)
-      const newer = outlet(home)
+      let ownershipChecks = 0
+      const older = publisher({ events: (...args) => home.events(...args), isOwned: async () => ownershipChecks++ === 0 })
+      expect((await older.send(scene.events, stale)).blockedBy?.message).toMatch(/^Home does not confirm/)
+      const newer = publisher(home)
       await newer.open(scene.events)
       await older.send(scene.events, stale)
       await drain(home, newer, 10)
@@ -220,10 +221,10 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
   })
 
   it('leave nothing behind when the engine is closed at any step of a writer or a reader', async () => {
-    const scene = await Scene.open(kafka)
+    const scene = await KafkaFixture.open(kafka)
     await scene.send(steps(0, 1))
     const forgotten = proxy.connections
-    await atEveryStep('close', {
+    await injectAtEveryStep('close', {
       port: proxy.port,
       open() {
         const log = kafkaLog(viaProxy())

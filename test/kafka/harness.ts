@@ -14,10 +14,10 @@ import { kafkaMissing, programMissing, type Server, startKafka } from '../../src
 import { type KafkaServerOptions, kafkaArtifacts } from '../../src/dev-servers/kafka.ts'
 import { onPostgres } from '../cli/databases.ts'
 import { afterTest, rowsOf, temporaryFolder } from '../support/apps.ts'
-import { brokerSkipped } from '../support/java-brokers.ts'
+import { brokerSkipSuffix } from '../support/java-brokers.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 
-export const skipped = await brokerSkipped(kafkaMissing() ?? programMissing('kcat'), kafkaArtifacts)
+export const skipped = await brokerSkipSuffix(kafkaMissing() ?? programMissing('kcat'), kafkaArtifacts)
 
 export interface Kafka {
   readonly server: Server
@@ -77,27 +77,27 @@ export interface Settings extends AppOptions {
   readonly saving?: () => Promise<void>
 }
 
-let scenes = 0
+let fixtureCount = 0
 
 /** The topics and the database of one test. */
-export class Scene {
-  readonly name = `app-${process.pid}-${++scenes}`
+export class KafkaFixture {
+  readonly name = `app-${process.pid}-${++fixtureCount}`
   readonly commands = `${this.name}.commands`
   readonly events = `${this.name}.done`
   readonly dataDir = temporaryFolder()
   readonly kafka: Kafka
   readonly database: string | null
 
-  static async open(kafka: Kafka, { home = 'sqlite', partitions = 3, eventSettings = {} } = {}): Promise<Scene> {
-    const scene = new Scene(kafka, home === 'sqlite' ? null : await newDatabase('postgres'))
-    await kafka.producer.makeTopic(scene.commands, partitions)
-    await kafka.producer.makeTopic(scene.events, partitions, eventSettings)
-    if (scene.database !== null) {
-      const participant = await postgres('book', { url: scene.database, schema: stepTable('postgres') }).connect()
+  static async open(kafka: Kafka, { home = 'sqlite', partitions = 3, eventSettings = {} } = {}): Promise<KafkaFixture> {
+    const fixture = new KafkaFixture(kafka, home === 'sqlite' ? null : await newDatabase('postgres'))
+    await kafka.producer.makeTopic(fixture.commands, partitions)
+    await kafka.producer.makeTopic(fixture.events, partitions, eventSettings)
+    if (fixture.database !== null) {
+      const participant = await postgres('book', { url: fixture.database, schema: stepTable('postgres') }).connect()
       await participant.migrate()
       await participant.close()
     }
-    return scene
+    return fixture
   }
 
   private constructor(kafka: Kafka, database: string | null) {
@@ -108,9 +108,9 @@ export class Scene {
   async start({ log, emits = false, check, saving, ...options }: Settings = {}): Promise<App> {
     const book = this.database === null ? sqlite('book', { schema: stepTable('sqlite') }) : postgres('book', { url: this.database })
     const plain = z.object({ key: z.string(), n: z.number(), padding: z.number().optional() })
-    const validate = async (given: unknown) => {
-      await check?.(given as Step)
-      return plain['~standard'].validate(given)
+    const validate = async (value: unknown) => {
+      await check?.(value as Step)
+      return plain['~standard'].validate(value)
     }
     const step = command('step', {
       input: check === undefined ? plain : { '~standard': { ...plain['~standard'], validate } },
@@ -147,22 +147,22 @@ export class Scene {
     for (let at = 0; at < messages.length; at += 2_000) await this.kafka.producer.send(this.commands, messages.slice(at, at + 2_000))
   }
 
-  async ask<Row>(text: string): Promise<Row[]> {
+  async query<Row>(text: string): Promise<Row[]> {
     return this.database === null
       ? rowsOf<Row>(join(this.dataDir, 'book.sqlite'), text)
       : ((await onPostgres(this.database, text)) as Row[])
   }
 
   applied(): Promise<(Step & { readonly id: string })[]> {
-    return this.ask('select id, key, n from step order by line')
+    return this.query('select id, key, n from step order by line')
   }
 
   async count(): Promise<number> {
-    return Number((await this.ask<{ n: number }>('select count(*) as n from step'))[0]?.n)
+    return Number((await this.query<{ n: number }>('select count(*) as n from step'))[0]?.n)
   }
 
   /** Waits for so many rows. */
-  async reaches(count: number): Promise<void> {
+  async waitForRows(count: number): Promise<void> {
     await expect.poll(() => this.count(), { timeout: 150_000 }).toBeGreaterThanOrEqual(count)
   }
 
@@ -184,18 +184,18 @@ export class Scene {
 }
 
 /** Waits until home has no event left. A failure shows what holds them up. */
-export async function allPublished(app: App): Promise<void> {
+export async function waitUntilPublished(app: App): Promise<void> {
   const left = async (): Promise<string> => {
     const { events } = (await app.status()).counts
-    const troubles = events === 0 ? [] : await app.link.operations.troubles?.()
-    return `${events} ${troubles?.find(({ check }) => check === 'events')?.found ?? 'left'}`
+    const problems = events === 0 ? [] : await app.link.operations.troubles?.()
+    return `${events} ${problems?.find(({ check }) => check === 'events')?.found ?? 'left'}`
   }
   await expect.poll(left, { timeout: 150_000, interval: 100 }).toBe('0 left')
 }
 
-export const setAside = async (app: App) => (await app.link.operations.deadEvents?.({ after: 0, limit: 100 })) ?? []
+export const listDeadEvents = async (app: App) => (await app.link.operations.deadEvents?.({ after: 0, limit: 100 })) ?? []
 
-export const logVitals = async (app: App) => (await app.link.operations.vitals?.())?.owner?.log
+export const logHealthMetrics = async (app: App) => (await app.link.operations.vitals?.())?.owner?.log
 
 export function spawnKcat(server: Server, args: readonly string[]) {
   const child = spawn(programPath('kcat'), ['-b', `127.0.0.1:${server.port}`, ...args])

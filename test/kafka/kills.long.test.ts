@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, it } from 'vitest'
-import { describe as partitionsOf, partitionsIn } from '../../src/command-log/kafka/topics.ts'
+import { describeTopics as partitionsOf, partitionsIn } from '../../src/command-log/kafka/topics.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import { logCrashPointNames } from '../../src/std/crash-point.ts'
 import { createRandom } from '../../src/std/random.ts'
@@ -11,13 +11,13 @@ import { testSeed } from '../../src/testing/seed.ts'
 import { type Server, serverMissing, startKafkaCluster } from '../../src/dev-servers/test-support/servers.ts'
 import { get, headrace, type Node, onlyDocument, startNode } from '../cli/headrace.ts'
 import { afterTest } from '../support/apps.ts'
-import { rounds, sampled } from '../support/sample.ts'
-import { allPublished, expectOnceInOrder, Scene, skipped, steps, stepTable, useKafka } from './harness.ts'
+import { repeatCount, sampled } from '../support/sample.ts'
+import { waitUntilPublished, expectOnceInOrder, KafkaFixture, skipped, steps, stepTable, useKafka } from './harness.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
 const noPostgres = serverMissing('postgres')
 
-async function node(scene: Scene, more: Readonly<Record<string, string>> = {}): Promise<Node> {
+async function node(scene: KafkaFixture, more: Readonly<Record<string, string>> = {}): Promise<Node> {
   const environment = { STEPS_APP: scene.name, STEPS_URL: scene.database ?? '', STEPS_TABLE: stepTable('sqlite'), ...more }
   const started = await startNode(app, scene.dataDir, ['--queue', scene.kafka.server.url], { environment, timeoutMs: 600_000 })
   afterTest(() => signal(started, 'SIGKILL'))
@@ -31,10 +31,10 @@ function signal({ child }: Node, name: NodeJS.Signals): void {
   for (const pid of [child.pid, ...children]) process.kill(Number(pid), name)
 }
 
-async function expectWhole(scene: Scene, count: number): Promise<void> {
-  await scene.reaches(count)
+async function expectWhole(scene: KafkaFixture, count: number): Promise<void> {
+  await scene.waitForRows(count)
   await expect
-    .poll(() => scene.ask(`select 1 from ${scene.database === null ? '' : 'headrace.'}headrace_event limit 1`), { timeout: 150_000 })
+    .poll(() => scene.query(`select 1 from ${scene.database === null ? '' : 'headrace.'}headrace_event limit 1`), { timeout: 150_000 })
     .toEqual([])
   await expect.poll(async () => (await scene.published()).length).toBeGreaterThanOrEqual(count)
   expectOnceInOrder(await scene.applied(), count)
@@ -51,7 +51,7 @@ describe.skipIf(skipped)(`a node beside Kafka${skipped}`, () => {
   it.each([...always, ...sampled(others, 1)])(
     'applies and publishes once when its owner is killed at $point: home in $home',
     async ({ home, point }) => {
-      const scene = await Scene.open(kafka, { home })
+      const scene = await KafkaFixture.open(kafka, { home })
       await scene.send(steps(0, 8_000))
       const doomed = await node(scene, { HEADRACE_CRASH_POINT: `${point}:3` })
       await doomed.line(/SIGKILL/)
@@ -63,30 +63,30 @@ describe.skipIf(skipped)(`a node beside Kafka${skipped}`, () => {
   )
 
   it('sets a message aside that ends its process, or makes its command a dead letter, and applies the others', async () => {
-    const scene = await Scene.open(kafka, { partitions: 1 })
+    const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     const bad = (key: string) => ({ key, headers: { type: 'step' }, body: JSON.stringify({ key, n: 0 }) })
     await scene.send([...steps(0, 10), bad('exits in its check'), ...steps(10, 20), bad('exits'), ...steps(20, 30)])
     const { url } = await node(scene)
     await expect.poll(async () => JSON.stringify((await get(`${url}/admin/dead-letters`)).body)).toContain('"key":"exits"')
-    await scene.reaches(30)
+    await scene.waitForRows(30)
     expectOnceInOrder(await scene.applied(), 30)
     expect((await headrace(['dlq', 'ls', '--events', '--url', url])).stdout).toMatch(/handler-died/)
   })
 
   it.skipIf(noPostgres)(`that stood still does no harm beside the next owner ${noPostgres ?? ''}`, async () => {
-    const scene = await Scene.open(kafka, { home: 'postgres' })
+    const scene = await KafkaFixture.open(kafka, { home: 'postgres' })
     const nodes = [await node(scene, { HEADRACE_NODE_NAME: 'a' }), await node(scene, { HEADRACE_NODE_NAME: 'b' })]
-    const times = rounds({ some: 1, all: 4 })
+    const times = repeatCount({ some: 1, all: 4 })
     for (let time = 0; time < times; time++) {
-      const owner = async (): Promise<unknown> => (await scene.ask<{ node: string }>('select node from headrace.headrace_home'))[0]?.node
+      const owner = async (): Promise<unknown> => (await scene.query<{ node: string }>('select node from headrace.headrace_home'))[0]?.node
       const before = await owner()
       const stopped = nodes[before === 'a' ? 0 : 1] as Node
       await scene.send(steps(time * 20_000, time * 20_000 + 10_000))
-      await scene.reaches(time * 20_000 + 1_000)
+      await scene.waitForRows(time * 20_000 + 1_000)
       signal(stopped, 'SIGSTOP')
       await expect.poll(owner).not.toBe(before)
       await scene.send(steps(time * 20_000 + 10_000, time * 20_000 + 20_000))
-      await scene.reaches(time * 20_000 + 11_000)
+      await scene.waitForRows(time * 20_000 + 11_000)
       signal(stopped, 'SIGCONT')
       await expect.poll(async () => (await fetch(`${stopped.url}/readyz`)).status).toBe(200)
     }
@@ -94,14 +94,14 @@ describe.skipIf(skipped)(`a node beside Kafka${skipped}`, () => {
   })
 
   it('applies and publishes each of very many commands once, while broker and node are killed', { timeout: 600_000 }, async () => {
-    const count = rounds({ some: 30_000, all: 200_000 })
-    const scene = await Scene.open(kafka, { partitions: 8 })
+    const count = repeatCount({ some: 30_000, all: 200_000 })
+    const scene = await KafkaFixture.open(kafka, { partitions: 8 })
     // Without ids of their own: the position alone tells them apart.
     await scene.send(steps(0, count, 101).map((each) => ({ ...each, headers: { type: 'step' } })))
     let running = await node(scene)
     const random = createRandom(testSeed)
-    for (const share of [0.1, 0.4, 0.7].slice(0, rounds({ some: 1, all: 3 }))) {
-      await scene.reaches(count * share)
+    for (const share of [0.1, 0.4, 0.7].slice(0, repeatCount({ some: 1, all: 3 }))) {
+      await scene.waitForRows(count * share)
       await kafka.server.kill()
       await pause(random.int(100))
       signal(running, 'SIGKILL')
@@ -120,21 +120,21 @@ describe.skipIf(skipped)(`three brokers${skipped}`, () => {
     const url = `kafka://${servers.map(({ port }) => `127.0.0.1:${port}`).join()}`
     const producer = await PlainProducer.open(url)
     afterTest(() => producer.close())
-    const scene = await Scene.open({ server: servers[2], producer }, { partitions: 6 })
+    const scene = await KafkaFixture.open({ server: servers[2], producer }, { partitions: 6 })
     const leaders = partitionsIn(await partitionsOf(producer.session, [scene.events]), scene.events).map(({ leader }) => leader?.port)
     expect(new Set(leaders).size).toBe(3)
     const started = await scene.start({ emits: true, log: { url, timeoutMs: 3_000 }, batchCommandsMax: 32 })
 
     await scene.send(steps(0, 6_000, 50))
-    await scene.reaches(500)
+    await scene.waitForRows(500)
     await servers[0].kill()
     await scene.send(steps(6_000, 8_000, 50))
-    await scene.reaches(8_000)
-    await allPublished(started)
+    await scene.waitForRows(8_000)
+    await waitUntilPublished(started)
 
     await servers[0].restart()
     await scene.send(steps(8_000, 14_000, 50))
-    await scene.reaches(8_500)
+    await scene.waitForRows(8_500)
     servers[1].pause()
     await pause(6_000)
     servers[1].resume()
@@ -145,7 +145,7 @@ describe.skipIf(skipped)(`three brokers${skipped}`, () => {
 describe.skipIf(skipped)(`the flash sale${skipped}`, () => {
   it('has a clean verdict when its orders come through Kafka, and processes are killed', async () => {
     // A restart of the broker takes long, and the tests above cover it.
-    const queueKills = rounds({ some: 0, all: 1 })
+    const queueKills = repeatCount({ some: 0, all: 1 })
     const flags = `--queue kafka --orders 1500 --buyers 100 --kill 1 --kill-queue ${queueKills} --once --json`
     const ended = await headrace(['demo', 'flash-sale', ...flags.split(' ')], { timeoutMs: 180_000 })
     expect(onlyDocument(ended)).toMatchObject({ ok: true, kills: 1, queueKills })

@@ -2,10 +2,10 @@
 import { cpSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { leaderOf, describe as partitionsOf, partitionsIn } from '../../src/command-log/kafka/topics.ts'
+import { leaderOf, describeTopics as partitionsOf, partitionsIn } from '../../src/command-log/kafka/topics.ts'
 import { pause } from '../../src/std/async/backoff.ts'
-import { heard, next, take } from '../support/apps.ts'
-import { expectOnceInOrder, logVitals, Scene, type Settings, skipped, steps, useKafka } from './harness.ts'
+import { collectEvents, nextEvent, sendCommand } from '../support/apps.ts'
+import { expectOnceInOrder, logHealthMetrics, KafkaFixture, type Settings, skipped, steps, useKafka } from './harness.ts'
 
 describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
   const kafka = useKafka()
@@ -23,30 +23,30 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
     )
 
   const nextGap = async (): Promise<{ readonly message: string; readonly passGap: string }> => {
-    const { message, details } = await next('headrace:notice', (notice) => notice.details?.['code'] === 'log-gap')
+    const { message, details } = await nextEvent('headrace:notice', (notice) => notice.details?.['code'] === 'log-gap')
     return { message, passGap: details?.['passGap'] as string }
   }
 
   /** Starts the app, sees it stop reading, and stops it. */
-  async function gapAtStart(scene: Scene, settings: Settings = {}): ReturnType<typeof nextGap> {
+  async function gapAtStart(scene: KafkaFixture, settings: Settings = {}): ReturnType<typeof nextGap> {
     const [gap, app] = await Promise.all([nextGap(), scene.start(settings)])
-    await take(app, 'step', { key: 'over http', n: -1 }, { id: 'over-http' }).outcome
-    await expect.poll(async () => (await logVitals(app))?.troubleMs).toBeGreaterThan(300)
+    await sendCommand(app, 'step', { key: 'over http', n: -1 }, { id: 'over-http' }).outcome
+    await expect.poll(async () => (await logHealthMetrics(app))?.troubleMs).toBeGreaterThan(300)
     await app.stop()
     return gap
   }
 
-  async function readUpTo(scene: Scene, count: number): Promise<void> {
+  async function readUpTo(scene: KafkaFixture, count: number): Promise<void> {
     const app = await scene.start()
-    await scene.reaches(count)
+    await scene.waitForRows(count)
     await app.stop()
   }
 
-  const numbers = async (scene: Scene): Promise<number[]> => (await scene.applied()).flatMap(({ n }) => (n < 0 ? [] : [n]))
+  const numbers = async (scene: KafkaFixture): Promise<number[]> => (await scene.applied()).flatMap(({ n }) => (n < 0 ? [] : [n]))
   const to = (partition: number, from: number, end: number) => steps(from, end).map((each) => ({ ...each, partition }))
 
   it('is read from what is left of it at the first start', async () => {
-    const scene = await Scene.open(kafka, { partitions: 1 })
+    const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     await scene.send(steps(0, 5))
     await deleteBefore(scene.commands, 3)
     await readUpTo(scene, 2)
@@ -54,18 +54,18 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
   })
 
   it('is read in its new partitions when it grows', async () => {
-    const scene = await Scene.open(kafka, { partitions: 1 })
+    const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     await scene.start()
     await scene.send(steps(0, 10))
-    await scene.reaches(10)
+    await scene.waitForRows(10)
     await grow(scene.commands, 3)
     await scene.send([...to(1, 10, 11), ...to(2, 11, 12)])
-    await scene.reaches(12)
+    await scene.waitForRows(12)
     expectOnceInOrder(await scene.applied(), 12)
   })
 
   it('may lose what was read', async () => {
-    const scene = await Scene.open(kafka, { partitions: 1 })
+    const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     await scene.send(steps(0, 5))
     await readUpTo(scene, 5)
     await deleteBefore(scene.commands, 5)
@@ -74,7 +74,7 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
   })
 
   it('that has lost unread commands stops the reader with from and to, until an operator passes that one gap', async () => {
-    const scene = await Scene.open(kafka, { partitions: 1 })
+    const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     await scene.send(steps(0, 3))
     await readUpTo(scene, 3)
     await scene.send(steps(3, 10))
@@ -86,7 +86,7 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
     expect((await gapAtStart(scene, { log: { passGap: 'another' } })).passGap).toBe(passGap)
     expect(await numbers(scene)).toEqual([0, 1, 2])
 
-    const notices = heard('headrace:notice')
+    const notices = collectEvents('headrace:notice')
     const log = { url: `${kafka.server.url}?passGap=${passGap}` }
     const app = await scene.start({ log })
     await expect.poll(() => numbers(scene)).toEqual([0, 1, 2, 8, 9])
@@ -99,7 +99,7 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
   })
 
   it('has a gap passed by the first error that named it, though other partitions were read since', async () => {
-    const scene = await Scene.open(kafka, { partitions: 2 })
+    const scene = await KafkaFixture.open(kafka, { partitions: 2 })
     await scene.send([...to(0, 0, 1), ...to(1, 1, 2)])
     await readUpTo(scene, 2)
     await scene.send(to(0, 2, 4))
@@ -112,9 +112,9 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
   })
 
   it('shows a gap in a partition that was empty, and in one that came while no node ran', async () => {
-    const scene = await Scene.open(kafka, { partitions: 1 })
+    const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     const app = await scene.start()
-    await expect.poll(async () => (await logVitals(app))?.behind).toBe(0)
+    await expect.poll(async () => (await logHealthMetrics(app))?.behind).toBe(0)
     await app.stop()
     await grow(scene.commands, 2)
     await scene.send([...to(0, 0, 2), ...to(1, 2, 5)])
@@ -126,10 +126,10 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
   })
 
   it('that is made anew stops the reader, and is read from its start when that is passed', async () => {
-    const scene = await Scene.open(kafka, { partitions: 2 })
+    const scene = await KafkaFixture.open(kafka, { partitions: 2 })
     const app = await scene.start()
     await scene.send([...to(0, 0, 3), ...to(1, 3, 4)])
-    await scene.reaches(4)
+    await scene.waitForRows(4)
     const gap = nextGap()
     await kafka.producer.session.callAny((client, connection) =>
       client.deleteTopicsV6.api.async(connection, [{ name: scene.commands }], 10_000),
@@ -142,7 +142,7 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
     await app.stop()
     expect(await scene.count()).toBe(4)
     const passing = await scene.start({ log: { passGap } })
-    await scene.reaches(10)
+    await scene.waitForRows(10)
     await passing.stop()
     await grow(scene.commands, 2)
     await scene.send(to(1, 10, 11))
@@ -151,8 +151,8 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
   })
 
   it('that has lost its end stops the reader, also when it has grown past the position again', async () => {
-    const scenes = [await Scene.open(kafka, { partitions: 1 }), await Scene.open(kafka, { partitions: 1 })] as const
-    const folderOf = ({ commands }: Scene): string => join(kafka.server.directory, 'data', `${commands}-0`)
+    const scenes = [await KafkaFixture.open(kafka, { partitions: 1 }), await KafkaFixture.open(kafka, { partitions: 1 })] as const
+    const folderOf = ({ commands }: KafkaFixture): string => join(kafka.server.directory, 'data', `${commands}-0`)
     const withoutIds = (from: number, end: number) => steps(from, end).map((each) => ({ ...each, headers: { type: 'step' } }))
     for (const scene of scenes) {
       await scene.send(withoutIds(0, 3))

@@ -5,7 +5,7 @@ import { entriesOf, isForeign, isPrivate, resolved } from '../compatibility/surf
 import { root } from '../structure/tree.ts'
 
 /** A user passes it to Headrace, or gets it from Headrace. */
-type Way = 'passed' | 'got'
+type Direction = 'passed' | 'got'
 
 export interface Findings {
   /** Types that a user gets, and that the compiler cannot name in the user's declarations, with the names that lead there. */
@@ -22,7 +22,7 @@ const options: ts.CompilerOptions = { module: ts.ModuleKind.NodeNext, noLib: tru
 const host: ts.CompilerHost = { ...ts.createCompilerHost(options), jsDocParsingMode: ts.JSDocParsingMode.ParseNone }
 
 /** `closed` has the names of the types whose members are not followed, by the way on which they are met. */
-export function publicTypes(closed: Readonly<Record<Way, readonly string[]>>): Findings {
+export function publicTypes(closed: Readonly<Record<Direction, readonly string[]>>): Findings {
   const entries = entriesOf(root)
   // Without the types of Node.js and of other packages, which take most of the time to read.
   const program = ts.createProgram([...entries.values()], options, {
@@ -40,20 +40,20 @@ export function publicTypes(closed: Readonly<Record<Way, readonly string[]>>): F
   })
   const ofAny = new Set(offered.flatMap(({ symbols }) => symbols))
   /** The names that have led to the node that is followed. */
-  const trail: string[] = []
+  const typePath: string[] = []
   const seen = { passed: new Set<ts.Node>(), got: new Set<ts.Node>() }
 
   /** `returnedBy` is the entry whose function returns this very type: a program may import no other entry. */
-  function follow(node: ts.Node | undefined, way: Way, returnedBy?: (typeof offered)[number]): void {
-    if (node === undefined || isForeign(node) || (returnedBy === undefined && seen[way].has(node))) return
-    seen[way].add(node)
+  function follow(node: ts.Node | undefined, direction: Direction, returnedBy?: (typeof offered)[number]): void {
+    if (node === undefined || isForeign(node) || (returnedBy === undefined && seen[direction].has(node))) return
+    seen[direction].add(node)
     // A constructor is for users only where an entry exports the class as a value.
-    if (isPrivate(node as ts.Declaration) || (ts.isConstructorDeclaration(node) && trail.length > 0)) return
-    if (way === 'passed' && refusesUndefined(node)) findings.exact.set(node, `${placeOf(node)}: ${node.getText()}`)
+    if (isPrivate(node as ts.Declaration) || (ts.isConstructorDeclaration(node) && typePath.length > 0)) return
+    if (direction === 'passed' && refusesUndefined(node)) findings.exact.set(node, `${placeOf(node)}: ${node.getText()}`)
     if (ts.isFunctionLike(node)) {
-      for (const { type } of node.parameters) follow(type, way === 'got' ? 'passed' : 'got')
-      for (const { constraint } of node.typeParameters ?? []) follow(constraint, way === 'got' ? 'passed' : 'got')
-      follow(node.type, way, returnedBy)
+      for (const { type } of node.parameters) follow(type, direction === 'got' ? 'passed' : 'got')
+      for (const { constraint } of node.typeParameters ?? []) follow(constraint, direction === 'got' ? 'passed' : 'got')
+      follow(node.type, direction, returnedBy)
     } else if (
       ts.isTypeReferenceNode(node) ||
       ts.isExpressionWithTypeArguments(node) ||
@@ -70,21 +70,21 @@ export function publicTypes(closed: Readonly<Record<Way, readonly string[]>>): F
       const symbol = name && checker.getSymbolAtLocation(name)
       // The compiler writes the name of a type, and not what that type extends.
       const isNamed = !ts.isTypeQueryNode(node) && ts.findAncestor(node, ts.isHeritageClause) === undefined
-      if (symbol !== undefined) followSymbol(target(symbol), way, isNamed, returnedBy)
-      for (const argument of node.typeArguments ?? []) follow(argument, way, returnedBy)
-    } else if (!ts.isTypeParameterDeclaration(node)) ts.forEachChild(node, (child) => follow(child, way, returnedBy))
+      if (symbol !== undefined) followSymbol(target(symbol), direction, isNamed, returnedBy)
+      for (const argument of node.typeArguments ?? []) follow(argument, direction, returnedBy)
+    } else if (!ts.isTypeParameterDeclaration(node)) ts.forEachChild(node, (child) => follow(child, direction, returnedBy))
   }
 
-  function followSymbol(symbol: ts.Symbol, way: Way, isNamed: boolean, returnedBy?: (typeof offered)[number]): void {
+  function followSymbol(symbol: ts.Symbol, direction: Direction, isNamed: boolean, returnedBy?: (typeof offered)[number]): void {
     for (const declaration of (symbol.declarations ?? []).filter((each) => !isForeign(each))) {
       if (ts.isTypeParameterDeclaration(declaration)) continue
       findings.followed.add(symbol.name)
       const isWrittenOut = ts.isTypeAliasDeclaration(declaration) && !exportsOf(moduleOf(declaration.getSourceFile())).includes(symbol)
-      if (way === 'got' && isNamed && !isWrittenOut && !(returnedBy?.symbols.includes(symbol) ?? ofAny.has(symbol)))
-        findings.unnamed.set(`${returnedBy?.name ?? 'an entry'} must export ${symbol.name} of ${placeOf(declaration)}`, [...trail])
-      trail.push(symbol.name)
-      if (!closed[way].includes(symbol.name)) follow(declaration, way)
-      trail.pop()
+      if (direction === 'got' && isNamed && !isWrittenOut && !(returnedBy?.symbols.includes(symbol) ?? ofAny.has(symbol)))
+        findings.unnamed.set(`${returnedBy?.name ?? 'an entry'} must export ${symbol.name} of ${placeOf(declaration)}`, [...typePath])
+      typePath.push(symbol.name)
+      if (!closed[direction].includes(symbol.name)) follow(declaration, direction)
+      typePath.pop()
     }
   }
 

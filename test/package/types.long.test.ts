@@ -14,10 +14,10 @@ const engines = [
   ...['MemoryStore', 'MemoryParticipant', 'MemoryLockStore', 'MemorySagaStore', 'MemorySagaLog'],
 ]
 /** Members of public types that only Headrace reads, and the union behind the deprecated `OutcomeState`. */
-const internal = ['Definition', 'Link', 'Local', 'Settings', 'OutcomeState']
+const internal = ['Definition', 'Link', 'LocalState', 'Settings', 'OutcomeState']
 /** Headrace makes them, and users only hand them on. */
 const handles = [
-  ...['App', 'Command', 'Query', 'Table', 'Accepted', 'Database', 'Gateway', 'Served', 'RunningServer', 'Branch'],
+  ...['App', 'Command', 'Query', 'Table', 'Accepted', 'Database', 'Gateway', 'ServedApp', 'RunningServer', 'Branch'],
   ...['Queue', 'Locks', 'Cache', 'Namespace', 'Coordinator', 'GlobalTransaction', 'Orchestrator', 'HttpClient'],
 ]
 /** Their calls take columns, not options, and refuse `undefined` as a value at run time, too. */
@@ -34,7 +34,7 @@ test('every optional member of what users pass takes undefined: write `| undefin
 
 test('every type that users get is exported, and what a function returns by the entry of that function', () => {
   const unnamed = [...found.unnamed].filter(([what]) => !internal.some((name) => what.startsWith(`an entry must export ${name} `)))
-  expect(unnamed.map(([what, trail]) => `${what} (${trail.join(' > ')})`)).toEqual([])
+  expect(unnamed.map(([what, typePath]) => `${what} (${typePath.join(' > ')})`)).toEqual([])
 })
 
 const byHand = `

@@ -62,7 +62,7 @@ async function testApp() {
   return app
 }
 
-const verbCases = (transact: (use: (database: Database) => Promise<unknown>) => unknown): Case[] => [
+const methodCases = (transact: (use: (database: Database) => Promise<unknown>) => unknown): Case[] => [
   ['selectIn', (options) => transact((database) => database.selectIn('item', 'id', ['a'], options)), 'column', 'columns'],
   ['insertMany', (options) => transact((database) => database.insertMany('item', [{ id: 'a' }], options)), 'onconflict', 'onConflict'],
   [
@@ -96,7 +96,7 @@ describe('an unknown option is refused with the nearest known name', () => {
       ['createServer', (options) => createServer(app, options), 'loglevel', 'logLevel'],
       ['serve', (options) => serve(app, options), 'prot', 'port'],
       ['the plugin', (options: object) => closedAfter(Fastify()).register(headrace, { app, ...options }), 'waitMax', 'waitMsMax'],
-      ...verbCases((use) => use(app.database(db))),
+      ...methodCases((use) => use(app.database(db))),
     ])
   })
 
@@ -208,7 +208,7 @@ describe('an unknown option is refused with the nearest known name', () => {
       ['tryLimits', (tryLimits) => tccWith({ tryLimits }), 'timeout', 'timeoutMs'],
       ['finishLimits', (finishLimits) => tccWith({ finishLimits }), 'timeout', 'timeoutMs'],
       ['createHttpClient', (options: object) => createHttpClient({ allow: ['http://a.example'], ...options }), 'timeout', 'timeoutMs'],
-      ...verbCases((use) => coordinator.transaction({}, (tx) => use(tx.database('stock')))),
+      ...methodCases((use) => coordinator.transaction({}, (tx) => use(tx.database('stock')))),
     ])
   })
 })

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, test } from 'vitest'
 import { get, post, startNode } from '../cli/headrace.ts'
-import { because, fill, smallDisk, whyNoSmallDisk } from '../crash/disk.ts'
+import { skipSuffix, fill, smallDisk, whyNoSmallDisk } from '../crash/disk.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
 const diskBytes = 48 * 1024 ** 2
@@ -12,7 +12,7 @@ const diskBytes = 48 * 1024 ** 2
 const refusalMsMax = 3_000
 const why = whyNoSmallDisk()
 
-describe.skipIf(why !== null)(`a small disk${because(why)}`, () => {
+describe.skipIf(why !== null)(`a small disk${skipSuffix(why)}`, () => {
   test('that is full refuses at once, /readyz says so, and both end with it', async ({ onTestFinished }) => {
     const folder = smallDisk(diskBytes, onTestFinished)
     const node = await startNode(app, join(folder, 'data'))

@@ -22,8 +22,8 @@ describe('--edges 2', () => {
     const edges = partsOf(pid, 'edge')
     expect(edges).toHaveLength(2)
     const write = async (name: string): Promise<void> => {
-      const answers = await Promise.all(Array.from({ length: 40 }, (_, n) => post(node.url, 'note.add', `${name}-${n}`, {}, alone)))
-      expect(new Set(answers.map(({ status }) => status))).toEqual(new Set([200]))
+      const responses = await Promise.all(Array.from({ length: 40 }, (_, n) => post(node.url, 'note.add', `${name}-${n}`, {}, alone)))
+      expect(new Set(responses.map(({ status }) => status))).toEqual(new Set([200]))
     }
     await write('both')
     // Whoever answers tells of the whole node: of two edges, its owner, and what all of them did.
@@ -41,9 +41,9 @@ describe('--edges 2', () => {
 
   test('gives its edges the whole delay before they drain', async () => {
     const node = await startNode(app, `${folder.path}/delay`, ['--edges', '2', '--drain-delay-ms', '2000', '--stop-timeout-ms', '100'])
-    const toldAt = performance.now()
+    const signalledAt = performance.now()
     await node.stop()
-    expect(performance.now() - toldAt).toBeGreaterThan(1_900)
+    expect(performance.now() - signalledAt).toBeGreaterThan(1_900)
   })
 
   // Each edge is tried for about 20 seconds.

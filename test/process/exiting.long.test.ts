@@ -2,9 +2,9 @@
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
-import { database } from '../../src/cluster/test-support/harness.ts'
+import { createDatabase } from '../../src/cluster/test-support/harness.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { because } from '../crash/disk.ts'
+import { skipSuffix } from '../crash/disk.ts'
 import { temporaryFolder } from '../support/apps.ts'
 
 const program = fileURLToPath(new URL('exiting.mjs', import.meta.url))
@@ -19,9 +19,9 @@ function run(env: NodeJS.ProcessEnv): Promise<{ readonly code: unknown; readonly
 
 for (const engine of ['sqlite', 'postgres'] as const) {
   const missing = engine === 'postgres' ? serverMissing(engine) : null
-  const name = `a parked command that exits becomes a dead letter, and the others commit, on ${engine}${because(missing)}`
+  const name = `a parked command that exits becomes a dead letter, and the others commit, on ${engine}${skipSuffix(missing)}`
   test.skipIf(missing !== null)(name, { timeout: 180_000 }, async () => {
-    const env = { NOTES_DIR: temporaryFolder(), NOTES_URL: engine === 'postgres' ? await database() : '' }
+    const env = { NOTES_DIR: temporaryFolder(), NOTES_URL: engine === 'postgres' ? await createDatabase() : '' }
     let ended = await run({ ...env, NOTES_FIRST: 'yes' })
     // It exits twice in a batch, and then alone at each of its two attempts.
     for (let deaths = 1; ended.code === 7 && deaths <= 4; deaths++) ended = await run(env)

@@ -26,18 +26,18 @@ async function start(more: readonly string[] = []): Promise<Node> {
 /** Callers that write one after the other until they are told to stop. Returns how many of each answer they got. */
 function callers(node: Node, name: string, count = 8): () => Promise<Record<string, number>> {
   let over = false
-  const answers: Record<string, number> = {}
+  const responseCounts: Record<string, number> = {}
   const all = Array.from({ length: count }, async (_, caller) => {
     for (let n = 0; !over; n++) {
       const { status, body } = await post(node.url, 'note.add', `${name}-${caller}-${n}`, {})
-      const answer = `${status} ${String(body['code'] ?? body['status'])}`
-      answers[answer] = (answers[answer] ?? 0) + 1
+      const responseKind = `${status} ${String(body['code'] ?? body['status'])}`
+      responseCounts[responseKind] = (responseCounts[responseKind] ?? 0) + 1
     }
   })
   return async () => {
     over = true
     await Promise.all(all)
-    return answers
+    return responseCounts
   }
 }
 
@@ -55,10 +55,10 @@ describe('a command that ends the process of the owner', () => {
     const node = await start()
     const stop = callers(node, 'good')
     const bad = await post(node.url, 'note.add', 'bad', { fault, at })
-    const answers = await stop()
+    const responseCounts = await stop()
     expect(bad).toMatchObject({ status: 500, body: { status: 'failed', code: 'handler-died' } })
-    expect(Object.keys(answers)).toEqual(['200 committed'])
-    expect(await notesOf(node)).toBe(answers['200 committed'])
+    expect(Object.keys(responseCounts)).toEqual(['200 committed'])
+    expect(await notesOf(node)).toBe(responseCounts['200 committed'])
     expect((await get(`${node.url}/admin/dead-letters`)).body['deadLetters']).toMatchObject([{ id: 'bad', kills: 0 }])
   })
 
@@ -69,17 +69,17 @@ describe('a command that ends the process of the owner', () => {
     const node = await start()
     const stop = callers(node, 'good')
     const bad = await post(node.url, 'note.add', 'bad', { fault, at: 'check' })
-    const answers = await stop()
+    const responseCounts = await stop()
     expect(bad).toMatchObject({ status: 500, body: { code: 'handler-failed' } })
-    expect(Object.keys(answers)).toEqual(['200 committed'])
-    expect(await notesOf(node)).toBe(answers['200 committed'])
+    expect(Object.keys(responseCounts)).toEqual(['200 committed'])
+    expect(await notesOf(node)).toBe(responseCounts['200 committed'])
   })
 })
 
 test('an input whose schema ends the process after an await is refused by its name, and those beside it are applied', async () => {
   const node = await start()
-  const answers = await Promise.all(['none', 'exit', 'none'].map((fault, n) => post(node.url, 'note.awaits', `${n}`, { fault })))
-  expect(answers.map(({ body }) => body['code'] ?? body['status'])).toEqual(['committed', 'handler-failed', 'committed'])
+  const responses = await Promise.all(['none', 'exit', 'none'].map((fault, n) => post(node.url, 'note.awaits', `${n}`, { fault })))
+  expect(responses.map(({ body }) => body['code'] ?? body['status'])).toEqual(['committed', 'handler-failed', 'committed'])
 })
 
 test('schemas that are within their time end no owner, however many come at once', async () => {
@@ -162,9 +162,9 @@ test('an owner that is killed from outside, again and again, loses nobody, and m
     process.kill(owner, 'SIGKILL')
     owner = await nextPart(pid, 'owner', owner)
   }
-  const answers = await stop()
-  expect(Object.keys(answers)).toEqual(['200 committed'])
-  expect(await notesOf(node)).toBe((answers['200 committed'] ?? 0) + 6)
+  const responseCounts = await stop()
+  expect(Object.keys(responseCounts)).toEqual(['200 committed'])
+  expect(await notesOf(node)).toBe((responseCounts['200 committed'] ?? 0) + 6)
   expect((await get(`${node.url}/admin/dead-letters`)).body['deadLetters']).toEqual([])
 })
 

@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs'
 import { accept, command, defineApp, query } from 'headrace'
 import { z } from 'zod'
 
-const who = command('who.sends', { input: z.object({}), key: () => 'k', run: ({ caller }) => accept(caller) })
+const callerCommand = command('who.sends', { input: z.object({}), key: () => 'k', run: ({ caller }) => accept(caller) })
 
 /** A check of its own that takes time, and fails. */
 const checked = command('who.checked', {
@@ -46,6 +46,6 @@ export default defineApp({
       return { tenant: user, caller: { id: user } }
     },
   },
-  commands: [who, checked],
+  commands: [callerCommand, checked],
   queries: process.env.WITH_QUERY === undefined ? [] : [hangs],
 })

@@ -15,12 +15,12 @@ test('a check that loops for ever or ends its process is answered with 503, and 
   const send = (user: string, id: string): ReturnType<typeof post> => post(node.url, 'who.sends', id, {}, { 'x-user': user })
   expect(await send('ann', 'first')).toMatchObject({ status: 200, body: { result: { id: 'ann' } } })
   for (const fault of ['loop', 'exit']) {
-    let answered = false
+    let hasResponded = false
     const bad = send(fault, fault).finally(() => {
-      answered = true
+      hasResponded = true
     })
     // Ann is known, so nobody is asked.
-    for (let n = 0; n < 5 || !answered; n++) expect(await send('ann', `${fault}-${n}`)).toMatchObject({ status: 200 })
+    for (let n = 0; n < 5 || !hasResponded; n++) expect(await send('ann', `${fault}-${n}`)).toMatchObject({ status: 200 })
     expect(await bad).toMatchObject({ status: 503, body: { code: 'identify-failed' } })
   }
   await expect.poll(async () => (await send('bob', 'after')).status, { timeout: 20_000 }).toBe(200)

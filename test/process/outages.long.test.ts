@@ -1,13 +1,13 @@
 /** What the processes of a node do when its database falls silent, or comes back without its last batches. */
 import { fileURLToPath } from 'node:url'
 import { describe, expect, it, onTestFinished } from 'vitest'
-import { connected } from '../../src/cluster/test-support/harness.ts'
+import { connectClient } from '../../src/cluster/test-support/harness.ts'
 import { postgres } from '../../src/entries/postgres.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
 import { type Node, post, startNode } from '../cli/headrace.ts'
-import { because } from '../crash/disk.ts'
+import { skipSuffix } from '../crash/disk.ts'
 import { partsOf } from './processes.ts'
 import { temporaryFolder } from '../support/apps.ts'
 import { newDatabase } from '../support/shared-servers.ts'
@@ -15,48 +15,54 @@ import { newDatabase } from '../support/shared-servers.ts'
 const app = fileURLToPath(new URL('postgres-app.mjs', import.meta.url))
 
 /** A node, and its way to a new home. */
-async function begun(): Promise<{ node: Node; way: TcpProxy; url: string; owner(): number | undefined; add(id: string): Promise<number> }> {
+async function startBehindProxy(): Promise<{
+  node: Node
+  proxy: TcpProxy
+  url: string
+  owner(): number | undefined
+  add(id: string): Promise<number>
+}> {
   const url = await newDatabase('postgres')
   const participant = await postgres('notes', { url, schema: 'create table note (id text primary key, n bigint not null)' }).connect()
   await participant.migrate()
   await participant.close()
   const through = new URL(url)
-  const way = await TcpProxy.to(Number(through.port))
-  onTestFinished(() => way.close())
-  through.port = String(way.port)
+  const proxy = await TcpProxy.to(Number(through.port))
+  onTestFinished(() => proxy.close())
+  through.port = String(proxy.port)
   const node = await startNode(app, temporaryFolder(), [], { environment: { NOTES_URL: through.href } })
   onTestFinished(async () => void (await node.stop('SIGKILL')))
   const add = async (id: string): Promise<number> => (await post(node.url, 'note.add', id, {})).status
-  return { node, way, url, add, owner: () => partsOf(node.child.pid as number, 'owner')[0] }
+  return { node, proxy, url, add, owner: () => partsOf(node.child.pid as number, 'owner')[0] }
 }
 
 const missing = serverMissing('postgres')
-describe.skipIf(missing !== null)(`the process of an owner${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`the process of an owner${skipSuffix(missing)}`, () => {
   it('is not taken for hung while it waits for its database, which is silent or away', async () => {
-    const { way, owner, add } = await begun()
+    const { proxy, owner, add } = await startBehindProxy()
     expect(await add('first')).toBe(200)
     const first = owner()
     const outage = async (id: string, begin: () => void): Promise<void> => {
       begin()
-      const answer = add(id)
+      const response = add(id)
       // Longer than a handler may take, and a sign may be late.
       await pause(1_500)
-      way.heal()
-      if ((await answer) !== 200) await expect.poll(() => add(id), { timeout: 20_000 }).toBe(200)
+      proxy.heal()
+      if ((await response) !== 200) await expect.poll(() => add(id), { timeout: 20_000 }).toBe(200)
     }
-    await outage('silent', () => way.hold())
-    await outage('away', () => way.cut())
+    await outage('silent', () => proxy.hold())
+    await outage('away', () => proxy.cut())
     expect(owner()).toBe(first)
   })
 
   it('names the batches that its database has lost since the process before it answered them', async () => {
-    const { node, way, url, owner, add } = await begun()
-    const client = await connected(url)
+    const { node, proxy, url, owner, add } = await startBehindProxy()
+    const client = await connectClient(url)
     for (const id of ['1', '2', '3', '4']) expect(await add(id)).toBe(200)
-    way.cut()
+    proxy.cut()
     process.kill(owner() as number, 'SIGKILL')
     const { rows } = await client.query('update headrace.headrace_home set batch = batch - 3 returning batch::int')
-    way.heal()
+    proxy.heal()
     const [lostFrom, lostTo] = [rows[0].batch + 1, rows[0].batch + 3]
     expect(JSON.parse(await node.line(/has lost batches/))).toMatchObject({ database: 'notes', lostFrom, lostTo })
     await expect.poll(() => add('5'), { timeout: 20_000 }).toBe(200)

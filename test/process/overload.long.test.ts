@@ -5,7 +5,7 @@ import { postgres } from '../../src/entries/postgres.ts'
 import { deferred } from '../../src/std/async/deferred.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { type Node, post, startNode } from '../cli/headrace.ts'
-import { because } from '../crash/disk.ts'
+import { skipSuffix } from '../crash/disk.ts'
 import { temporaryFolder } from '../support/apps.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 
@@ -18,7 +18,7 @@ const small = Array.from({ length: 9 }, (_, index) => `small-${index}`)
 const ofEachSmall = 100
 
 const missing = serverMissing('postgres')
-const name = `a greedy tenant is refused, the others are served, and what is answered is true${because(missing)}`
+const name = `a greedy tenant is refused, the others are served, and what is answered is true${skipSuffix(missing)}`
 
 test.skipIf(missing !== null)(name, { timeout: 600_000 }, async ({ onTestFinished }) => {
   const url = await newDatabase('postgres')
@@ -47,15 +47,15 @@ test.skipIf(missing !== null)(name, { timeout: 600_000 }, async ({ onTestFinishe
   onTestFinished(() => {
     over = true
   })
-  const crowded = deferred<void>()
+  const overloaded = deferred<void>()
   let ofGreedy = 0
   const greedy = Array.from({ length: greedyAtOnce }, async () => {
     while (!over) {
       if (await send('greedy')) ofGreedy += 1
-      else crowded.resolve()
+      else overloaded.resolve()
     }
   })
-  await Promise.race([crowded.promise, Promise.all(greedy)])
+  await Promise.race([overloaded.promise, Promise.all(greedy)])
   const ofSmall = await Promise.all(
     small.map(async (tenant) => {
       let count = 0

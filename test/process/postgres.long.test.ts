@@ -6,7 +6,7 @@ import { expect, test } from 'vitest'
 import { post, startNode } from '../cli/headrace.ts'
 import { postgres } from '../../src/entries/postgres.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { because } from '../crash/disk.ts'
+import { skipSuffix } from '../crash/disk.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 import { temporaryFolder } from '../support/apps.ts'
 
@@ -14,26 +14,26 @@ const app = fileURLToPath(new URL('postgres-app.mjs', import.meta.url))
 const schema = 'create table if not exists note (id text primary key, n bigint not null)'
 
 const missing = serverMissing('postgres')
-const name = `a container that starts on an empty disk goes on where the last one stopped, or was killed${because(missing)}`
+const name = `a container that starts on an empty disk goes on where the last one stopped, or was killed${skipSuffix(missing)}`
 
 test.skipIf(missing !== null)(name, async ({ onTestFinished }) => {
   const url = await newDatabase('postgres')
   const participant = await postgres('notes', { url, schema }).connect()
   await participant.migrate()
   onTestFinished(() => participant.close())
-  const answers: unknown[] = []
+  const bodies: unknown[] = []
   for (const [place, end] of (['SIGKILL', 'SIGTERM', 'SIGKILL'] as const).entries()) {
     const dataDir = join(temporaryFolder(), 'data')
     const node = await startNode(app, dataDir, [], { environment: { NOTES_URL: url } })
     onTestFinished(async () => void (await node.stop('SIGKILL')))
     const { status, body } = await post(node.url, 'note.add', 'first', {})
     expect(status).toBe(200)
-    answers.push(body)
+    bodies.push(body)
     expect(await post(node.url, 'note.add', `more-${place}`, {})).toMatchObject({ status: 200 })
     expect(existsSync(dataDir) ? readdirSync(dataDir) : []).toEqual([])
     await node.stop(end)
   }
-  expect(answers).toEqual([answers[0], answers[0], answers[0]])
+  expect(bodies).toEqual([bodies[0], bodies[0], bodies[0]])
   expect((await participant.reader.sql`select id from note order by n`).map(({ id }) => id)).toEqual([
     'first',
     'more-0',

@@ -20,9 +20,9 @@ test('its memory is that of all three processes, and it is not ready while its o
     const lines = (await (await fetch(`${node.url}/metrics`)).text()).split('\n')
     return Number(lines.find((line) => line.startsWith(`${name} `))?.slice(name.length))
   }
-  const whileStopped = async (pid: number, look: () => Promise<void>): Promise<void> => {
+  const whileStopped = async (pid: number, check: () => Promise<void>): Promise<void> => {
     process.kill(pid, 'SIGSTOP')
-    await look().finally(() => process.kill(pid, 'SIGCONT'))
+    await check().finally(() => process.kill(pid, 'SIGCONT'))
   }
   const readersCounted = async (): Promise<number> =>
     ((await metric('process_resident_memory_bytes')) - residentBytes(edge) - residentBytes(owner)) / residentBytes(reader)

@@ -9,16 +9,16 @@ const round = z.object({ round: z.string() })
 const retries = 0
 
 /** Doors by name: whoever passes one waits until it is open. */
-const doors = new Map()
-const door = (name) => {
-  if (!doors.has(name)) {
+const gates = new Map()
+const gate = (name) => {
+  if (!gates.has(name)) {
     const made = {}
     made.passed = new Promise((resolve) => {
       made.open = resolve
     })
-    doors.set(name, made)
+    gates.set(name, made)
   }
-  return doors.get(name)
+  return gates.get(name)
 }
 const turn = () => new Promise(setImmediate)
 
@@ -30,16 +30,16 @@ const slow = command('slow', {
   retries,
   run: async ({ id, input, databases: { book } }) => {
     await book.insertMany('done', [{ id }])
-    door(`${input.round} begun`).open()
-    await door(`${input.round} rejected`).passed
+    gate(`${input.round} begun`).open()
+    await gate(`${input.round} rejected`).passed
     await turn()
     return accept()
   },
 })
 
 const fails = async (name) => {
-  await door(`${name} begun`).passed
-  setImmediate(door(`${name} rejected`).open)
+  await gate(`${name} begun`).passed
+  setImmediate(gate(`${name} rejected`).open)
   throw new Error(`the service of ${name} is away`)
 }
 

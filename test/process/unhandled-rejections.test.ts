@@ -21,7 +21,7 @@ const send = (name: string, id: string, input: object = {}): ReturnType<typeof p
 test.each([
   ['the schema of another command', 'checked', 500],
   ['a handler that has ended', 'leaves', 200],
-])('a command is not blamed for a promise that %s left behind', async (_who, other, status) => {
+])('a command is not blamed for a promise that %s left behind', async (_source, other, status) => {
   for (const round of ['first', 'second', 'third'].map((name) => `${name}-${other}`)) {
     const left = other === 'leaves' ? await send(other, round, { round }) : null
     const slow = send('slow', round, { round })
@@ -31,8 +31,8 @@ test.each([
 })
 
 test('a command answers for a promise that it leaves behind itself, and nothing of it stays', async () => {
-  const answers = await Promise.all([send('half', 'half'), ...Array.from({ length: 8 }, (_, n) => send('none', String(n)))])
-  expect(answers.map(({ body }) => body['code'])).toEqual(['handler-failed', ...Array.from({ length: 8 }, () => 'no')])
+  const responses = await Promise.all([send('half', 'half'), ...Array.from({ length: 8 }, (_, n) => send('none', String(n)))])
+  expect(responses.map(({ body }) => body['code'])).toEqual(['handler-failed', ...Array.from({ length: 8 }, () => 'no')])
   const { deadLetters } = (await get(`${node.url}/admin/dead-letters`)).body
   expect(deadLetters).toMatchObject([{ id: 'half', message: 'the other half' }])
 })

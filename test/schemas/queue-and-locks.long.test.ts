@@ -6,7 +6,7 @@ import type { PostgresParticipant } from '../../src/databases/postgres/participa
 import { postgres, postgresLocks, postgresQueue } from '../../src/entries/postgres.ts'
 import { lockTables, sharedLocks } from '../../src/lock/postgres/sql.ts'
 import { newMessage } from '../../src/queue/message.ts'
-import { queueTables, sharedQueue } from '../../src/queue/postgres/sql.ts'
+import { queueTables, sharedQueueTables } from '../../src/queue/postgres/sql.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 
@@ -20,7 +20,7 @@ const declared = { name: 'mails', partitions: 1, messagesMax: 100, groups: ['def
 const parts = [
   {
     part: 'the queue',
-    tables: sharedQueue,
+    tables: sharedQueueTables,
     released: queueTables('public').steps[0]?.sql ?? '',
     open(url: string, options: SchemaOptions) {
       const engine = postgresQueue({ url, timeoutMs, ...options })
@@ -124,7 +124,7 @@ describe.skipIf(missing !== null).each(parts)(
       const running = open(asApp, {})
       onTestFinished(running.close)
       expect(await running.take('a')).toBe(false)
-      const table = tables === sharedQueue ? 'headrace_queue_part' : 'headrace_lock'
+      const table = tables === sharedQueueTables ? 'headrace_queue_part' : 'headrace_lock'
       await sql(`alter table headrace.${table} enable row level security`)
       const refusal = { code: 'engine-refused', message: expect.stringContaining(`${table} DISABLE ROW LEVEL SECURITY`) }
       await expect(running.take('a')).rejects.toMatchObject(refusal)

@@ -42,9 +42,9 @@ async function partsOn(engine: 'postgres' | 'mysql', handle: ParticipantHandle, 
     async message_outbox() {
       await transact((database) => addToOutbox(database, [{ topic: 't', message: 1 }]))
       const relay = feed()
-      await relay.forget((await relay.page([])).items)
+      await relay.remove((await relay.readPage([])).items)
       await relay.release()
-      expect(relay.forgotten).toBe(1)
+      expect(relay.publishedCount).toBe(1)
     },
     async saga_barrier() {
       let runs = 0
@@ -88,7 +88,7 @@ describe('the tables that users make', () => {
       await admin.query(`alter table headrace.${table} enable row level security`)
       await expect(use(), table).rejects.toMatchObject(refusal(table))
     }
-    await expect(feed().page([])).rejects.toMatchObject(refusal('message_outbox'))
+    await expect(feed().readPage([])).rejects.toMatchObject(refusal('message_outbox'))
     await expect(log.list({ limit: 1 })).rejects.toMatchObject(refusal('saga_run'))
     await admin.query("create policy tenant on headrace.saga_run using (owner = 'other')")
     expect(await log.list({ limit: 1 })).toEqual([])

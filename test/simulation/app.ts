@@ -3,7 +3,7 @@ import { accept, type App, command, defineApp, query, type ReadDatabase, table }
 import { z } from 'zod'
 import { databasesOf, type Layout } from './databases.ts'
 import type { AppTable } from './postgres/contract.ts'
-import { emitted, type Queues } from './queue/queues.ts'
+import { emitOptions, type Queues } from './queue/queues.ts'
 
 export const schema = {
   counter: { key: 'name', columns: { name: 'text', n: 'int' } },
@@ -11,7 +11,7 @@ export const schema = {
 } as const satisfies Record<string, AppTable>
 
 const input = z.object({ name: z.string(), fails: z.number().optional() })
-const asked = z.object({ name: z.string() })
+const nameInput = z.object({ name: z.string() })
 
 /** The names of the counters. */
 export const keys = ['a', 'b', 'c']
@@ -20,13 +20,13 @@ export const keys = ['a', 'b', 'c']
 export const tallyKey = 'tally'
 
 /** Commands that fail at a service outside, which no crash of ours sets back: how often each has, and how often one may. */
-export const failures = { of: new Map<string, number>(), most: Number.POSITIVE_INFINITY }
+export const failures = { byCommand: new Map<string, number>(), max: Number.POSITIVE_INFINITY }
 
 /** Throws in the first `fails` attempts of a command. */
-function failAtFirst(id: string, fails: number): void {
-  const failed = failures.of.get(id) ?? 0
-  if (failed >= Math.min(fails, failures.most)) return
-  failures.of.set(id, failed + 1)
+function failFirstAttempts(id: string, fails: number): void {
+  const failed = failures.byCommand.get(id) ?? 0
+  if (failed >= Math.min(fails, failures.max)) return
+  failures.byCommand.set(id, failed + 1)
   throw new Error('not yet')
 }
 
@@ -40,15 +40,15 @@ export function makeApp(layout: Layout, nodeName: string, version: number, queue
     invalidates: ({ name }) => [name, 'total'],
     async run({ id, position, input: { name, fails = 0 }, databases }) {
       await databases.counters.upsertMany('counter', 'name', [{ name, n: 1 }], { add: ['n'] })
-      failAtFirst(id, fails)
+      failFirstAttempts(id, fails)
       const [row] = await databases.counters.selectIn('counter', 'name', [name])
       await databases.steps.insertMany('step', [{ id, name, n: Number(row?.['n']), position }])
-      return accept(Number(row?.['n']), emitted(queues, { id, key: name, n: Number(row?.['n']) }))
+      return accept(Number(row?.['n']), emitOptions(queues, { id, key: name, n: Number(row?.['n']) }))
     },
   })
   // The same, for a whole batch at once.
   const raise = command('counter.raise', {
-    input: asked,
+    input: nameInput,
     key: ({ name }) => name,
     databases: { counters, steps },
     invalidates: ({ name }) => [name],
@@ -60,7 +60,7 @@ export function makeApp(layout: Layout, nodeName: string, version: number, queue
     decide(counts, { name }, { id }) {
       const n = (counts.get(name) ?? 0) + 1
       counts.set(name, n)
-      return accept(n, { invalidates: ['total'], ...emitted(queues, { id, key: name, n }) })
+      return accept(n, { invalidates: ['total'], ...emitOptions(queues, { id, key: name, n }) })
     },
     async save(counts, accepted, databases) {
       const names = new Set(accepted.map(({ input: { name } }) => name))
@@ -90,9 +90,9 @@ export function makeApp(layout: Layout, nodeName: string, version: number, queue
       const n = (row?.n ?? 0) + 1
       if (row === null) counter.insert({ name, n })
       else counter.update(name, { n })
-      failAtFirst(id, fails)
+      failFirstAttempts(id, fails)
       step.insert({ id, name, n, position })
-      return accept(n, emitted(queues, { id, key: name, n }))
+      return accept(n, emitOptions(queues, { id, key: name, n }))
     },
   })
   // On a home in PostgreSQL, a batch of only these commands can be a single message, from BEGIN to COMMIT.
@@ -103,15 +103,15 @@ export function makeApp(layout: Layout, nodeName: string, version: number, queue
     invalidates: ({ name }) => [name, 'total'],
     run({ id, position, input: { name, fails = 0 }, tables: { counter, step } }) {
       counter.upsert({ name, n: 1 }, { add: ['n'] })
-      failAtFirst(id, fails)
+      failFirstAttempts(id, fails)
       step.insert({ id, name, n: 0, position })
-      return accept(0, emitted(queues, { id, key: name, n: 0 }))
+      return accept(0, emitOptions(queues, { id, key: name, n: 0 }))
     },
   })
   const read = {
-    input: asked,
+    input: nameInput,
     databases: { counters },
-    async load({ name }: z.infer<typeof asked>, databases: { readonly counters: ReadDatabase }) {
+    async load({ name }: z.infer<typeof nameInput>, databases: { readonly counters: ReadDatabase }) {
       const [row] = await databases.counters.selectIn('counter', 'name', [name])
       return Number(row?.['n'] ?? 0)
     },
@@ -128,14 +128,14 @@ export function makeApp(layout: Layout, nodeName: string, version: number, queue
       return rows.reduce((sum, row) => sum + Number(row['n']), 0)
     },
   })
-  const newer = Array.from({ length: version }, (_, n) =>
-    command(`counter.version${n + 1}`, { input: asked, key: ({ name }) => name, run: async () => accept(n) }),
+  const versionCommands = Array.from({ length: version }, (_, n) =>
+    command(`counter.version${n + 1}`, { input: nameInput, key: ({ name }) => name, run: async () => accept(n) }),
   )
   return defineApp({
     name: 'counters',
     nodeName,
     ...(home === undefined ? {} : { home }),
-    commands: [add, raise, bump, tally, ...newer],
+    commands: [add, raise, bump, tally, ...versionCommands],
     queries: [count, now, total],
     ...queues,
   })

@@ -1,18 +1,18 @@
 /** What a history has beside the app and its databases. */
 import type { World } from './world.ts'
 
-export const besides = {
+export const components = {
   none: 'nothing',
   queue: 'commands come through a queue',
   events: 'commands emit events, and programs hear them',
   sagas: 'coordinators of sagas, and their services',
 } as const
 
-export type BesideName = keyof typeof besides
+export type ComponentName = keyof typeof components
 
 /** Mostly nothing: each costs time. */
-export function besideIn(world: World): readonly BesideName[] {
+export function chooseComponents(world: World): readonly ComponentName[] {
   const random = world.fork('beside')
   if (random.chance(0.6)) return []
-  return random.pick<readonly BesideName[]>([['queue'], ['events'], ['queue', 'events'], ['sagas'], ['sagas']])
+  return random.pick<readonly ComponentName[]>([['queue'], ['events'], ['queue', 'events'], ['sagas'], ['sagas']])
 }

@@ -6,14 +6,14 @@
 import { postgres } from 'headrace/postgres'
 import { sqlite } from 'headrace/sqlite'
 
-type Place = 'home' | 'other' | 'file'
+type DatabaseLocation = 'home' | 'other' | 'file'
 
 export const layouts = {
   'one-server': { counters: 'home', steps: 'home' },
   'two-servers': { counters: 'home', steps: 'other' },
   'two-files': { counters: 'file', steps: 'file' },
   'file-and-server': { counters: 'file', steps: 'home' },
-} as const satisfies Record<string, Readonly<Record<'counters' | 'steps', Place>>>
+} as const satisfies Record<string, Readonly<Record<'counters' | 'steps', DatabaseLocation>>>
 
 export type Layout = keyof typeof layouts
 
@@ -26,9 +26,13 @@ const fileSchemas = {
 }
 
 export function databasesOf(layout: Layout) {
-  const { counters: place, steps: stepsPlace } = layouts[layout]
-  const at = (name: 'counters' | 'steps', where: Place) =>
-    where === 'file' ? sqlite(name, { schema: fileSchemas[name] }) : postgres(name, { url: `postgres://sim@${where}:5432/${name}` })
-  const counters = at('counters', place)
-  return { counters, steps: isShared(layout) ? counters : at('steps', stepsPlace), home: place === 'file' ? counters : undefined }
+  const { counters: location, steps: stepsLocation } = layouts[layout]
+  const databaseAt = (name: 'counters' | 'steps', location: DatabaseLocation) =>
+    location === 'file' ? sqlite(name, { schema: fileSchemas[name] }) : postgres(name, { url: `postgres://sim@${location}:5432/${name}` })
+  const counters = databaseAt('counters', location)
+  return {
+    counters,
+    steps: isShared(layout) ? counters : databaseAt('steps', stepsLocation),
+    home: location === 'file' ? counters : undefined,
+  }
 }

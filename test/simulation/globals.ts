@@ -5,7 +5,7 @@ import os from 'node:os'
 import { isInvalidDelay } from './timer-delay.ts'
 import { createRandom } from '../../dist/std/random.js'
 import { netModule, tlsModule } from './net/modules.ts'
-import { crashed, current, type Event, type Process, running, textOf, world } from './world.ts'
+import { reportCrash, current, type Event, type Process, currentProcess, errorText, world } from './world.ts'
 
 type Callback = (...args: unknown[]) => void
 
@@ -13,22 +13,22 @@ class Timer {
   readonly #process: Process
   readonly #run: () => void
   readonly #ms: number
-  readonly #every: boolean
+  readonly #repeats: boolean
   event: Event
 
-  constructor(run: () => void, ms: number, every: boolean) {
-    this.#process = running()
+  constructor(run: () => void, ms: number, repeats: boolean) {
+    this.#process = currentProcess()
     this.#run = run
     this.#ms = ms
-    this.#every = every
+    this.#repeats = repeats
     // An event loop is never quite on time.
-    this.event = this.#later(this.#process.random.next())
+    this.event = this.#schedule(this.#process.random.next())
   }
-  #later(lateMs: number): Event {
-    return this.#process.world.after(this.#ms / this.#process.rate + lateMs, this.#process, () => this.#due(), true)
+  #schedule(jitterMs: number): Event {
+    return this.#process.world.schedule(this.#ms / this.#process.clockRate + jitterMs, this.#process, () => this.#fire(), true)
   }
-  #due(): void {
-    if (this.#every) this.event = this.#later(0)
+  #fire(): void {
+    if (this.#repeats) this.event = this.#schedule(0)
     this.#run()
   }
   ref(): this {
@@ -41,31 +41,31 @@ class Timer {
     return true
   }
   refresh(): this {
-    this.event.live = false
-    this.event = this.#later(0)
+    this.event.isActive = false
+    this.event = this.#schedule(0)
     return this
   }
   close(): void {
-    this.event.live = false
+    this.event.isActive = false
   }
   [Symbol.toPrimitive](): number {
     return this.event.seq
   }
 }
 
-const bound = (run: Callback, args: unknown[]): (() => void) => (args.length === 0 ? run : () => run(...args))
+const bindArguments = (run: Callback, args: unknown[]): (() => void) => (args.length === 0 ? run : () => run(...args))
 const clear = (timer: Timer | undefined): void => {
-  if (timer?.event !== undefined) timer.event.live = false
+  if (timer?.event !== undefined) timer.event.isActive = false
 }
 
 const realDate = Date.now.bind(Date)
 const realNow = performance.now.bind(performance)
-const outside = createRandom(1)
-const chance = (): typeof outside => current?.random ?? outside
+const fallbackRandom = createRandom(1)
+const currentRandom = (): typeof fallbackRandom => current?.random ?? fallbackRandom
 
 function randomBytes(size: number): Buffer {
   const bytes = Buffer.allocUnsafe(size)
-  for (let i = 0; i < size; i++) bytes[i] = chance().int(256)
+  for (let i = 0; i < size; i++) bytes[i] = currentRandom().int(256)
   return bytes
 }
 
@@ -75,11 +75,11 @@ function randomUUID(): string {
 }
 
 function delayOf(ms: number | undefined): number {
-  if (isInvalidDelay(ms)) world.violate('no-surprise', `${current?.name} set a timer with the delay ${ms}`)
+  if (isInvalidDelay(ms)) world.reportViolation('no-surprise', `${current?.name} set a timer with the delay ${ms}`)
   return Math.max(1, Number(ms) || 1)
 }
 
-export function takeOver(): void {
+export function installSimulatedGlobals(): void {
   // They are made on first use, and must be real.
   void process.stdout.writable
   void process.stderr.writable
@@ -89,11 +89,11 @@ export function takeOver(): void {
     return controller.signal
   }
   const timers = {
-    setTimeout: (run: Callback, ms?: number, ...args: unknown[]) => new Timer(bound(run, args), delayOf(ms), false),
-    setInterval: (run: Callback, ms?: number, ...args: unknown[]) => new Timer(bound(run, args), delayOf(ms), true),
+    setTimeout: (run: Callback, ms?: number, ...args: unknown[]) => new Timer(bindArguments(run, args), delayOf(ms), false),
+    setInterval: (run: Callback, ms?: number, ...args: unknown[]) => new Timer(bindArguments(run, args), delayOf(ms), true),
     setImmediate: (run: Callback, ...args: unknown[]) => {
-      const process = running()
-      return { event: process.world.after(0.005 + process.random.next() * 0.02, process, bound(run, args)) }
+      const process = currentProcess()
+      return { event: process.world.schedule(0.005 + process.random.next() * 0.02, process, bindArguments(run, args)) }
     },
     clearTimeout: clear,
     clearInterval: clear,
@@ -102,25 +102,25 @@ export function takeOver(): void {
   Object.assign(globalThis, timers)
   Object.defineProperty(performance, 'now', { value: () => (current === null ? realNow() : current.monotonicMs()) })
   Date.now = () => (current === null ? realDate() : current.wallMs())
-  Math.random = () => chance().next()
+  Math.random = () => currentRandom().next()
   Object.assign(crypto, {
     randomBytes,
     randomUUID,
     randomFillSync: (bytes: Buffer) => bytes.fill(randomBytes(bytes.length)),
-    randomInt: (low: number, high?: number) => (high === undefined ? chance().int(low) : low + chance().int(high - low)),
+    randomInt: (low: number, high?: number) => (high === undefined ? currentRandom().int(low) : low + currentRandom().int(high - low)),
   })
   os.hostname = () => current?.host ?? 'outside'
   const require = createRequire(import.meta.url)
   Object.assign(require('node:net') as object, netModule)
   Object.assign(require('node:tls') as object, tlsModule)
   syncBuiltinESMExports()
-  process.on('unhandledRejection', (error) => world.violate('no-surprise', `${current?.name} rejected: ${textOf(error)}`))
+  process.on('unhandledRejection', (error) => world.reportViolation('no-surprise', `${current?.name} rejected: ${errorText(error)}`))
   process.on('warning', (warning: Error & { code?: string }) => {
-    if (warning.code === 'HEADRACE_DEFECT') world.violate('no-surprise', warning.message)
+    if (warning.code === 'HEADRACE_DEFECT') world.reportViolation('no-surprise', warning.message)
   })
   process.on('uncaughtException', (error) => {
-    if (current !== null) return crashed(error)
-    process.stderr.write(`${textOf(error)}\n`)
+    if (current !== null) return reportCrash(error)
+    process.stderr.write(`${errorText(error)}\n`)
     process.exit(2)
   })
 }

@@ -1,13 +1,13 @@
 /** One history: nodes that share a home, callers, faults, then peace; and what must hold of it. */
 import { failures, keys, makeApp, schema } from './app.ts'
-import { type BesideName, besideIn } from './components.ts'
+import { type ComponentName, chooseComponents } from './components.ts'
 import { isShared, type Layout, layouts } from './databases.ts'
-import { lastingTrouble } from './faults/lasting.ts'
-import { faults, trouble } from './faults/problems.ts'
-import type { Rows, Scene } from './faults/fault.ts'
+import { injectLastingFaults } from './faults/lasting.ts'
+import { faults, injectFaults } from './faults/problems.ts'
+import type { Rows, SimulationContext } from './faults/fault.ts'
 import { Disk } from './files/disk.ts'
 import { send } from './http.ts'
-import { lostIn } from './lost.ts'
+import { describeLoss } from './lost.ts'
 import { Network } from './net/network.ts'
 import { type MakeApp, Node } from './node.ts'
 import { Postgres } from './postgres/server.ts'
@@ -20,28 +20,28 @@ import './postgres/outcome-statements.ts'
 import './postgres/key-statements.ts'
 import './postgres/node-statements.ts'
 import './postgres/queue-statements.ts'
-import { ThroughQueue } from './queue/through-queue.ts'
+import { QueueComponent } from './queue/through-queue.ts'
 import { rulesOf } from './rules/all.ts'
 import type { Rule } from './rules/rule.ts'
 import { Sagas } from './sagas/sagas.ts'
 import { Caller } from './workload/caller.ts'
 import { mix } from './workload/requests.ts'
-import { textOf, type Violation, World, type WorldOptions } from './world.ts'
+import { errorText, type Violation, World, type WorldOptions } from './world.ts'
 
 const callersCount = 6
 /** How long callers may need for their last answers, in milliseconds. */
-const peaceMsMax = 90_000
+const recoveryMsMax = 90_000
 /** How long commands may wait in home then, and branches stay prepared, in milliseconds. */
-const leftMsMax = 30_000
+const drainMsMax = 30_000
 /** Half of the histories have several nodes. */
-const anyDatabases = [
+const weightedLayouts = [
   ...new Array<Layout>(3).fill('one-server'),
   ...(Object.keys(layouts) as Layout[]).filter((layout) => !isShared(layout)),
 ]
 /** Of the histories with several nodes, those in which one fault at a time lasts. */
 const lastingShare = 0.1
 /** How long a node may need for an answer then, in milliseconds. */
-const lastAnswerMsMax = 30_000
+const finalResponseMsMax = 30_000
 
 export interface HistoryOptions extends WorldOptions {
   /** How long things go wrong, in seconds. */
@@ -53,12 +53,12 @@ export interface HistoryOptions extends WorldOptions {
   /** What databases the app has, by the name of the layout; any unless given. */
   readonly databases?: readonly Layout[]
   /** What there is beside the app; anything unless given. */
-  readonly beside?: readonly BesideName[]
+  readonly components?: readonly ComponentName[]
 }
 
 export interface History {
   readonly violations: readonly Violation[]
-  readonly happened: readonly string[]
+  readonly executed: readonly string[]
   readonly digest: string
   readonly virtualMs: number
   readonly commands: number
@@ -69,8 +69,8 @@ export async function history({
   seconds = 60,
   faults: names,
   lasting,
-  databases = lasting === true ? ['one-server'] : anyDatabases,
-  beside = lasting === true ? ['none'] : undefined,
+  databases = lasting === true ? ['one-server'] : weightedLayouts,
+  components = lasting === true ? ['none'] : undefined,
   ...options
 }: HistoryOptions): Promise<History> {
   const world = new World(options)
@@ -81,75 +81,77 @@ export async function history({
   const shared = isShared(layout)
   const [home, other] = [new Postgres('home', schema), new Postgres('other', schema)]
   if (shared) {
-    home.committed = rules.committed
-    home.lost = (commits) => rules.lost(lostIn(home, commits))
+    home.onCommit = rules.committed
+    home.onLostCommits = (commits) => rules.lost(describeLoss(home, commits))
   }
   const nodesCount = shared ? 2 + (world.seed % 2) : 1
-  const has = new Set(beside ?? besideIn(world))
-  const through = { commands: has.has('queue'), events: has.has('events') }
-  const queue = through.commands || through.events ? new ThroughQueue(world, outside, rules, through) : null
+  const enabled = new Set(components ?? chooseComponents(world))
+  const queueUsage = { commands: enabled.has('queue'), events: enabled.has('events') }
+  const queue = queueUsage.commands || queueUsage.events ? new QueueComponent(world, outside, rules, queueUsage) : null
   // A queue is held for its last consumer for some seconds more.
-  const lasts = shared && queue === null && (lasting ?? (names === undefined && world.fork('lasting').chance(lastingShare)))
-  failures.of.clear()
+  const hasLastingFaults = shared && queue === null && (lasting ?? (names === undefined && world.fork('lasting').chance(lastingShare)))
+  failures.byCommand.clear()
   // Where a command fails, others of its key wait for its next try, whoever owns home.
-  failures.most = lasts ? 0 : Number.POSITIVE_INFINITY
-  const sagas = has.has('sagas') ? new Sagas(world, outside) : null
+  failures.max = hasLastingFaults ? 0 : Number.POSITIVE_INFINITY
+  const sagas = enabled.has('sagas') ? new Sagas(world, outside) : null
   const make: MakeApp = (name, version) => makeApp(layout, name, version, queue?.queues())
   const nodes = Array.from({ length: nodesCount }, (_, n) => new Node(world, outside, n + 1, make, shared ? null : new Disk(outside)))
   const callers = Array.from(
     { length: callersCount },
-    (_, n) => new Caller({ world, nodes, rules, mix: [...mix, ...(queue?.acts ?? [])] }, n + 1),
+    (_, n) => new Caller({ world, nodes, rules, mix: [...mix, ...(queue?.actions ?? [])] }, n + 1),
   )
-  const stir = (): void => {
-    for (const caller of callers) caller.stir()
+  const wakeCallers = (): void => {
+    for (const caller of callers) caller.wakeSoon()
   }
   const servers = layout === 'two-servers' ? [home, other] : [home]
   const rowsOf = (name: 'counters' | 'steps', table: string): Rows => {
-    const place = layouts[layout][name]
-    if (place === 'file') return nodes[0]?.disk?.rows(name, table) ?? []
-    return [...(place === 'home' ? home : other).table(table).values()]
+    const location = layouts[layout][name]
+    if (location === 'file') return nodes[0]?.disk?.rows(name, table) ?? []
+    return [...(location === 'home' ? home : other).table(table).values()]
   }
-  const waiting = (): Rows => {
+  const backlog = (): Rows => {
     const file = layouts[layout].counters === 'file' ? 'counters' : 'home'
     return nodes[0]?.disk?.rows(file, 'headrace_command') ?? [...home.table('headrace_command').values()]
   }
-  const scene: Scene = {
+  const context: SimulationContext = {
     world,
     nodes,
     home,
     servers,
     rowsOf,
-    waiting,
-    beside: [queue, sagas].filter((each) => each !== null),
+    backlog,
+    components: [queue, sagas].filter((each) => each !== null),
     outside,
     callers,
     rules,
-    stir,
+    wakeCallers,
   }
 
-  for (const [n, node] of nodes.entries()) world.after(n * 300 * world.random.next(), outside, () => node.start())
-  for (const caller of callers) world.after(1_500, caller.process, () => void caller.run())
-  world.after(3_000, outside, () => {
-    const troubled = lasts ? lastingTrouble(scene, seconds * 1_000) : trouble(scene, names ?? Object.keys(faults), seconds * 1_000)
-    troubled
-      .then(() => peace(scene, { queue, sagas }, callers, rules))
-      .catch((error: unknown) => world.violate('no-surprise', textOf(error)))
+  for (const [n, node] of nodes.entries()) world.schedule(n * 300 * world.random.next(), outside, () => node.start())
+  for (const caller of callers) world.schedule(1_500, caller.process, () => void caller.run())
+  world.schedule(3_000, outside, () => {
+    const faultPhase = hasLastingFaults
+      ? injectLastingFaults(context, seconds * 1_000)
+      : injectFaults(context, names ?? Object.keys(faults), seconds * 1_000)
+    faultPhase
+      .then(() => verifyRecovery(context, { queue, sagas }, callers, rules))
+      .catch((error: unknown) => world.reportViolation('no-surprise', errorText(error)))
       .finally(() => {
-        world.over = true
+        world.isFinished = true
       })
   })
   await world.run(seconds * 1_000 + 600_000)
-  if (!world.over) world.violate('ends', 'The history did not end.')
+  if (!world.isFinished) world.reportViolation('ends', 'The history did not end.')
   const commands = rowsOf('steps', 'step').length
   for (const { disk } of nodes) disk?.remove()
-  const { violations, happened, digest, now: virtualMs, events } = world
-  return { violations, happened, digest, virtualMs, commands, events }
+  const { violations, executed, digest, now: virtualMs, events } = world
+  return { violations, executed, digest, virtualMs, commands, events }
 }
 
 /** Nothing fails any more: everybody gets an answer, and all nodes say the same. */
-async function peace(
-  { world, nodes, servers, rowsOf, waiting, outside }: Scene,
-  { queue, sagas }: { readonly queue: ThroughQueue | null; readonly sagas: Sagas | null },
+async function verifyRecovery(
+  { world, nodes, servers, rowsOf, backlog, outside }: SimulationContext,
+  { queue, sagas }: { readonly queue: QueueComponent | null; readonly sagas: Sagas | null },
   callers: readonly Caller[],
   rules: Required<Rule>,
 ): Promise<void> {
@@ -161,17 +163,17 @@ async function peace(
     node.version = newest
     node.start()
   }
-  world.calmSince = world.now
-  while (callers.some(({ waitsFor }) => waitsFor !== null) && world.now - world.calmSince < peaceMsMax) await world.pause(100)
-  for (const { name, waitsFor } of callers) if (waitsFor !== null) rules.waited(`${name} waits for ${waitsFor}`, peaceMsMax)
+  world.faultFreeSince = world.now
+  while (callers.some(({ waitsFor }) => waitsFor !== null) && world.now - world.faultFreeSince < recoveryMsMax) await world.sleep(100)
+  for (const { name, waitsFor } of callers) if (waitsFor !== null) rules.waited(`${name} waits for ${waitsFor}`, recoveryMsMax)
 
   // A caller may have given up what it was told to be pending.
-  const isLeft = (): boolean => waiting().length > 0 || servers.some(({ prepared }) => prepared.size > 0)
-  for (const since = world.now; isLeft() && world.now - since < leftMsMax; ) await world.pause(100)
-  await sagas?.end(peaceMsMax)
-  await queue?.heardAll(() => rowsOf('steps', 'step').length, peaceMsMax)
+  const hasPendingWork = (): boolean => backlog().length > 0 || servers.some(({ prepared }) => prepared.size > 0)
+  for (const since = world.now; hasPendingWork() && world.now - since < drainMsMax; ) await world.sleep(100)
+  await sagas?.end(recoveryMsMax)
+  await queue?.waitForEvents(() => rowsOf('steps', 'step').length, recoveryMsMax)
   for (const { name, prepared } of servers)
-    for (const branch of prepared.keys()) rules.waited(`${name} for the end of ${branch}`, leftMsMax)
+    for (const branch of prepared.keys()) rules.waited(`${name} for the end of ${branch}`, drainMsMax)
 
   const counters = new Map(rowsOf('counters', 'counter').map((row) => [String(row['name']), Number(row['n'])]))
   const steps = rowsOf('steps', 'step').map((row) => ({ id: String(row['id']), key: String(row['name']), n: Number(row['n']) }))
@@ -182,17 +184,17 @@ async function peace(
       const read = { node: node.name, key }
       const since = world.now
       for (;;) {
-        rules.asks(read)
-        const answer = await send(outside, node, { method: 'GET', url: `/queries/counter.count?name=${key}` }, lastAnswerMsMax)
-        if (answer?.status === 200) {
-          rules.read(read, Number(answer.body))
+        rules.readStarted(read)
+        const response = await send(outside, node, { method: 'GET', url: `/queries/counter.count?name=${key}` }, finalResponseMsMax)
+        if (response?.status === 200) {
+          rules.readFinished(read, Number(response.body))
           break
         }
-        if (world.now - since > lastAnswerMsMax) {
+        if (world.now - since > finalResponseMsMax) {
           rules.waited(`${node.name} for '${key}'`, world.now - since)
           break
         }
-        await world.pause(100)
+        await world.sleep(100)
       }
     }
 }

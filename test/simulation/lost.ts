@@ -1,21 +1,21 @@
 /** What a failover of home has undone, as the rules ask for it. */
 import type { Postgres } from './postgres/server.ts'
 import type { LostCommit } from './postgres/standby.ts'
-import type { Lost } from './rules/rule.ts'
+import type { FailoverLoss } from './rules/rule.ts'
 
 /** The id that its caller has given a command. */
 const callerId = (scoped: unknown): string => String(scoped).split('/').slice(2).join('/')
 
-export function lostIn({ table }: Postgres, commits: readonly LostCommit[]): Lost {
+export function describeLoss({ table }: Postgres, commits: readonly LostCommit[]): FailoverLoss {
   const idsIn = (rows: Iterable<Readonly<Record<string, unknown>> | null>, idOf: (id: unknown) => string): string[] =>
     [...rows].flatMap((row) => (row === null ? [] : [idOf(row['id'])]))
-  const of = (name: string, idOf: (id: unknown) => string): string[] =>
+  const changedIds = (name: string, idOf: (id: unknown) => string): string[] =>
     commits.flatMap(({ changes }) => idsIn(changes.get(name)?.values() ?? [], idOf))
-  const ids = new Set([...of('step', String), ...of('headrace_command', callerId)])
-  const there = new Set([...idsIn(table('step').values(), String), ...idsIn(table('headrace_command').values(), callerId)])
+  const ids = new Set([...changedIds('step', String), ...changedIds('headrace_command', callerId)])
+  const presentIds = new Set([...idsIn(table('step').values(), String), ...idsIn(table('headrace_command').values(), callerId)])
   return {
     ids,
-    kept: new Set([...ids].filter((id) => there.has(id))),
+    survivingIds: new Set([...ids].filter((id) => presentIds.has(id))),
     counters: new Map([...table('counter').values()].map((row) => [String(row['name']), Number(row['n'])])),
     epoch: Number(table('headrace_home').get(1)?.['epoch'] ?? 0),
   }

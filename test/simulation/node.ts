@@ -10,25 +10,25 @@ import { headrace } from '../../dist/edge/index.js'
 import { LinkClient } from '../../dist/link/client.js'
 import { LinkServer } from '../../dist/link/server.js'
 import { openApp, type RunningApp } from '../../dist/cluster/open.js'
-import { pastMessages, pastOwner } from '../../dist/process/owner-activity.js'
+import { previousOwnerMessages, previousOwnerOf } from '../../dist/process/owner-activity.js'
 import { openReader } from '../../dist/process/reader.js'
 import { ReaderLink } from '../../dist/process/reader-link.js'
 import { HeadraceError } from '../../dist/std/errors/errors.js'
 import type { Disk } from './files/disk.ts'
 import { serveHttp } from './net/fetch.ts'
 import { network } from './net/network.ts'
-import { hearNotices } from './notices.ts'
-import { QuerySigns, Signs, watch } from './heartbeats.ts'
-import { type Process, textOf, type World } from './world.ts'
+import { onNotice } from './notices.ts'
+import { QueryHeartbeats, OwnerHeartbeats, watchHeartbeats } from './heartbeats.ts'
+import { type Process, errorText, type World } from './world.ts'
 
-const quiet = (): void => {}
+const noop = (): void => {}
 /** How long a node may take to end after SIGTERM, in milliseconds. */
-const endMsMax = 11_000
+const shutdownMsMax = 11_000
 
 /** Errors of a start that no fault is the reason of. */
-const isWrong = /^(app-invalid|data-(?!in-use).*)$/
+const unexpectedStartErrors = /^(app-invalid|data-(?!in-use).*)$/
 
-type Past = ReturnType<typeof pastOwner>
+type PreviousOwner = ReturnType<typeof previousOwnerOf>
 /** The app of a version, under the name of the node. */
 export type MakeApp = (nodeName: string, version: number) => App
 
@@ -52,9 +52,9 @@ export class Node {
   readonly #outside: Process
   readonly #makeApp: MakeApp
   #link: LinkClient | null = null
-  #lives = 0
+  #startCount = 0
   #stopping = false
-  #halt: (() => Promise<void>) | null = null
+  #shutDown: (() => Promise<void>) | null = null
 
   constructor(world: World, outside: Process, number: number, makeApp: MakeApp, disk: Disk | null = null) {
     this.#world = world
@@ -74,11 +74,11 @@ export class Node {
   }
 
   get #path(): string {
-    return `/run/${this.name}/${this.#lives}`
+    return `/run/${this.name}/${this.#startCount}`
   }
 
-  #newProcess(part: string): Process {
-    const process = this.#world.newProcess(`${this.name}.${part}`, this.host)
+  #newProcess(role: string): Process {
+    const process = this.#world.newProcess(`${this.name}.${role}`, this.host)
     process.skewMs = this.skewMs
     return process
   }
@@ -86,44 +86,49 @@ export class Node {
   start(): void {
     // Two faults may both have ended it.
     if (this.edge?.alive) return
-    this.#lives += 1
+    this.#startCount += 1
     this.#stopping = false
     const edge = this.#newProcess('edge')
     this.edge = edge
-    edge.ends.push(() => {
+    edge.exitHandlers.push(() => {
       this.server = null
       const { owner, reader } = this
-      this.#world.after(200, this.#outside, () => {
+      this.#world.schedule(200, this.#outside, () => {
         for (const process of [owner, reader]) process?.kill('its parent has gone')
       })
     })
     // Files are those of the last owner until it has noticed that its parent is gone.
     const { owner } = this
-    if (this.disk !== null && owner?.alive) owner.ends.push(() => this.#again(edge, () => this.#startOwner(edge, null)))
+    if (this.disk !== null && owner?.alive) owner.exitHandlers.push(() => this.#scheduleRestart(edge, () => this.#startOwner(edge, null)))
     else this.#startOwner(edge, null)
     this.#startReader(edge)
-    this.#world.after(0, edge, () => void this.#serve(edge))
+    this.#world.schedule(0, edge, () => void this.#serve(edge))
   }
 
   async #serve(edge: Process): Promise<void> {
     const path = this.#path
-    const link = new LinkClient({ connect: () => connect(path), awayMsMax: 30_000, waitingMax: 1_000_000, waitingUnitsMax: 1024 ** 3 })
+    const link = new LinkClient({
+      connect: () => connect(path),
+      unavailableMsMax: 30_000,
+      waitingMax: 1_000_000,
+      waitingUnitsMax: 1024 ** 3,
+    })
     this.#link = link
     const served = {
       link,
       apart: false,
       limits: { jsonDepthMax: 32, stopTimeoutMs: 10_000 },
-      load: quiet,
-      start: quiet,
-      stop: quiet,
+      load: noop,
+      start: noop,
+      stop: noop,
       release: async () => {},
-      listens: quiet,
-      counts: quiet,
+      listens: noop,
+      counts: noop,
     }
     const server = Fastify({ logger: false })
     // The socket of an injected request lacks it.
     server.addHook('onRequest', async ({ raw }) => {
-      raw.socket.destroySoon ??= quiet
+      raw.socket.destroySoon ??= noop
     })
     await server.register(headrace, { app: served } as never)
     await server.ready()
@@ -132,78 +137,79 @@ export class Node {
     await link
       .describe()
       .then(() => link.operations.reached(`http://${this.host}:8080`))
-      .catch(quiet)
+      .catch(noop)
   }
 
   /** Unless the node ends. */
-  #again(edge: Process, start: () => void): void {
+  #scheduleRestart(edge: Process, start: () => void): void {
     if (!edge.alive || this.#stopping) return
-    this.#world.after(50 + this.#world.random.next() * 150, edge, () => (this.#stopping ? undefined : start()))
+    this.#world.schedule(50 + this.#world.random.next() * 150, edge, () => (this.#stopping ? undefined : start()))
   }
 
   #startReader(edge: Process): void {
     const reader = this.#newProcess('reader')
     this.reader = reader
-    const signs = new QuerySigns()
-    watch(edge, reader, signs)
-    this.disk?.lend(reader)
-    reader.ends.push(() => this.#again(edge, () => this.#startReader(edge)))
+    const heartbeats = new QueryHeartbeats()
+    watchHeartbeats(edge, reader, heartbeats)
+    this.disk?.mountReadOnly(reader)
+    reader.exitHandlers.push(() => this.#scheduleRestart(edge, () => this.#startReader(edge)))
     const { definition } = this.#makeApp(this.name, this.version)
-    this.#world.after(0, reader, () => void openReader({ definition, dataDir: this.#dataDir, path: `${this.#path}/reader`, signs }))
+    this.#world.schedule(0, reader, () => void openReader({ definition, dataDir: this.#dataDir, path: `${this.#path}/reader`, heartbeats }))
   }
 
-  #startOwner(edge: Process, past: Past | null): void {
+  #startOwner(edge: Process, past: PreviousOwner | null): void {
     const owner = this.#newProcess('owner')
     this.owner = owner
-    this.app = this.#halt = null
+    this.app = this.#shutDown = null
     this.disk?.mount(owner, () => network.hasPower(this.host))
-    const signs = new Signs()
-    const hung = watch(edge, owner, signs)
-    owner.ends.push(() => {
-      this.app = this.#halt = null
+    const heartbeats = new OwnerHeartbeats()
+    const hasHung = watchHeartbeats(edge, owner, heartbeats)
+    owner.exitHandlers.push(() => {
+      this.app = this.#shutDown = null
       // The next ones have other files.
       if (this.disk !== null) this.reader?.kill('its files are gone')
-      const ended = pastOwner({ killed: !hung(), signs: [signs.batch, signs.check] })
-      this.#again(edge, () => this.#startOwner(edge, ended))
+      const ended = previousOwnerOf({ killed: !hasHung(), heartbeats: [heartbeats.batch, heartbeats.check] })
+      this.#scheduleRestart(edge, () => this.#startOwner(edge, ended))
     })
-    this.#world.after(0, owner, () => {
-      this.#open(owner, past, signs).catch((error: unknown) => {
-        this.#world.log(`${owner.name} cannot start: ${HeadraceError.is(error) ? `${error.code}: ${error.message}` : textOf(error)}`)
-        if (!HeadraceError.is(error) || isWrong.test(error.code)) this.#world.violate('no-surprise', `${owner.name}: ${textOf(error)}`)
-        this.#world.after(500, owner, () => owner.kill('it could not start'))
+    this.#world.schedule(0, owner, () => {
+      this.#open(owner, past, heartbeats).catch((error: unknown) => {
+        this.#world.log(`${owner.name} cannot start: ${HeadraceError.is(error) ? `${error.code}: ${error.message}` : errorText(error)}`)
+        if (!HeadraceError.is(error) || unexpectedStartErrors.test(error.code))
+          this.#world.reportViolation('no-surprise', `${owner.name}: ${errorText(error)}`)
+        this.#world.schedule(500, owner, () => owner.kill('it could not start'))
       })
     })
   }
 
-  async #open(owner: Process, past: Past | null, signs: Signs): Promise<void> {
+  async #open(owner: Process, previousOwner: PreviousOwner | null, heartbeats: OwnerHeartbeats): Promise<void> {
     const { definition } = this.#makeApp(this.name, this.version)
-    const links = { watch: signs, ...(past === null ? {} : { past: pastMessages(past) }) }
+    const links = { watch: heartbeats, ...(previousOwner === null ? {} : { past: previousOwnerMessages(previousOwner) }) }
     const reader = new ReaderLink(`${this.#path}/reader`)
     const app = await openApp({
       definition,
       dataDir: this.#dataDir,
       leaveQueue: false,
-      life: { name: `${this.host}-0`, life: `life-${this.name}-${this.#lives}` },
+      nodeIdentity: { name: `${this.host}-0`, life: `life-${this.name}-${this.#startCount}` },
       version: '0',
       links,
-      past,
-      watch: signs,
+      previousOwner,
+      watch: heartbeats,
       openLoader: async () => reader,
       identify: async () => ({ tenant: 'default', caller: '' }),
       services: {} as never,
     })
     const server = await LinkServer.open(app, { at: { path: this.#path }, ...links })
-    signs.flushing(() => {
+    heartbeats.flushing(() => {
       server.flush()
       app.flush?.()
     })
-    hearNotices(owner, ({ level, message }) => {
+    onNotice(owner, ({ level, message }) => {
       this.#world.log(`${owner.name} says: ${message}`)
       if (level === 'error') void app.status().then(({ state }) => (state === 'failed' ? owner.kill('it must not go on') : undefined))
     })
     this.#world.log(`${owner.name} has started`)
     this.app = app
-    this.#halt = async () => {
+    this.#shutDown = async () => {
       await app.stop()
       await server.close()
     }
@@ -216,23 +222,23 @@ export class Node {
     if (!edge?.alive || this.#stopping) return
     world.log(`${this.name} is told to stop`)
     this.#stopping = true
-    const late = world.after(endMsMax, edge, () => owner?.kill('it did not stop in time'))
+    const killTimer = world.schedule(shutdownMsMax, edge, () => owner?.kill('it did not stop in time'))
     if (owner?.alive)
       await new Promise<void>((resolve) => {
-        owner.ends.push(() => void world.after(0, this.#outside, resolve))
-        world.after(0, owner, () => {
+        owner.exitHandlers.push(() => void world.schedule(0, this.#outside, resolve))
+        world.schedule(0, owner, () => {
           // A process that is still starting has nothing to hand over.
-          const halted = this.#halt?.() ?? Promise.resolve()
-          halted.then(
+          const shutdown = this.#shutDown?.() ?? Promise.resolve()
+          shutdown.then(
             () => owner.kill('stopped'),
-            (error: unknown) => world.violate('no-surprise', `${owner.name} cannot stop: ${textOf(error)}`),
+            (error: unknown) => world.reportViolation('no-surprise', `${owner.name} cannot stop: ${errorText(error)}`),
           )
         })
       })
-    late.live = false
+    killTimer.isActive = false
     this.reader?.kill('stopped')
-    world.after(0, edge, () => this.#link?.close())
-    await world.pause(50)
+    world.schedule(0, edge, () => this.#link?.close())
+    await world.sleep(50)
     edge.kill('stopped')
   }
 }

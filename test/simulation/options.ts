@@ -1,6 +1,6 @@
 /** The command line of `npm run simulate`. */
 import { parseArgs } from 'node:util'
-import { type BesideName, besides } from './components.ts'
+import { type ComponentName, components } from './components.ts'
 import { type Layout, layouts } from './databases.ts'
 import { faults } from './faults/problems.ts'
 import { wrapped } from './text.ts'
@@ -25,49 +25,49 @@ npm run simulate -- planted [rule …]   finds faults that are put into the code
 
 ${wrapped(`Faults: ${Object.keys(faults).join(', ')}.`, 8)}
 ${wrapped(`Databases: ${Object.keys(layouts).join(', ')}.`, 11)}
-${wrapped(`Beside the app: ${Object.keys(besides).join(', ')}.`, 16)}
+${wrapped(`Beside the app: ${Object.keys(components).join(', ')}.`, 16)}
 
 Exits with 1 when a promise was broken, and with 2 for a wrong option.
 `
 
-export interface Call {
-  readonly first: number
+export interface RunOptions {
+  readonly firstSeed: number
   readonly seeds: number
   /** From one seed to the next: others have those between them. */
-  readonly every: number
+  readonly seedStep: number
   readonly minutes: number
-  readonly tell: boolean
+  readonly verbose: boolean
   readonly sql: boolean
   readonly seconds: number
-  readonly luck: number
-  readonly tries: number
+  readonly delaySeed: number
+  readonly shrinkAttempts: number
   readonly faults: readonly string[] | undefined
   readonly lasting: boolean
   readonly databases: readonly Layout[] | undefined
-  readonly beside: readonly BesideName[] | undefined
+  readonly components: readonly ComponentName[] | undefined
   readonly only: ReadonlySet<string> | null
-  readonly untilFirst: boolean
+  readonly stopAtFirst: boolean
 }
 
-const whole = { type: 'string' } as const
+const textOption = { type: 'string' } as const
 const flag = { type: 'boolean' } as const
 
 /** Throws what is wrong with the arguments; null: help is asked for. */
-export function readCall(args: readonly string[]): Call | null {
+export function parseOptions(args: readonly string[]): RunOptions | null {
   const { values } = parseArgs({
     args: [...args],
     options: {
-      seed: whole,
-      seeds: whole,
-      every: whole,
-      minutes: whole,
-      seconds: whole,
-      luck: whole,
-      tries: whole,
-      faults: whole,
-      databases: whole,
-      beside: whole,
-      only: whole,
+      seed: textOption,
+      seeds: textOption,
+      every: textOption,
+      minutes: textOption,
+      seconds: textOption,
+      luck: textOption,
+      tries: textOption,
+      faults: textOption,
+      databases: textOption,
+      beside: textOption,
+      only: textOption,
       tell: flag,
       sql: flag,
       first: flag,
@@ -76,38 +76,34 @@ export function readCall(args: readonly string[]): Call | null {
     },
   })
   if (values.help === true) return null
-  const number = (
-    name: 'seed' | 'seeds' | 'every' | 'minutes' | 'seconds' | 'luck' | 'tries',
-    otherwise: number,
-    least: number,
-  ): number => {
-    const given = values[name]
-    const value = given === undefined ? otherwise : Number(given)
-    if (!Number.isSafeInteger(value) || value < least || given === '')
-      throw new Error(`--${name} is a whole number from ${least}, not '${given}'.`)
+  const number = (name: 'seed' | 'seeds' | 'every' | 'minutes' | 'seconds' | 'luck' | 'tries', fallback: number, min: number): number => {
+    const text = values[name]
+    const value = text === undefined ? fallback : Number(text)
+    if (!Number.isSafeInteger(value) || value < min || text === '')
+      throw new Error(`--${name} is a whole number from ${min}, not '${text}'.`)
     return value
   }
-  const named = (given: string | undefined, what: string, among: object): string[] | undefined => {
-    const names = given?.split(',')
-    const unknown = names?.find((name) => !Object.hasOwn(among, name))
-    if (unknown !== undefined) throw new Error(`There is no ${what} '${unknown}'.`)
+  const namesOf = (text: string | undefined, kind: string, choices: object): string[] | undefined => {
+    const names = text?.split(',')
+    const unknown = names?.find((name) => !Object.hasOwn(choices, name))
+    if (unknown !== undefined) throw new Error(`There is no ${kind} '${unknown}'.`)
     return names
   }
   return {
-    first: number('seed', 1, 0),
+    firstSeed: number('seed', 1, 0),
     seeds: number('seeds', values.seed === undefined ? 100 : 1, 1),
-    every: number('every', 1, 1),
+    seedStep: number('every', 1, 1),
     minutes: number('minutes', Number.MAX_SAFE_INTEGER, 1),
-    tell: values.tell === true || values.sql === true,
+    verbose: values.tell === true || values.sql === true,
     sql: values.sql === true,
     seconds: number('seconds', 60, 4),
-    luck: number('luck', 0, 0),
-    tries: number('tries', 60, 0),
-    faults: named(values.faults, 'fault', faults),
+    delaySeed: number('luck', 0, 0),
+    shrinkAttempts: number('tries', 60, 0),
+    faults: namesOf(values.faults, 'fault', faults),
     lasting: values.lasting === true,
-    databases: named(values.databases, 'choice of databases', layouts) as Layout[] | undefined,
-    beside: named(values.beside, 'choice beside the app', besides) as BesideName[] | undefined,
+    databases: namesOf(values.databases, 'choice of databases', layouts) as Layout[] | undefined,
+    components: namesOf(values.beside, 'choice beside the app', components) as ComponentName[] | undefined,
     only: values.only === undefined ? null : new Set(values.only.split(',')),
-    untilFirst: values.first === true,
+    stopAtFirst: values.first === true,
   }
 }

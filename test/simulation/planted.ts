@@ -17,13 +17,13 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // A commit whose answer was lost counts as done.
   'durable': [['home/postgres/fenced-writer.js', 'return committed;', 'return true;']],
   // Ids are not looked up before a batch is applied.
-  'once': [['home/postgres/home.js', 'await this.#outcomes.find(ids, ask)', 'new Map()']],
+  'once': [['home/postgres/home.js', 'await this.#outcomes.find(ids, runQuery)', 'new Map()']],
   // What a command wrote before it failed stays.
   'all-or-none': [
     [
       'owner/batch/run-in-savepoints.js',
-      'await batch.rollbackToSavepoint();\n            work.outcomes.delete(command);',
-      'await batch.releaseSavepoint();\n            work.outcomes.delete(command);',
+      'await batch.rollbackToSavepoint();\n            results.outcomes.delete(command);',
+      'await batch.releaseSavepoint();\n            results.outcomes.delete(command);',
     ],
   ],
   // A table command keeps its result although an earlier command of the batch has changed the row that it read.
@@ -37,21 +37,23 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
     ],
   ],
   // A command whose key is blocked does not wait for it.
-  'order': [['owner/batch/apply.js', 'context.waiting.isBlocked(entry.key)', 'false']],
+  'order': [['owner/batch/apply.js', 'context.backlog.isBlocked(entry.key)', 'false']],
   // A node believes for a minute that its cached answers are those of home.
-  'fresh': [['cluster/cache-freshness.js', 'const sureMs = 500;', 'const sureMs = 60_000;']],
+  'fresh': [['cluster/cache-freshness.js', 'const ownershipCertainMs = 500;', 'const ownershipCertainMs = 60_000;']],
   // A load that began before a change puts what it has read into the cache.
-  'fresh/late-load': [['cache/local-state.js', 'return (!flight.cut && !flight.overtaken && ', 'return (true || ']],
+  'fresh/late-load': [['cache/local-state.js', 'return (!flight.cut &&\n            !flight.overtaken &&', 'return (true ||']],
   // Only the input says what a command makes old, and not its decision.
-  'fresh/decision': [['owner/batch/attempt-state.js', 'if (invalidates !== undefined)\n        noteOld(work, invalidates);', '']],
+  'fresh/decision': [
+    ['owner/batch/attempt-state.js', 'if (invalidates !== undefined)\n        recordInvalidated(results, invalidates);', ''],
+  ],
   // An owner believes for nearly as long as the others wait that nobody has taken its place: true where all clocks go alike.
   'fresh/clocks': [
-    ['cluster/cache-freshness.js', 'const sureMs = 500;', 'const sureMs = 1_950;'],
-    ['cluster/election.js', 'const endedMs = 1_500;', 'const endedMs = 2_000;'],
-    ['cluster/election.js', 'const endedBeforeMs = 750;', 'const endedBeforeMs = 2_000;'],
+    ['cluster/cache-freshness.js', 'const ownershipCertainMs = 500;', 'const ownershipCertainMs = 1_950;'],
+    ['cluster/election.js', 'const sessionEndedTimeoutMs = 1_500;', 'const sessionEndedTimeoutMs = 2_000;'],
+    ['cluster/election.js', 'const sessionEndedAtStartTimeoutMs = 750;', 'const sessionEndedAtStartTimeoutMs = 2_000;'],
   ],
   // A client forgets that one of its tries had no answer.
-  'final': [['client/retry-loop.js', 'inDoubt ||= leavesDoubt(reply);', 'inDoubt = leavesDoubt(reply);']],
+  'final': [['client/retry-loop.js', 'inDoubt ||= mayHaveApplied(reply);', 'inDoubt = mayHaveApplied(reply);']],
   // A client sends a command again under another id.
   'once/client': [
     [
@@ -69,9 +71,9 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
     ],
   ],
   // A node that stands by does not hear that there is somebody new to send commands to.
-  'ends': [['cluster/ownership.js', 'this.#standby.open();\n        this.#kept.release();', 'this.#standby.open();']],
+  'ends': [['cluster/ownership.js', 'this.#standby.open();\n        this.#pending.resend();', 'this.#standby.open();']],
   // The others wait longer for an owner that is silent.
-  'patience': [['cluster/election.js', 'const goneMs = 2_000;', 'const goneMs = 4_000;']],
+  'patience': [['cluster/election.js', 'const heartbeatTimeoutMs = 2_000;', 'const heartbeatTimeoutMs = 4_000;']],
   // Nobody looks for the reader that was started anew.
   'ends/reader': [
     [
@@ -82,14 +84,14 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   ],
   // A command is acknowledged to its queue when it is taken, not when it is applied.
   'taken+queue': [
-    ['owner/command-queue/intake.js', 'this.#waiting.deliver(checked', 'delivery.end();\n        this.#waiting.deliver(checked'],
+    ['owner/command-queue/intake.js', 'this.#backlog.deliver(checked', 'delivery.end();\n        this.#backlog.deliver(checked'],
   ],
   // An event is forgotten before it is on its way to the queue.
   'told+events': [
     [
       'queue/outbox/relay.js',
-      'this.#outlet.send(topic, items, until)',
-      '(setTimeout(() => void this.#outlet.send(topic, items), 500), Promise.resolve({ published: items, refused: [], obstacle: null }))',
+      'this.#sender.send(topic, items, validUntil)',
+      '(setTimeout(() => void this.#sender.send(topic, items), 500), Promise.resolve({ published: items, refused: [], blockedBy: null }))',
     ],
   ],
   // A step whose answer was lost is not undone.
@@ -100,8 +102,8 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   'barrier+sagas': [
     [
       'transaction/http/barrier.js',
-      'if (!(await take(database, call, operation))) {',
-      'if (!(await take(database, call, operation)) && call.attempt < 2) {',
+      'if (!(await insertRow(database, call, operation))) {',
+      'if (!(await insertRow(database, call, operation)) && call.attempt < 2) {',
     ],
   ],
   // Nobody hears the error of a connection that breaks while it idles.
@@ -111,8 +113,12 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   ],
   // An owner asks neither whether home has still what it has committed, nor whether it is on the same server.
   'fresh/failover': [
-    ['home/postgres/cluster.js', 'census.batch < known', 'false'],
-    ['cluster/cache-freshness.js', 'const isSameServer = this.#known?.server === this.#owned?.server;', 'const isSameServer = true;'],
+    ['home/postgres/cluster.js', 'state.batch < known', 'false'],
+    [
+      'cluster/cache-freshness.js',
+      'const isSameServer = this.#knownBatch?.server === this.#lastOwnedBatch?.server;',
+      'const isSameServer = true;',
+    ],
   ],
   // Home does not wait for the disk.
   'sync@two-files': [['home/sqlite/file.js', "synchronous: 'full'", "synchronous: 'normal'"]],
@@ -123,28 +129,28 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // What is prepared is undone after a crash, whatever home has decided.
   'decision@two-servers': [['transaction/coordinator/recovery.js', 'const verdict = decision?.verdict ??', "const verdict = 'abort' ??"]],
   // A database that could not prepare is no reason to undo the others.
-  'vote@two-servers': [['transaction/coordinator/global-transaction.js', 'if (no !== undefined)', 'if (false)']],
+  'vote@two-servers': [['transaction/coordinator/global-transaction.js', 'if (rejection !== undefined)', 'if (false)']],
   // An outcome is told before every database shows it.
   'shown@two-servers': [['home/servers/two-phase-batch.js', 'if (receipt.finished)', 'if (true)']],
   // Nobody looks for what a crash has left prepared.
-  'prepared@two-servers': [['transaction/coordinator/recovery.js', 'await this.#branches(pass, calls);', '']],
+  'prepared@two-servers': [['transaction/coordinator/recovery.js', 'await this.#recoverBranches(pass, semaphore);', '']],
 }
 
 /** Where other trouble would only make the search long. */
-const troubleFor: Readonly<Record<string, readonly string[]>> = {
+const extraOptions: Readonly<Record<string, readonly string[]>> = {
   'fresh/clocks': ['--faults', 'cutFromHome'],
   'fresh/failover': ['--faults', 'failover'],
   'patience': ['--lasting'],
 }
 
-export interface Found {
+export interface SearchResult {
   /** What the simulation says of it, on one line; null: nothing was found. */
   readonly violation: string | null
   readonly output: string
 }
 
 /** Runs the simulation on a copy with the fault of this rule, until a violation. */
-export async function findPlanted(root: string, name: string, options: readonly string[]): Promise<Found> {
+export async function findPlanted(root: string, name: string, options: readonly string[]): Promise<SearchResult> {
   const edits = simulationFaults[name]
   if (edits === undefined) throw new Error(`There is no planted fault '${name}'.`)
   const folder = mkdtempSync(path.join(tmpdir(), 'headrace-planted-'))
@@ -152,8 +158,8 @@ export async function findPlanted(root: string, name: string, options: readonly 
     plantedBuild(folder, edits)
     cpSync(path.join(root, '.cache/simulation'), path.join(folder, '.cache/simulation'), { recursive: true })
     const [, databases = 'one-server'] = /@([\w-]+)/.exec(name) ?? []
-    const [, beside = 'none'] = /\+(\w+)/.exec(name) ?? []
-    const args = ['--first', '--tries', '0', '--databases', databases, '--beside', beside, ...(troubleFor[name] ?? []), ...options]
+    const [, component = 'none'] = /\+(\w+)/.exec(name) ?? []
+    const args = ['--first', '--tries', '0', '--databases', databases, '--beside', component, ...(extraOptions[name] ?? []), ...options]
     const output = await outputOf(path.join(folder, '.cache/simulation/run.js'), args)
     const [violation] = /^Seed \d+ violates [\s\S]*?(?=\n(?:Seed|Histories:) )/m.exec(output) ?? []
     return { violation: violation?.replaceAll(/\s+/g, ' ') ?? null, output }

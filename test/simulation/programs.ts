@@ -25,14 +25,14 @@ export class Program {
   #start(): Process {
     const process = this.#world.newProcess(this.name, this.host)
     this.process = process
-    process.ends.push(() => void this.#world.after(process.random.int(startMsMax), this.#outside, () => this.#start()))
-    this.#world.after(0, process, () => void this.#main(process))
+    process.exitHandlers.push(() => void this.#world.schedule(process.random.int(startMsMax), this.#outside, () => this.#start()))
+    this.#world.schedule(0, process, () => void this.#main(process))
     return process
   }
 }
 
 /** A server beside home, and who works with it: both fail, too. */
-export interface Beside {
+export interface Component {
   readonly server: Postgres
   readonly programs: readonly Program[]
 }

@@ -3,7 +3,7 @@
  * to run them again. What they came to goes to the process that began this one.
  */
 import './files/driver.ts'
-import { takeOver } from './globals.ts'
+import { installSimulatedGlobals } from './globals.ts'
 import type { Tally } from './tally.ts'
 
 // What the code loads only when it needs it must be there before time is simulated.
@@ -12,42 +12,42 @@ for (const module of ['pg', '../../dist/home/postgres/cluster.js', '../../dist/h
 process.stdout.on('error', () => process.exit(2))
 process.on('disconnect', () => process.exit(2))
 if (!process.argv.includes('--tell')) Error.stackTraceLimit = 0
-takeOver()
+installSimulatedGlobals()
 const { history } = await import('./history.ts')
-const { readCall } = await import('./options.ts')
+const { parseOptions } = await import('./options.ts')
 const { shrink } = await import('./shrink.ts')
-const { told, wrapped } = await import('./text.ts')
+const { formatLogLine, wrapped } = await import('./text.ts')
 type History = Awaited<ReturnType<typeof history>>
 
-const say = (text: string): void => void process.stdout.write(`${text}\n`)
+const print = (text: string): void => void process.stdout.write(`${text}\n`)
 
 /** In one text, since others may run beside this process, and say something too. */
-async function explained(options: Parameters<typeof history>[0], found: History, tries: number): Promise<string> {
-  const { seed, luck } = options
-  const [first] = found.violations
+async function explainViolation(options: Parameters<typeof history>[0], failing: History, shrinkAttempts: number): Promise<string> {
+  const { seed, delaySeed } = options
+  const [first] = failing.violations
   const violation = wrapped(
-    `Seed ${seed} violates '${first?.rule}' after ${((first?.atMs ?? 0) / 1_000).toFixed(1)} s: ${first?.what.replaceAll(/\s+/g, ' ')}`,
+    `Seed ${seed} violates '${first?.rule}' after ${((first?.atMs ?? 0) / 1_000).toFixed(1)} s: ${first?.message.replaceAll(/\s+/g, ' ')}`,
   )
-  if (tries === 0) return violation
-  const short = await shrink({ ...options, tell: null }, found, tries)
-  const { only, seconds } = short.options
+  if (shrinkAttempts === 0) return violation
+  const shrunk = await shrink({ ...options, onLog: null }, failing, shrinkAttempts)
+  const { only, seconds } = shrunk.options
   const lines: string[] = []
-  await history({ ...short.options, tell: (atMs, line) => (line.includes(' SQL ') ? undefined : lines.push(told(atMs, line))) })
+  await history({ ...shrunk.options, onLog: (atMs, line) => (line.includes(' SQL ') ? undefined : lines.push(formatLogLine(atMs, line))) })
   const databases = options.databases === undefined ? [] : [`--databases ${options.databases.join(',')}`]
-  const beside = options.beside === undefined ? [] : [`--beside ${options.beside.join(',')}`]
-  const again = [
+  const componentFlags = options.components === undefined ? [] : [`--beside ${options.components.join(',')}`]
+  const replayFlags = [
     `--seed ${seed}`,
     ...(options.lasting === true ? ['--lasting'] : []),
     ...databases,
-    ...beside,
-    ...(luck ? [`--luck ${luck}`] : []),
+    ...componentFlags,
+    ...(delaySeed ? [`--luck ${delaySeed}`] : []),
     ...(seconds === 60 ? [] : [`--seconds ${seconds}`]),
   ]
   return [
     violation,
-    `\nOf ${found.happened.length} faults and requests, ${short.history.happened.length} are enough:\n`,
+    `\nOf ${failing.executed.length} faults and requests, ${shrunk.history.executed.length} are enough:\n`,
     ...lines,
-    `\nAgain, with each statement:\nnpm run simulate -- ${again.join(' ')} --sql --only ${[...(only ?? [])].join(',')}\n`,
+    `\nAgain, with each statement:\nnpm run simulate -- ${replayFlags.join(' ')} --sql --only ${[...(only ?? [])].join(',')}\n`,
   ].join('\n')
 }
 
@@ -60,34 +60,36 @@ function cpuMs(): number {
   return cpuBeforeMs - before
 }
 
-const call = readCall(process.argv.slice(2))
-if (call === null) throw new Error('run.ts says how to use it.')
-const { seconds, luck, only, faults, lasting, databases, beside } = call
-const tell = call.tell ? (atMs: number, line: string) => (call.sql || !line.includes(' SQL ') ? say(told(atMs, line)) : undefined) : null
-const endsAt = performance.now() + call.minutes * 60_000
+const runOptions = parseOptions(process.argv.slice(2))
+if (runOptions === null) throw new Error('run.ts says how to use it.')
+const { seconds, delaySeed, only, faults, lasting, databases, components } = runOptions
+const onLog = runOptions.verbose
+  ? (atMs: number, line: string) => (runOptions.sql || !line.includes(' SQL ') ? print(formatLogLine(atMs, line)) : undefined)
+  : null
+const endsAt = performance.now() + runOptions.minutes * 60_000
 let violated = 0
-for (let n = 0; n < call.seeds && performance.now() < endsAt; n++) {
+for (let n = 0; n < runOptions.seeds && performance.now() < endsAt; n++) {
   const options = {
-    seed: call.first + n * call.every,
+    seed: runOptions.firstSeed + n * runOptions.seedStep,
     seconds,
-    luck,
+    delaySeed,
     only,
-    tell,
+    onLog,
     ...(faults === undefined ? {} : { faults }),
     ...(lasting ? { lasting } : {}),
     ...(databases === undefined ? {} : { databases }),
-    ...(beside === undefined ? {} : { beside }),
+    ...(components === undefined ? {} : { components }),
   }
-  const made = await history(options)
-  const { virtualMs, commands } = made
-  if (call.seeds * call.every === 1) say(`Seed ${options.seed}: ${commands} commands, history ${made.digest}`)
-  const isViolated = made.violations.length > 0
+  const result = await history(options)
+  const { virtualMs, commands } = result
+  if (runOptions.seeds * runOptions.seedStep === 1) print(`Seed ${options.seed}: ${commands} commands, history ${result.digest}`)
+  const isViolated = result.violations.length > 0
   if (isViolated) {
     violated += 1
-    say(await explained(options, made, call.tell ? 0 : call.tries))
+    print(await explainViolation(options, result, runOptions.verbose ? 0 : runOptions.shrinkAttempts))
   }
   const tally: Tally = { histories: 1, violated: Number(isViolated), virtualMs, commands, cpuMs: cpuMs() }
   await new Promise((resolve) => process.send?.(tally, resolve))
-  if (violated > 0 && call.untilFirst) break
+  if (violated > 0 && runOptions.stopAtFirst) break
 }
 process.exit(violated > 0 ? 1 : 0)

@@ -2,17 +2,17 @@
 import { type ChildProcess, fork } from 'node:child_process'
 import os from 'node:os'
 import path from 'node:path'
-import { readCall, usage } from './options.ts'
-import { add, noTally, summary, type Tally } from './tally.ts'
+import { parseOptions, usage } from './options.ts'
+import { addTally, emptyTally, summary, type Tally } from './tally.ts'
 
-type Call = NonNullable<ReturnType<typeof readCall>>
+type RunOptions = NonNullable<ReturnType<typeof parseOptions>>
 
 const args = process.argv.slice(2)
 
-function callOf(): Call {
+function optionsOrExit(): RunOptions {
   try {
-    const call = readCall(args)
-    if (call !== null) return call
+    const options = parseOptions(args)
+    if (options !== null) return options
     process.stdout.write(`${usage}\n`)
     process.exit(0)
   } catch (error) {
@@ -21,20 +21,20 @@ function callOf(): Call {
   }
 }
 
-const { first, seeds, tell, untilFirst } = callOf()
-const processes = tell ? 1 : Math.min(seeds, os.availableParallelism())
-const total = noTally()
+const { firstSeed, seeds, verbose, stopAtFirst } = optionsOrExit()
+const processes = verbose ? 1 : Math.min(seeds, os.availableParallelism())
+const total = emptyTally()
 const running = new Set<ChildProcess>()
 
-function run(share: number): Promise<number> {
-  const ofShare = ['--seed', first + share, '--seeds', Math.ceil((seeds - share) / processes), '--every', processes].map(String)
-  const child = fork(path.join(import.meta.dirname, 'run-histories.js'), [...args, ...ofShare])
+function runShard(shard: number): Promise<number> {
+  const shardArguments = ['--seed', firstSeed + shard, '--seeds', Math.ceil((seeds - shard) / processes), '--every', processes].map(String)
+  const child = fork(path.join(import.meta.dirname, 'run-histories.js'), [...args, ...shardArguments])
   running.add(child)
-  child.on('message', (made) => {
-    add(total, made as Tally)
-    if (process.stdout.isTTY && !tell) process.stdout.write(`\r${total.histories} of ${seeds}\r`)
+  child.on('message', (tally) => {
+    addTally(total, tally as Tally)
+    if (process.stdout.isTTY && !verbose) process.stdout.write(`\r${total.histories} of ${seeds}\r`)
     // The others have nothing to add.
-    if (untilFirst && total.violated > 0) for (const other of running) if (other !== child) other.kill()
+    if (stopAtFirst && total.violated > 0) for (const other of running) if (other !== child) other.kill()
   })
   return new Promise((resolve) => {
     child.on('exit', (status) => {
@@ -44,6 +44,6 @@ function run(share: number): Promise<number> {
   })
 }
 
-const statuses = await Promise.all(Array.from({ length: processes }, (_, share) => run(share)))
+const statuses = await Promise.all(Array.from({ length: processes }, (_, shard) => runShard(shard)))
 process.stdout.write(`${summary(total)}\n`)
 process.exit(Math.max(...statuses))

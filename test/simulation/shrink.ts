@@ -4,41 +4,41 @@
  */
 import { type History, type HistoryOptions, history } from './history.ts'
 
-export interface Shrunk {
+export interface ShrinkResult {
   readonly options: HistoryOptions
   readonly history: History
-  readonly tries: number
+  readonly attempts: number
 }
 
-export async function shrink(first: HistoryOptions, found: History, triesMax: number): Promise<Shrunk> {
-  const rule = found.violations[0]?.rule
-  let best = { options: first, history: found }
-  let tries = 0
-  const fails = async (change: Partial<HistoryOptions>): Promise<boolean> => {
-    if (tries >= triesMax) return false
-    tries += 1
+export async function shrink(first: HistoryOptions, failing: History, attemptsMax: number): Promise<ShrinkResult> {
+  const rule = failing.violations[0]?.rule
+  let best = { options: first, history: failing }
+  let attempts = 0
+  const stillFails = async (change: Partial<HistoryOptions>): Promise<boolean> => {
+    if (attempts >= attemptsMax) return false
+    attempts += 1
     const options = { ...best.options, ...change }
-    const made = await history(options)
-    if (made.violations[0]?.rule !== rule) return false
-    best = { options: { ...options, only: new Set(made.happened) }, history: made }
+    const result = await history(options)
+    if (result.violations[0]?.rule !== rule) return false
+    best = { options: { ...options, only: new Set(result.executed) }, history: result }
     return true
   }
-  const lastsS = (): number => Math.ceil((best.history.violations[0]?.atMs ?? 0) / 1_000) + 1
+  const secondsToViolation = (): number => Math.ceil((best.history.violations[0]?.atMs ?? 0) / 1_000) + 1
 
   // Where the violation shows itself at the end, half of the time may do.
-  for (let seconds = lastsS(); seconds >= 4; seconds = Math.floor(seconds / 2))
-    if (seconds < (best.options.seconds ?? Number.POSITIVE_INFINITY) && !(await fails({ seconds }))) break
-  await fails({ only: new Set(best.history.happened) })
+  for (let seconds = secondsToViolation(); seconds >= 4; seconds = Math.floor(seconds / 2))
+    if (seconds < (best.options.seconds ?? Number.POSITIVE_INFINITY) && !(await stillFails({ seconds }))) break
+  await stillFails({ only: new Set(best.history.executed) })
 
   for (let parts = 2; ; ) {
-    const all = [...best.history.happened]
+    const all = [...best.history.executed]
     const size = Math.ceil(all.length / parts)
     let shorter = false
     for (let from = 0; from < all.length && !shorter; from += size)
-      shorter = await fails({ only: new Set([...all.slice(0, from), ...all.slice(from + size)]) })
+      shorter = await stillFails({ only: new Set([...all.slice(0, from), ...all.slice(from + size)]) })
     if (shorter) parts = Math.max(2, parts - 1)
-    else if (size <= 1 || tries >= triesMax) break
+    else if (size <= 1 || attempts >= attemptsMax) break
     else parts = Math.min(all.length, parts * 2)
   }
-  return { ...best, tries }
+  return { ...best, attempts }
 }

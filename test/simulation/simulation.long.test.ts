@@ -2,7 +2,7 @@
 import { execFile } from 'node:child_process'
 import path from 'node:path'
 import { beforeAll, expect, test } from 'vitest'
-import { rounds, sampled } from '../support/sample.ts'
+import { repeatCount, sampled } from '../support/sample.ts'
 import { findPlanted } from './planted.ts'
 
 const root = path.join(import.meta.dirname, '../..')
@@ -27,7 +27,7 @@ test('a seed gives the same history in another process', async () => {
   expect(second).toBe(first)
 })
 
-const histories = rounds({ some: 25, all: 120 })
+const histories = repeatCount({ some: 25, all: 120 })
 
 test(`every promise holds in each of ${histories} histories`, { timeout: 600_000 }, async () => {
   const output = await simulate('--seeds', String(histories), '--seconds', '20')

@@ -1,5 +1,5 @@
 /** What histories came to, added up over the processes that ran them. */
-import { count, wrapped } from './text.ts'
+import { formatCount, wrapped } from './text.ts'
 
 export interface Tally {
   histories: number
@@ -9,15 +9,15 @@ export interface Tally {
   cpuMs: number
 }
 
-export const noTally = (): Tally => ({ histories: 0, violated: 0, virtualMs: 0, commands: 0, cpuMs: 0 })
+export const emptyTally = (): Tally => ({ histories: 0, violated: 0, virtualMs: 0, commands: 0, cpuMs: 0 })
 
-export function add(to: Tally, one: Tally): void {
+export function addTally(to: Tally, one: Tally): void {
   for (const name of Object.keys(to) as (keyof Tally)[]) to[name] += one[name]
 }
 
 export function summary({ histories, violated, virtualMs, commands, cpuMs }: Tally): string {
   const cpuS = cpuMs / 1_000
   return wrapped(
-    `Histories: ${count(histories)}, with a violation: ${violated}. ${count(virtualMs / 1_000)} virtual seconds and ${count(commands)} commands in ${count(cpuS)} s of processor time: ${count(virtualMs / 1_000 / cpuS)} s and ${count(commands / cpuS)} commands a second.`,
+    `Histories: ${formatCount(histories)}, with a violation: ${violated}. ${formatCount(virtualMs / 1_000)} virtual seconds and ${formatCount(commands)} commands in ${formatCount(cpuS)} s of processor time: ${formatCount(virtualMs / 1_000 / cpuS)} s and ${formatCount(commands / cpuS)} commands a second.`,
   )
 }

@@ -15,10 +15,10 @@ export function wrapped(text: string, indent = 0): string {
 }
 
 /** A line of a history, with its time in seconds. */
-export function told(atMs: number, line: string): string {
+export function formatLogLine(atMs: number, line: string): string {
   const time = (atMs / 1_000).toFixed(3)
   // As a word: what stands in front of it would be lost at a break.
   return wrapped(`${time.padStart(8, '\u00a0')} ${line.replaceAll('\n', ' ')}`, 9).replaceAll('\u00a0', ' ')
 }
 
-export const count = (value: number): string => Math.round(value).toLocaleString('en-US')
+export const formatCount = (value: number): string => Math.round(value).toLocaleString('en-US')

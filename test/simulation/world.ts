@@ -6,7 +6,7 @@
  * on every machine.
  */
 import { createRandom, type Random } from '../../dist/std/random.js'
-import type { Heard } from './postgres/received.ts'
+import type { SessionEvent } from './postgres/received.ts'
 
 const nextTurn = globalThis.setImmediate
 /** Promises run to their end after each turn, and only after so many does Node.js ask the system for what is new. */
@@ -14,7 +14,7 @@ const turnsAtOnce = 100
 /** When the histories begin, by the wall clock, in milliseconds. */
 const epochMs = 1_700_000_000_000
 /** How much faster or slower than time the clocks of a host may go: chrony sets one right by a twelfth. */
-export const drift = 0.1
+export const clockDriftMax = 0.1
 
 export interface Event {
   at: number
@@ -23,25 +23,25 @@ export interface Event {
   readonly run: () => void
   readonly isTimer: boolean
   /** False: it does not happen any more. */
-  live: boolean
+  isActive: boolean
 }
 
 export interface Violation {
   /** The name of the rule. */
   readonly rule: string
-  readonly what: string
+  readonly message: string
   readonly atMs: number
 }
 
 export interface WorldOptions {
   readonly seed: number
   /** Another number gives other delays to the same faults and requests. */
-  readonly luck?: number
+  readonly delaySeed?: number
   /** Hears every line of the history. */
-  readonly tell?: ((atMs: number, line: string) => void) | null
+  readonly onLog?: ((atMs: number, line: string) => void) | null
   /** Hears what each server of PostgreSQL is asked, and what it answers. */
-  readonly heard?: (heard: Heard) => void
-  /** What alone happens, by its name (`may`); null: all of it. */
+  readonly onSessionEvent?: (event: SessionEvent) => void
+  /** What alone happens, by its name (`shouldRun`); null: all of it. */
   readonly only?: ReadonlySet<string> | null
 }
 
@@ -52,27 +52,27 @@ export class World {
   /** In milliseconds since the history began. */
   now = 0
   events = 0
-  over = false
+  isFinished = false
   /** When the last fault was over; infinite while there is one. */
   lastFaultAt = Number.NEGATIVE_INFINITY
   /** Since when nothing fails, at the end. */
-  calmSince = Number.POSITIVE_INFINITY
+  faultFreeSince = Number.POSITIVE_INFINITY
   readonly violations: Violation[] = []
   /** What happened, of what could be left out. */
-  readonly happened: string[] = []
-  readonly tell: ((atMs: number, line: string) => void) | null
-  readonly heard: ((heard: Heard) => void) | null
+  readonly executed: string[] = []
+  readonly onLog: ((atMs: number, line: string) => void) | null
+  readonly onSessionEvent: ((event: SessionEvent) => void) | null
   readonly #only: ReadonlySet<string> | null
   readonly #heap: Event[] = []
   #seq = 0
   #processes = 0
   #hash = 17
 
-  constructor({ seed, luck = 0, tell = null, heard, only = null }: WorldOptions) {
+  constructor({ seed, delaySeed = 0, onLog = null, onSessionEvent, only = null }: WorldOptions) {
     this.seed = seed
-    this.random = createRandom(seed).fork(`luck ${luck}`)
-    this.tell = tell
-    this.heard = heard ?? null
+    this.random = createRandom(seed).fork(`luck ${delaySeed}`)
+    this.onLog = onLog
+    this.onSessionEvent = onSessionEvent ?? null
     this.#only = only
     world = this
     current = null
@@ -84,9 +84,9 @@ export class World {
   }
 
   /** Asked before whatever can be left out of a history: a fault, a request. */
-  may(name: string): boolean {
+  shouldRun(name: string): boolean {
     if (this.#only !== null && !this.#only.has(name)) return false
-    this.happened.push(name)
+    this.executed.push(name)
     return true
   }
 
@@ -99,50 +99,50 @@ export class World {
     let hash = this.#hash
     for (let i = 0; i < line.length; i++) hash = (Math.imul(hash, 31) + line.charCodeAt(i)) | 0
     this.#hash = (Math.imul(hash, 31) + Math.floor(this.now * 1000)) | 0
-    this.tell?.(this.now, line)
+    this.onLog?.(this.now, line)
   }
 
-  violate(rule: string, what: string): void {
-    this.log(`VIOLATION of ${rule}: ${what}`)
-    this.violations.push({ rule, what, atMs: Math.round(this.now) })
+  reportViolation(rule: string, message: string): void {
+    this.log(`VIOLATION of ${rule}: ${message}`)
+    this.violations.push({ rule, message, atMs: Math.round(this.now) })
     // What comes after it may come of it.
-    this.over = true
+    this.isFinished = true
   }
 
   newProcess(name: string, host: string): Process {
     this.#processes += 1
     const process = new Process(this, name, host, this.random.fork(`${name}/${this.#processes}`))
-    process.rate = 1 + drift * (2 * this.fork(`clocks of ${host}`).next() - 1)
+    process.clockRate = 1 + clockDriftMax * (2 * this.fork(`clocks of ${host}`).next() - 1)
     return process
   }
 
   /** Runs `run` in `process` after `ms`. */
-  after(ms: number, process: Process, run: () => void, isTimer = false): Event {
-    const event: Event = { at: 0, seq: 0, process, run, isTimer, live: true }
+  schedule(ms: number, process: Process, run: () => void, isTimer = false): Event {
+    const event: Event = { at: 0, seq: 0, process, run, isTimer, isActive: true }
     this.push(event, this.now + ms)
     return event
   }
 
   /** Resolves in the same process. */
-  pause(ms: number): Promise<void> {
-    const process = running()
-    return new Promise((resolve) => this.after(ms, process, resolve, true))
+  sleep(ms: number): Promise<void> {
+    const process = currentProcess()
+    return new Promise((resolve) => this.schedule(ms, process, resolve, true))
   }
 
   push(event: Event, at: number): void {
     event.at = at
     event.seq = this.#seq++
     const heap = this.#heap
-    let place = heap.length
+    let index = heap.length
     heap.push(event)
-    while (place > 0) {
-      const above = (place - 1) >> 1
-      const other = heap[above] as Event
+    while (index > 0) {
+      const parent = (index - 1) >> 1
+      const other = heap[parent] as Event
       if (isBefore(other, event)) break
-      heap[place] = other
-      place = above
+      heap[index] = other
+      index = parent
     }
-    heap[place] = event
+    heap[index] = event
   }
 
   #pop(): Event {
@@ -151,33 +151,33 @@ export class World {
     const last = heap.pop() as Event
     const size = heap.length
     if (size === 0) return first
-    let place = 0
+    let index = 0
     for (;;) {
-      let next = 2 * place + 1
+      let next = 2 * index + 1
       if (next >= size) break
       if (next + 1 < size && isBefore(heap[next + 1] as Event, heap[next] as Event)) next += 1
       if (isBefore(last, heap[next] as Event)) break
-      heap[place] = heap[next] as Event
-      place = next
+      heap[index] = heap[next] as Event
+      index = next
     }
-    heap[place] = last
+    heap[index] = last
     return first
   }
 
   /** The next event that happens; null at the end. */
   #next(untilMs: number): Event | null {
-    while (!this.over && this.#heap.length > 0 && this.now <= untilMs) {
+    while (!this.isFinished && this.#heap.length > 0 && this.now <= untilMs) {
       const event = this.#pop()
       const { process } = event
-      if (!event.live || !process.alive) continue
+      if (!event.isActive || !process.alive) continue
       if (event.at > this.now) this.now = event.at
       if (!process.stopped) return event
-      process.missed.push(event)
+      process.deferredEvents.push(event)
     }
     return null
   }
 
-  /** Until `over` is set, or nothing is left to do. */
+  /** Until `isFinished` is set, or nothing is left to do. */
   run(untilMs: number): Promise<void> {
     return new Promise((resolve) => {
       let ended = false
@@ -195,7 +195,7 @@ export class World {
         try {
           event.run()
         } catch (error) {
-          crashed(error)
+          reportCrash(error)
         }
       }
       const steps = (): void => {
@@ -219,42 +219,42 @@ export class Process {
   alive = true
   stopped = false
   /** What came while it was stopped. */
-  missed: Event[] = []
+  deferredEvents: Event[] = []
   /** How fast its clocks go. */
-  rate = 1
+  clockRate = 1
   /** How far its wall clock is ahead, in milliseconds. */
   skewMs = 0
   /** Counts down with every write to a socket; at zero the process is killed, in the middle of its turn. */
   writesLeft = Number.POSITIVE_INFINITY
   /** Called when it ends. */
-  ends: (() => void)[] = []
-  readonly #bornAt: number
+  exitHandlers: (() => void)[] = []
+  readonly #startedAt: number
 
   constructor(world: World, name: string, host: string, random: Random) {
     this.world = world
     this.name = name
     this.host = host
     this.random = random
-    this.#bornAt = world.now
+    this.#startedAt = world.now
   }
 
   monotonicMs(): number {
-    return 1_000 + (this.world.now - this.#bornAt) * this.rate
+    return 1_000 + (this.world.now - this.#startedAt) * this.clockRate
   }
 
   wallMs(): number {
-    return Math.floor(epochMs + this.world.now * this.rate + this.skewMs)
+    return Math.floor(epochMs + this.world.now * this.clockRate + this.skewMs)
   }
 
   /** SIGKILL. */
-  kill(why = 'killed'): void {
+  kill(reason = 'killed'): void {
     if (!this.alive) return
-    this.world.log(`${this.name} ends: ${why}`)
+    this.world.log(`${this.name} ends: ${reason}`)
     this.alive = false
-    this.missed = []
-    const { ends } = this
-    this.ends = []
-    for (const end of ends) end()
+    this.deferredEvents = []
+    const { exitHandlers } = this
+    this.exitHandlers = []
+    for (const handler of exitHandlers) handler()
   }
 
   /** SIGSTOP. */
@@ -265,15 +265,18 @@ export class Process {
   }
 
   /** SIGCONT: what came meanwhile is there at once, the timers before it or after it. */
-  go(): void {
+  resume(): void {
     if (!this.stopped) return
     this.stopped = false
     this.world.log(`${this.name} goes on`)
     const timersFirst = this.random.chance(0.5)
-    const { missed } = this
-    this.missed = []
-    const inOrder = [...missed.filter(({ isTimer }) => isTimer === timersFirst), ...missed.filter(({ isTimer }) => isTimer !== timersFirst)]
-    for (const event of inOrder) if (event.live) this.world.push(event, this.world.now)
+    const { deferredEvents } = this
+    this.deferredEvents = []
+    const inOrder = [
+      ...deferredEvents.filter(({ isTimer }) => isTimer === timersFirst),
+      ...deferredEvents.filter(({ isTimer }) => isTimer !== timersFirst),
+    ]
+    for (const event of inOrder) if (event.isActive) this.world.push(event, this.world.now)
   }
 }
 
@@ -281,13 +284,13 @@ export let world: World
 /** Whose code runs; null outside of the world. */
 export let current: Process | null = null
 
-export function running(): Process {
+export function currentProcess(): Process {
   if (current === null) throw new Error('Nothing runs in the world now.')
   return current
 }
 
 /** For what one process makes in the name of another; what is awaited goes on in the first. */
-export function as<T>(process: Process, run: () => T): T {
+export function runAs<T>(process: Process, run: () => T): T {
   const before = current
   current = process
   try {
@@ -298,9 +301,9 @@ export function as<T>(process: Process, run: () => T): T {
 }
 
 /** An error that nobody caught ends a process of users, so it is a violation. */
-export function crashed(error: unknown): void {
+export function reportCrash(error: unknown): void {
   if (current === null) throw error
-  world.violate('no-surprise', `${current.name}: ${textOf(error)}`)
+  world.reportViolation('no-surprise', `${current.name}: ${errorText(error)}`)
 }
 
-export const textOf = (error: unknown): string => (error instanceof Error ? (error.stack ?? error.message) : String(error))
+export const errorText = (error: unknown): string => (error instanceof Error ? (error.stack ?? error.message) : String(error))

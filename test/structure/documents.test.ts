@@ -102,13 +102,13 @@ describe('the commands of the manual', () => {
     const blocks = [...text.matchAll(/^```\w*\n(.*?)^```/gms)].map(([, block]) => block).join('')
     expect(blocks.match(/^headrace .*|npm (?:install|i) headrace\b.*/gm)).toBe(null)
     const packageOf: Readonly<Record<string, string>> = { tsc: 'typescript' }
-    const strangers = [...text.matchAll(/\bnpx (?:-\S+ )*([^\s`]+)/g)].filter(
+    const unknownCommands = [...text.matchAll(/\bnpx (?:-\S+ )*([^\s`]+)/g)].filter(
       ({ 1: name = '', index }) =>
         name !== 'headrace' &&
         !/.@\d/.test(name) &&
         !new RegExp(`npm install .*\\b${packageOf[name] ?? name}\\b`).test(text.slice(0, index)),
     )
-    expect(strangers.map(([command]) => command)).toEqual([])
+    expect(unknownCommands.map(([command]) => command)).toEqual([])
   })
 
   test.each(['app.ts', 'order-new.ts'])('show %s of examples/beside as it is', (file) => {

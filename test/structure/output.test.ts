@@ -19,6 +19,6 @@ describe('text of others', () => {
 
   test('is escaped in warnings of the process', () => {
     // That warning is an error of ours as an object, which quotes nobody.
-    expect(filesWith(/\bemitWarning\((?!.*\bshown\()/)).toEqual(['src/connections/scoped-client.ts'])
+    expect(filesWith(/\bemitWarning\((?!.*\bescapeForDisplay\()/)).toEqual(['src/connections/scoped-client.ts'])
   })
 })

@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { sources } from './tree.ts'
 
 /** Each gives an empty reason for something that may be thrown, or throws itself. */
-const ownWays = [
+const forbiddenPatterns = [
   /\bString\((?:error|cause|thrown)\)/,
   /\$\{(?:error|cause|thrown)\}/,
   /\bas (?:Error|NodeJS\.ErrnoException)\b[^()]*\)\??\.message\b/,
@@ -16,7 +16,9 @@ describe('what was thrown', () => {
     const found = sources()
       .filter(({ name }) => !name.endsWith('conformance.ts'))
       .flatMap(({ name, text }) =>
-        text.split('\n').flatMap((line, at) => (ownWays.some((way) => way.test(line)) ? [`${name}:${at + 1}: ${line.trim()}`] : [])),
+        text
+          .split('\n')
+          .flatMap((line, at) => (forbiddenPatterns.some((pattern) => pattern.test(line)) ? [`${name}:${at + 1}: ${line.trim()}`] : [])),
       )
     expect(found).toEqual([])
   })

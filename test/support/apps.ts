@@ -30,31 +30,31 @@ export function temporaryFolder(): string {
 }
 
 /** Starts an app, and stops it after the test. */
-export async function started<T extends App>(app: T): Promise<T> {
+export async function startForTest<T extends App>(app: T): Promise<T> {
   afterTest(() => app.stop())
   await app.start()
   return app
 }
 
 /** A notice that says how small the machine of the tests is. */
-export const isOfMachine = (event: object): boolean =>
+export const isMachineNotice = (event: object): boolean =>
   ['room', 'room-disk', 'room-memory'].includes((event as { details?: { check?: string } }).details?.check ?? '')
 
 /** Every event of a name from here on, until the end of the test; but for those of the machine. */
-export function heard<Name extends DiagnosticName>(name: Name): DiagnosticEvents[Name][] {
+export function collectEvents<Name extends DiagnosticName>(name: Name): DiagnosticEvents[Name][] {
   const events: DiagnosticEvents[Name][] = []
-  afterTest(listen(name, (event) => isOfMachine(event) || events.push(event)))
+  afterTest(listen(name, (event) => isMachineNotice(event) || events.push(event)))
   return events
 }
 
 /** Resolves at the next event of a name that fits. */
-export function next<Name extends DiagnosticName>(
+export function nextEvent<Name extends DiagnosticName>(
   name: Name,
-  fits: (event: DiagnosticEvents[Name]) => boolean = () => true,
+  matches: (event: DiagnosticEvents[Name]) => boolean = () => true,
 ): Promise<DiagnosticEvents[Name]> {
   const seen = deferred<DiagnosticEvents[Name]>()
   const stop = listen(name, (event) => {
-    if (!fits(event)) return
+    if (!matches(event)) return
     stop()
     seen.resolve(event)
   })
@@ -84,11 +84,11 @@ export async function errorOf(promise: Promise<unknown>): Promise<HeadraceError>
 }
 
 /** Sends a command by its name, as an edge does. */
-export function take(
+export function sendCommand(
   app: App,
   name: string,
   input: unknown,
-  given: {
+  options: {
     readonly id?: string
     readonly tenant?: string
     readonly suspect?: boolean
@@ -97,32 +97,32 @@ export function take(
     readonly again?: boolean
   } = {},
 ): TestReceipt {
-  const { id = randomUUID() as string, tenant = 'default', suspect = false, prompt = false, patient = false, again = suspect } = given
+  const { id = randomUUID() as string, tenant = 'default', suspect = false, prompt = false, patient = false, again = suspect } = options
   const outcome = deferred<Settled>()
-  const kept = deferred<void>()
-  for (const { promise } of [outcome, kept]) promise.catch(() => undefined)
+  const persisted = deferred<void>()
+  for (const { promise } of [outcome, persisted]) promise.catch(() => undefined)
   const address = { command: name, tenant, id }
   const message = { ...address, caller: '', input: JSON.stringify(input), patient, prompt, again, suspect }
   const taken = app.link.take(message, {
     settled(end) {
       outcome.resolve(end)
-      kept.resolve()
+      persisted.resolve()
     },
     kept() {
-      kept.resolve()
+      persisted.resolve()
       app.link.awaitOutcome(address, new AbortController().signal).then(outcome.resolve, outcome.reject)
     },
     refused(error) {
       outcome.reject(error)
-      kept.reject(error)
+      persisted.reject(error)
     },
   })
   return {
     id,
     outcome: outcome.promise,
-    kept() {
+    persisted() {
       taken.keep()
-      return kept.promise
+      return persisted.promise
     },
   }
 }
@@ -130,14 +130,14 @@ export function take(
 export interface TestReceipt {
   readonly id: string
   readonly outcome: Promise<Settled>
-  kept(): Promise<void>
+  persisted(): Promise<void>
 }
 
 export function stateOf(app: App, command: string, id: string): Promise<OutcomeState> {
   return app.link.outcome({ command, tenant: 'default', id })
 }
 
-export function awaited(app: App, command: string, id: string, signal: AbortSignal): Promise<Settled> {
+export function waitForOutcome(app: App, command: string, id: string, signal: AbortSignal): Promise<Settled> {
   return app.link.awaitOutcome({ command, tenant: 'default', id }, signal)
 }
 
@@ -157,20 +157,20 @@ export class Gates {
   readonly #reached = new Map<string, Deferred<void>>()
 
   async pass(name: string): Promise<void> {
-    this.#of(this.#reached, name).resolve()
-    await this.#of(this.#open, name).promise
+    this.#deferredFor(this.#reached, name).resolve()
+    await this.#deferredFor(this.#open, name).promise
   }
 
   open(name: string): void {
-    this.#of(this.#open, name).resolve()
+    this.#deferredFor(this.#open, name).resolve()
   }
 
   /** Resolves when a handler stands at the gate. */
   reached(name: string): Promise<void> {
-    return withDeadline(this.#of(this.#reached, name), () => `no handler has reached the gate '${name}'`)
+    return withDeadline(this.#deferredFor(this.#reached, name), () => `no handler has reached the gate '${name}'`)
   }
 
-  #of(map: Map<string, Deferred<void>>, name: string): Deferred<void> {
+  #deferredFor(map: Map<string, Deferred<void>>, name: string): Deferred<void> {
     const known = map.get(name) ?? deferred<void>()
     map.set(name, known)
     return known
@@ -178,7 +178,7 @@ export class Gates {
 }
 
 /** What a note does when it is applied. */
-export type Does = 'accept' | 'reject' | 'throw' | 'write and reject' | 'write and throw'
+export type NoteBehavior = 'accept' | 'reject' | 'throw' | 'write and reject' | 'write and throw'
 
 export interface Note {
   readonly key: string
@@ -192,7 +192,7 @@ export interface NoteContext extends Note {
 
 export interface NotesOptions extends AppOptions {
   /** Decides what each note does; asked each time it is applied. Default: accept. */
-  readonly does?: (note: NoteContext) => Does
+  readonly does?: (note: NoteContext) => NoteBehavior
   readonly rates?: Rates
   readonly retries?: number
   readonly onDeadLetter?: OnDeadLetter
@@ -209,7 +209,7 @@ const note = z.object({ key: z.string(), value: z.number() })
  * of application, `total` per key. The same in both forms: 'note.batch' is
  * load / decide / save, 'note.run' is run. 'gate.pass' stops the lane.
  */
-export function notes({
+export function createNotesApp({
   does = () => 'accept',
   retries = 3,
   onDeadLetter = 'skip',
@@ -224,7 +224,7 @@ export function notes({
   const sums = sqlite('sums', { schema: 'create table if not exists total (key text primary key not null, total integer not null)' })
   const shared = {
     input: note,
-    key: (given: Note) => given.key,
+    key: (input: Note) => input.key,
     databases: { book, sums },
     retries,
     onDeadLetter,
@@ -244,12 +244,12 @@ export function notes({
         ).map(({ key, total }) => [key, total]),
       ),
     decide(totals, { key, value }, { id, position }) {
-      const what = does({ key, value, id, position })
-      if (what === 'throw') throw new Error(`note ${value} is poisoned`)
-      if (what === 'reject') return reject('not-wanted', `value ${value}`)
+      const behavior = does({ key, value, id, position })
+      if (behavior === 'throw') throw new Error(`note ${value} is poisoned`)
+      if (behavior === 'reject') return reject('not-wanted', `value ${value}`)
       totals.set(key, (totals.get(key) ?? 0) + value)
-      if (what === 'write and reject') return reject('not-wanted', `value ${value}`)
-      if (what === 'write and throw') throw new Error(`note ${value} is poisoned`)
+      if (behavior === 'write and reject') return reject('not-wanted', `value ${value}`)
+      if (behavior === 'write and throw') throw new Error(`note ${value} is poisoned`)
       return accept({ total: totals.get(key) ?? 0 })
     },
     async save(totals, accepted, { book, sums }) {
@@ -270,13 +270,13 @@ export function notes({
   const run = command('note.run', {
     ...shared,
     async run({ input: { key, value }, id, position, databases: { book, sums } }) {
-      const what = does({ key, value, id, position })
-      if (what === 'throw') throw new Error(`note ${value} is poisoned`)
-      if (what === 'reject') return reject('not-wanted', `value ${value}`)
+      const behavior = does({ key, value, id, position })
+      if (behavior === 'throw') throw new Error(`note ${value} is poisoned`)
+      if (behavior === 'reject') return reject('not-wanted', `value ${value}`)
       await book.insertMany('effect', [{ id, key, value, position }])
       await sums.upsertMany('total', 'key', [{ key, total: value }], { add: ['total'] })
-      if (what === 'write and reject') return reject('not-wanted', `value ${value}`)
-      if (what === 'write and throw') throw new Error(`note ${value} is poisoned`)
+      if (behavior === 'write and reject') return reject('not-wanted', `value ${value}`)
+      if (behavior === 'write and throw') throw new Error(`note ${value} is poisoned`)
       const [row] = await sums.selectIn<{ total: number }>('total', 'key', [key])
       return accept({ total: row?.total ?? 0 })
     },
@@ -325,4 +325,4 @@ export function notes({
   }
 }
 
-export type Notes = ReturnType<typeof notes>
+export type Notes = ReturnType<typeof createNotesApp>

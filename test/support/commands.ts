@@ -5,8 +5,8 @@ import type { Command } from '../../src/owner/command.ts'
 import { scopedId } from '../../src/owner/outcome.ts'
 import { digestOf } from '../../src/std/hash.ts'
 
-export function entryFor(position: number, given: Partial<Entry> & { readonly callerId?: string } = {}): Entry {
-  const { callerId = `id-${position}`, command = 'thing.do', tenant = 'default', input = '{}', ...rest } = given
+export function entryFor(position: number, overrides: Partial<Entry> & { readonly callerId?: string } = {}): Entry {
+  const { callerId = `id-${position}`, command = 'thing.do', tenant = 'default', input = '{}', ...rest } = overrides
   return {
     position,
     key: 'k',
@@ -26,17 +26,17 @@ export function entryFor(position: number, given: Partial<Entry> & { readonly ca
 
 export function commandFor(
   position: number,
-  given: Partial<Entry> & { readonly callerId?: string } = {},
+  overrides: Partial<Entry> & { readonly callerId?: string } = {},
   definition: AnyCommand | null = null,
 ): Command {
-  const entry = entryFor(position, given)
+  const entry = entryFor(position, overrides)
   return {
     entry,
     definition,
-    checked: { value: JSON.parse(entry.input), caller: null },
+    validated: { value: JSON.parse(entry.input), caller: null },
     takenAt: 0,
     inHome: false,
-    safe: false,
+    isDurable: false,
     parked: false,
     caller: null,
   }

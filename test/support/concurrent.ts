@@ -5,13 +5,13 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { aroundEach, expect, onTestFinished, type TestContext } from 'vitest'
 
-const running = new AsyncLocalStorage<TestContext>()
+const testContext = new AsyncLocalStorage<TestContext>()
 
 /** Call this in a file or group that has concurrent tests. */
 export function trackConcurrentTests(): void {
-  aroundEach((runTest, context) => running.run(context, runTest))
+  aroundEach((runTest, context) => testContext.run(context, runTest))
 }
 
-export const onFinished: typeof onTestFinished = (...given) => (running.getStore()?.onTestFinished ?? onTestFinished)(...given)
+export const onFinished: typeof onTestFinished = (...args) => (testContext.getStore()?.onTestFinished ?? onTestFinished)(...args)
 
-export const poll: typeof expect.poll = (actual, options) => (running.getStore()?.expect ?? expect).poll(actual, options)
+export const poll: typeof expect.poll = (actual, options) => (testContext.getStore()?.expect ?? expect).poll(actual, options)

@@ -12,5 +12,5 @@ export const leaderFaults: Readonly<Record<string, Fault>> = {
     leader.pause()
     return () => leader.resume()
   },
-  'cut off': async (cluster, leader) => cluster.cutOff(leader),
+  'cut off': async (cluster, leader) => cluster.isolate(leader),
 }

@@ -3,11 +3,11 @@ import { type AddressInfo, connect, createServer } from 'node:net'
 import { expect, onTestFinished, test } from 'vitest'
 import { HeadraceError } from '../../src/std/errors/errors.ts'
 import { Lifetime } from '../../src/std/async/lifetime.ts'
-import { within } from '../../src/std/async/timeout.ts'
-import { atEveryStep, type Scene } from './every-step.ts'
+import { withTimeout } from '../../src/std/async/timeout.ts'
+import { injectAtEveryStep, type Scenario } from './every-step.ts'
 
 const closed = () => new HeadraceError('lock-closed')
-const away = () => new HeadraceError('engine-unavailable')
+const unavailable = () => new HeadraceError('engine-unavailable')
 
 async function echoServer() {
   const server = createServer((socket) => socket.on('error', () => {}).pipe(socket)).listen(0, '127.0.0.1')
@@ -17,56 +17,58 @@ async function echoServer() {
 }
 
 /** Asks twice over a connection of its own. */
-function echoing(port: number, lost: (error: unknown) => Error = away): Scene {
+function echoScenario(port: number, mapError: (error: unknown) => Error = unavailable): Scenario {
   return {
     port,
     open(port) {
-      const life = new Lifetime(closed)
-      const ask = async () => {
+      const lifetime = new Lifetime(closed)
+      const request = async () => {
         const socket = connect(port, '127.0.0.1').on('error', () => {})
         try {
           for (const word of ['one', 'two']) {
             socket.write(word)
-            const answer = once(socket, 'data').catch((error) => Promise.reject(lost(error)))
-            await life.during(within(answer, 300, () => Promise.reject(away())))
+            const response = once(socket, 'data').catch((error) => Promise.reject(mapError(error)))
+            await lifetime.untilClosed(withTimeout(response, 300, () => Promise.reject(unavailable())))
           }
         } finally {
           socket.destroy()
         }
       }
-      return { call: () => life.call(ask), close: () => life.close() }
+      return { call: () => lifetime.call(request), close: () => lifetime.close() }
     },
   }
 }
 
-test.each(['close', 'cut', 'silence', 'silence-and-close'] as const)('passes a client that bears %s at every step', async (strike) => {
-  expect(await atEveryStep(strike, echoing(await echoServer()))).toBeGreaterThanOrEqual(4)
+test.each(['close', 'cut', 'silence', 'silence-and-close'] as const)('passes a client that bears %s at every step', async (fault) => {
+  expect(await injectAtEveryStep(fault, echoScenario(await echoServer()))).toBeGreaterThanOrEqual(4)
 })
 
 test('finds an error of a socket that reaches the caller', async () => {
-  const scene = echoing(await echoServer(), (error) => error as Error)
-  await expect(atEveryStep('cut', scene)).rejects.toThrow(/With 'cut' at step 0: the call fails with an error that is not a Headrace error/)
+  const scenario = echoScenario(await echoServer(), (error) => error as Error)
+  await expect(injectAtEveryStep('cut', scenario)).rejects.toThrow(
+    /With 'cut' at step 0: the call fails with an error that is not a Headrace error/,
+  )
 })
 
 test('finds work that begins after close(), at the one await where it can', async () => {
   const open = () => {
-    const life = new Lifetime(closed)
+    const lifetime = new Lifetime(closed)
     let worksLate = false
     const call = async () => {
       for (let turn = 0; turn < 5; turn += 1) {
-        life.check()
+        lifetime.throwIfClosed()
         await Promise.resolve()
-        if (turn === 3) worksLate = life.isOver
+        if (turn === 3) worksLate = lifetime.isClosed
       }
     }
-    return { call, close: () => life.close(), check: async () => expect(worksLate).toBe(false) }
+    return { call, close: () => lifetime.close(), check: async () => expect(worksLate).toBe(false) }
   }
-  await expect(atEveryStep('close', { open })).rejects.toThrow(/With 'close' at step \d+: expected true/)
+  await expect(injectAtEveryStep('close', { open })).rejects.toThrow(/With 'close' at step \d+: expected true/)
 })
 
 test('finds a call that is served after close()', async () => {
   const open = () => ({ call: async () => {}, close: async () => {} })
-  await expect(atEveryStep('close', { open })).rejects.toThrow('a call after close() is served')
+  await expect(injectAtEveryStep('close', { open })).rejects.toThrow('a call after close() is served')
 })
 
 test('finds a timer that outlives close(), and says where it was set', async () => {
@@ -75,5 +77,5 @@ test('finds a timer that outlives close(), and says where it was set', async () 
     onTestFinished(() => clearInterval(timer))
     return { call: async () => {}, close: async () => {} }
   }
-  await expect(atEveryStep('close', { open, servesWhenClosed: true })).rejects.toThrow(/a timer outlives close\(\).*every-step/s)
+  await expect(injectAtEveryStep('close', { open, servesWhenClosed: true })).rejects.toThrow(/a timer outlives close\(\).*every-step/s)
 })

@@ -6,7 +6,7 @@ import { onTestFinished } from 'vitest'
 import type { ParticipantHandle } from '../../src/databases/participant-contract.ts'
 import { mysql } from '../../src/entries/mysql.ts'
 import { postgres } from '../../src/entries/postgres.ts'
-import type { Strike } from './every-step.ts'
+import type { Fault } from './every-step.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { sampled } from './sample.ts'
 import { newDatabase } from './shared-servers.ts'
@@ -17,27 +17,27 @@ export type Engine = Server | 'memory' | 'sqlite'
 
 export const isServer = (engine: Engine): engine is Server => engine === 'postgres' || engine === 'mariadb'
 
-export interface Struck {
+export interface FaultCase {
   readonly engine: Engine
-  readonly strike: Strike
+  readonly fault: Fault
 }
 
 /**
  * A sample of the cases that `casesOf` makes of each engine and strike. Close and abort
  * have hundreds of steps, so they meet servers only with HEADRACE_CASES=all.
  */
-export function sampledCases<Case>(casesOf: (struck: Struck) => Case[]): Case[] {
-  const on = (engines: readonly Engine[], strikes: readonly Strike[]): Case[] =>
-    engines.flatMap((engine) => strikes.flatMap((strike) => casesOf({ engine, strike })))
+export function sampledCases<Case>(casesOf: (faultCase: FaultCase) => Case[]): Case[] {
+  const casesFor = (engines: readonly Engine[], faults: readonly Fault[]): Case[] =>
+    engines.flatMap((engine) => faults.flatMap((fault) => casesOf({ engine, fault })))
   return [
-    ...sampled(on(['memory', 'sqlite'], ['close', 'abort']), 3),
-    ...sampled(on(servers, ['cut', 'silence', 'silence-and-close']), 1),
-    ...sampled(on(servers, ['close', 'abort']), 0),
+    ...sampled(casesFor(['memory', 'sqlite'], ['close', 'abort']), 3),
+    ...sampled(casesFor(servers, ['cut', 'silence', 'silence-and-close']), 1),
+    ...sampled(casesFor(servers, ['close', 'abort']), 0),
   ]
 }
 
 /** What the name of a test ends with: empty unless it is skipped. */
-export function skipped(engine: Engine): string {
+export function skipSuffix(engine: Engine): string {
   const missing = isServer(engine) ? serverMissing(engine) : null
   return missing === null ? '' : ` (skipped: ${missing})`
 }
@@ -59,9 +59,9 @@ interface ServerDatabase {
 export async function serverDatabase(server: Server, name: string, schema: string): Promise<ServerDatabase> {
   const url = await newDatabase(server)
   const handle = (port?: number): ParticipantHandle => {
-    const through =
+    const proxyOptions =
       port === undefined ? {} : { url: url.replace(/:\d+\//, `:${port}/`), connectTimeoutMs: 2_000, statementTimeoutMs: 2_000 }
-    return (server === 'postgres' ? postgres : mysql)(name, { url, schema, ...through })
+    return (server === 'postgres' ? postgres : mysql)(name, { url, schema, ...proxyOptions })
   }
   const participant = await handle().connect()
   await participant.migrate()

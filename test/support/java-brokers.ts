@@ -5,13 +5,13 @@
 import { classPath } from '../../src/dev-servers/maven.ts'
 
 /** For the name of a test: empty when the broker can start, else why it is skipped. Fetches its jars. */
-export async function brokerSkipped(missing: string | null, artifacts: readonly string[]): Promise<string> {
-  const why =
+export async function brokerSkipSuffix(missing: string | null, artifacts: readonly string[]): Promise<string> {
+  const reason =
     missing ??
     (await classPath(artifacts).then(
       () => null,
       (error: Error) => error.message,
     ))
-  if (why !== null && process.env['HEADRACE_CASES'] === 'all') throw new Error(why)
-  return why === null ? '' : ` (skipped: ${why})`
+  if (reason !== null && process.env['HEADRACE_CASES'] === 'all') throw new Error(reason)
+  return reason === null ? '' : ` (skipped: ${reason})`
 }

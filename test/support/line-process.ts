@@ -18,18 +18,18 @@ export class LineProcess<Line extends object> {
   readonly #listeners = new Set<() => void>()
   #ended = false
 
-  /** `under` is a program and its arguments that run it, such as strace. */
-  protected constructor(script: URL, options: object, under: readonly string[] = []) {
-    const command = [...under, process.execPath, fileURLToPath(script), JSON.stringify(options)]
+  /** `wrapper` is a program and its arguments that run it, such as strace. */
+  protected constructor(script: URL, options: object, wrapper: readonly string[] = []) {
+    const command = [...wrapper, process.execPath, fileURLToPath(script), JSON.stringify(options)]
     this.#child = spawn(command[0] as string, command.slice(1), { stdio: ['pipe', 'pipe', 'inherit'] })
     createInterface({ input: this.#child.stdout as NodeJS.ReadableStream }).on('line', (text) => {
       this.lines.push(JSON.parse(text) as Line)
-      this.#look()
+      this.#notifyListeners()
     })
     this.#child.stdin?.on('error', () => {})
     this.#child.on('close', () => {
       this.#ended = true
-      this.#look()
+      this.#notifyListeners()
     })
     running.add(this)
   }
@@ -40,21 +40,21 @@ export class LineProcess<Line extends object> {
   }
 
   /** The first line, said already or to come, that fits; the runner's time is the bound. Rejects when the process ends without it. */
-  seen(fits: (line: Line) => boolean): Promise<Line> {
-    const said = new Promise<Line>((resolve, reject) => {
-      const look = (): void => {
-        const line = this.lines.find(fits)
+  waitForLine(matches: (line: Line) => boolean): Promise<Line> {
+    const found = new Promise<Line>((resolve, reject) => {
+      const check = (): void => {
+        const line = this.lines.find(matches)
         if (line !== undefined) resolve(line)
         else if (this.#ended) reject(new Error(`the process ended without saying it; its last line: ${JSON.stringify(this.lines.at(-1))}`))
         else return
-        this.#listeners.delete(look)
+        this.#listeners.delete(check)
       }
-      this.#listeners.add(look)
-      look()
+      this.#listeners.add(check)
+      check()
     })
     // A test may kill it while nobody waits for the answer any more.
-    said.catch(() => {})
-    return said
+    found.catch(() => {})
+    return found
   }
 
   /** Resolves when it is gone and all that it said was heard. */
@@ -62,15 +62,15 @@ export class LineProcess<Line extends object> {
     if (!this.#ended) await once(this.#child, 'close')
   }
 
-  say(what: object): void {
-    this.#child.stdin?.write(`${JSON.stringify(what)}\n`)
+  send(message: object): void {
+    this.#child.stdin?.write(`${JSON.stringify(message)}\n`)
   }
 
   stop(): void {
     this.#child.kill('SIGSTOP')
   }
 
-  goOn(): void {
+  resume(): void {
     this.#child.kill('SIGCONT')
   }
 
@@ -81,7 +81,7 @@ export class LineProcess<Line extends object> {
     await once(this.#child, 'exit')
   }
 
-  #look(): void {
-    for (const look of this.#listeners) look()
+  #notifyListeners(): void {
+    for (const check of this.#listeners) check()
   }
 }

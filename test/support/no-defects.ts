@@ -9,42 +9,42 @@ import { isInvalidDelay } from '../simulation/timer-delay.ts'
 
 const defects: Error[] = []
 
-function hear(warning: Error & { code?: string; detail?: string }): void {
+function onWarning(warning: Error & { code?: string; detail?: string }): void {
   if (warning.code === defectCode) defects.push(new Error(`${warning.message}\n${warning.detail}`))
 }
 
 const source = fileURLToPath(new URL('../../src/', import.meta.url))
 let restoreTimers = (): void => {}
 
-function checking<Timer extends (...given: never[]) => unknown>(timer: Timer): Timer {
+function withDelayCheck<Timer extends (...args: never[]) => unknown>(timer: Timer): Timer {
   return new Proxy(timer, {
-    apply: function apply(target, self, given: unknown[]) {
-      if (isInvalidDelay(given[1])) {
-        const error = new Error(`A timer got the delay ${String(given[1])}.`)
+    apply: function apply(target, self, args: unknown[]) {
+      if (isInvalidDelay(args[1])) {
+        const error = new Error(`A timer got the delay ${String(args[1])}.`)
         Error.captureStackTrace(error, apply)
         // The timers of client libraries are not ours to repair.
         if (error.stack?.split('\n')[1]?.includes(source)) defects.push(error)
       }
-      return Reflect.apply(target, self, given)
+      return Reflect.apply(target, self, args)
     },
   })
 }
 
-function fail(): void {
+function throwFirstDefect(): void {
   const [first] = defects.splice(0)
   if (first !== undefined) throw first
 }
 
 // A file whose tests are all skipped runs no hooks, and so must add no listener.
 beforeAll(() => {
-  process.on('warning', hear)
+  process.on('warning', onWarning)
   const timers = { setTimeout, setInterval }
   restoreTimers = () => void Object.assign(globalThis, timers)
-  Object.assign(globalThis, { setTimeout: checking(setTimeout), setInterval: checking(setInterval) })
+  Object.assign(globalThis, { setTimeout: withDelayCheck(setTimeout), setInterval: withDelayCheck(setInterval) })
 })
-afterEach(fail)
+afterEach(throwFirstDefect)
 afterAll(() => {
-  process.off('warning', hear)
+  process.off('warning', onWarning)
   restoreTimers()
-  fail()
+  throwFirstDefect()
 })

@@ -13,4 +13,4 @@ await Promise.all([once(holder, 'connect'), once(server, 'connection')])
 server.close()
 
 /** As 127.0.0.1:40001. */
-export const nowhere = `127.0.0.1:${holder.localPort}`
+export const refusingAddress = `127.0.0.1:${holder.localPort}`

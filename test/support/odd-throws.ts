@@ -1,7 +1,7 @@
 /** Things that code may throw and that are no plain errors, each with the reason that it must give. */
 import { runInNewContext } from 'node:vm'
 
-const fails = (): never => {
+const throwOnRead = (): never => {
   throw new Error('looked at')
 }
 
@@ -14,12 +14,12 @@ function revoked(): object {
 // biome-ignore lint/suspicious/useErrorMessage: so does Node.js make it
 const aggregate = (...errors: Error[]): Error => new AggregateError(errors)
 
-function ring(): Error {
+function circularError(): Error {
   const error = aggregate()
   return Object.assign(error, { errors: [error], cause: error })
 }
 
-const unreadable = (field: string, error = new Error('hidden')): Error => Object.defineProperty(error, field, { get: fails })
+const unreadable = (field: string, error = new Error('hidden')): Error => Object.defineProperty(error, field, { get: throwOnRead })
 
 /** Functions make them: a test runner that is handed a revoked Proxy fails on it. */
 export const oddThrows: readonly { readonly name: string; readonly make: () => unknown; readonly reason: string }[] = [
@@ -32,7 +32,7 @@ export const oddThrows: readonly { readonly name: string; readonly make: () => u
   { name: 'a frozen error', make: () => Object.freeze(new Error('frozen')), reason: 'frozen' },
   { name: 'an error of another realm', make: () => runInNewContext('new TypeError("foreign")'), reason: 'foreign' },
   { name: 'errors without a message', make: () => aggregate(new Error('one'), new Error('two')), reason: 'one; two' },
-  { name: 'a ring of errors', make: ring, reason: 'AggregateError without a message' },
+  { name: 'a ring of errors', make: circularError, reason: 'AggregateError without a message' },
   { name: 'a revoked Proxy', make: revoked, reason: 'an object that cannot be read' },
   { name: 'a symbol', make: () => Symbol('odd'), reason: 'Symbol(odd)' },
   { name: 'a bigint', make: () => 7n, reason: '7' },

@@ -1,4 +1,4 @@
-/** The engines of the queue, for a test that runs on each. `place` makes an empty store, and answers a way to connect to it. */
+/** The engines of the queue, for a test that runs on each. `createStore` makes an empty store, and answers a way to connect to it. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -10,23 +10,23 @@ import { sqliteQueue } from '../../src/queue/sqlite/engine.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { newDatabase, newVirtualHost } from './shared-servers.ts'
 
-const on = (name: string, missing: string | null, place: () => Promise<() => QueueEngine>) => ({
+const engineCase = (name: string, missing: string | null, createStore: () => Promise<() => QueueEngine>) => ({
   title: missing === null ? name : `${name} (${missing})`,
   isMissing: missing !== null,
-  place,
+  createStore,
 })
 
 export const queueEngines = [
-  on('SQLite', null, async () => {
+  engineCase('SQLite', null, async () => {
     const folder = mkdtempSync(join(tmpdir(), 'headrace-queue-'))
     onTestFinished(() => rmSync(folder, { recursive: true }))
     return () => sqliteQueue({ file: join(folder, 'queue.sqlite') })
   }),
-  on('PostgreSQL', serverMissing('postgres'), async () => {
+  engineCase('PostgreSQL', serverMissing('postgres'), async () => {
     const url = await newDatabase('postgres')
     return () => postgresQueue({ url })
   }),
-  on('RabbitMQ', serverMissing('rabbitmq'), async () => {
+  engineCase('RabbitMQ', serverMissing('rabbitmq'), async () => {
     const url = await newVirtualHost()
     return () => rabbitmqQueue({ url })
   }),

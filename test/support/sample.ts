@@ -7,17 +7,17 @@
 import { createRandom } from '../../src/std/random.ts'
 import { testSeed } from '../../src/testing/seed.ts'
 
-const given = process.env['HEADRACE_CASES'] || undefined
-if (given !== undefined && given !== 'all' && given !== 'fixed')
-  throw new Error(`HEADRACE_CASES must be "all" or "fixed", but is "${given}". To repeat a sample, set HEADRACE_SEED.`)
+const casesSetting = process.env['HEADRACE_CASES'] || undefined
+if (casesSetting !== undefined && casesSetting !== 'all' && casesSetting !== 'fixed')
+  throw new Error(`HEADRACE_CASES must be "all" or "fixed", but is "${casesSetting}". To repeat a sample, set HEADRACE_SEED.`)
 
 /** Returns `count` of the cases. Keep a case that must run on every commit outside of the list. */
 export function sampled<T>(cases: readonly T[], count: number): readonly T[] {
-  if (given === 'all' || cases.length <= count) return cases
-  return given === 'fixed' ? [] : createRandom(testSeed).shuffle(cases).slice(0, count)
+  if (casesSetting === 'all' || cases.length <= count) return cases
+  return casesSetting === 'fixed' ? [] : createRandom(testSeed).shuffle(cases).slice(0, count)
 }
 
 /** Returns how often a test repeats something: `some` times, or `all` times with HEADRACE_CASES=all. */
-export function rounds({ some, all }: { readonly some: number; readonly all: number }): number {
-  return given === 'all' ? all : some
+export function repeatCount({ some, all }: { readonly some: number; readonly all: number }): number {
+  return casesSetting === 'all' ? all : some
 }

@@ -1,7 +1,7 @@
 /** Puts backlogs into a home by its own commits, far faster than commands that fail would. */
 import { randomUUID } from 'node:crypto'
 import type { BatchRecord, HomeOptions } from '../../src/home/contract.ts'
-import { commitOf, deadOf, entryOf, outcomeOf } from '../../src/home/test-support/harness.ts'
+import { commitOf, deadLetterOf, entryOf, outcomeOf } from '../../src/home/test-support/harness.ts'
 import { openHome } from '../../src/home/open.ts'
 
 const keysPerCommit = 1_000
@@ -15,8 +15,17 @@ export interface Backlogs {
   readonly topic: string
 }
 
-export async function fillBacklogs(place: Pick<HomeOptions, 'app' | 'dataDir' | 'databases' | 'home'>, backlogs: Backlogs): Promise<void> {
-  const home = await openHome({ ...place, queue: null, databaseWaitMs: 30_000, statementTimeoutMs: 60_000, outcomeRetentionMs: 86_400_000 })
+export async function fillBacklogs(
+  location: Pick<HomeOptions, 'app' | 'dataDir' | 'databases' | 'home'>,
+  backlogs: Backlogs,
+): Promise<void> {
+  const home = await openHome({
+    ...location,
+    queue: null,
+    databaseWaitMs: 30_000,
+    statementTimeoutMs: 60_000,
+    outcomeRetentionMs: 86_400_000,
+  })
   try {
     // The commands of a key lie far apart, as those do that come over time.
     for (let round = 0; round <= backlogs.behindEach; round++)
@@ -38,7 +47,7 @@ function recordOf({ keys, behindEach, command, topic }: Backlogs, round: number,
   }
   return {
     position,
-    dead: entries.map((entry) => deadOf(entry, true)),
+    dead: entries.map((entry) => deadLetterOf(entry, true)),
     outcomes: entries.map((entry) => outcomeOf(entry, 'failed')),
     blocked: entries.map(({ key }) => ({ key, retryAt: null })),
   }

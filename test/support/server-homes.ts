@@ -31,9 +31,9 @@ import { withServers } from '../../src/home/servers/two-phase-batch.ts'
 const homes: Home[] = []
 const folders: string[] = []
 /** Undoes what would make the end wait for its bounds. */
-export const heal: (() => void)[] = []
+export const healers: (() => void)[] = []
 export async function cleanUp(): Promise<void> {
-  for (const each of heal.splice(0)) each()
+  for (const each of healers.splice(0)) each()
   await Promise.allSettled(homes.splice(0).map((home) => home.close()))
   for (const folder of folders.splice(0)) rmSync(folder, { recursive: true, force: true })
 }
@@ -47,10 +47,10 @@ export function newFolder(): string {
 type Fault = (call: MemoryCall, gid: string) => MemoryFault | null
 
 /** A server in memory, and clients of it; `fault` is what befalls their calls now. */
-export class Remote {
+export class RemoteDatabase {
   fault: Fault = () => null
   /** Reads outside of transactions are answered. */
-  answers = true
+  isResponsive = true
   readonly name: string
   readonly handle: MemoryHandle
   readonly #kills: (() => void)[] = []
@@ -62,7 +62,7 @@ export class Remote {
       fault: (call, gid) => this.fault(call, gid),
       lockWaitMs: 10_000,
       sql: (_text, _values, database) => {
-        if (!this.answers) throw new HeadraceError('engine-timeout', 'The test lets nothing through.')
+        if (!this.isResponsive) throw new HeadraceError('engine-timeout', 'The test lets nothing through.')
         return database.rows('item')
       },
     })
@@ -90,15 +90,15 @@ export class Remote {
   }
 }
 
-interface Opening extends Partial<HomeOptions> {
+interface OpenOptions extends Partial<HomeOptions> {
   readonly dataDir: string
-  readonly remotes: readonly Remote[]
+  readonly remotes: readonly RemoteDatabase[]
   readonly change?: (inner: DecidingHome) => DecidingHome
 }
 
 const fileSchema = 'create table if not exists item (id text primary key not null, n integer)'
 
-export async function opened({ remotes, change = (inner) => inner, ...given }: Opening): Promise<Home> {
+export async function openTestHome({ remotes, change = (inner) => inner, ...overrides }: OpenOptions): Promise<Home> {
   const options: HomeOptions = {
     app: 'unit',
     databases: [sqlite('file', { schema: fileSchema }), ...remotes.map(({ handle }) => handle)],
@@ -107,7 +107,7 @@ export async function opened({ remotes, change = (inner) => inner, ...given }: O
     statementTimeoutMs: 10_000,
     outcomeRetentionMs: 86_400_000,
     queue: { name: null, leave: false },
-    ...given,
+    ...overrides,
   }
   const file = { name: 'file', path: join(options.dataDir, 'file.sqlite'), schema: fileSchema }
   const inner = change(await openSqliteHome({ ...options, home: file, others: [], servers: [] }))
@@ -121,19 +121,19 @@ export const withCommit =
   (commit: (batch: DecidingBatch, record: BatchRecord, decisions?: BatchDecisions) => Promise<Committed>) => (inner: DecidingHome) => {
     const begin = inner.begin.bind(inner)
     return Object.assign(inner, {
-      begin: async (...given: Parameters<DecidingHome['begin']>): Promise<DecidingBatch> => {
-        const batch = await begin(...given)
-        const change = batch.commit.bind(batch)
+      begin: async (...args: Parameters<DecidingHome['begin']>): Promise<DecidingBatch> => {
+        const batch = await begin(...args)
+        const originalCommit = batch.commit.bind(batch)
         return Object.assign(batch, {
           commit: (record: BatchRecord, decisions?: BatchDecisions) =>
-            commit({ commit: change, abort: () => batch.abort() } as DecidingBatch, record, decisions),
+            commit({ commit: originalCommit, abort: () => batch.abort() } as DecidingBatch, record, decisions),
         })
       },
     })
   }
 
 /** A batch that puts the row `id` into every database, and the outcome of the command of this number. */
-export async function put(home: Home, remotes: readonly Remote[], number: number): Promise<Batch> {
+export async function beginInsert(home: Home, remotes: readonly RemoteDatabase[], number: number): Promise<Batch> {
   const { id } = entryOf(number)
   const names = ['file', ...remotes.map(({ name }) => name)]
   const batch = await home.begin(names, [id])
@@ -150,8 +150,8 @@ export function recordFor(number: number): BatchRecord {
   return recordOf({ position: number, outcomes: [outcomeOf(entryOf(number))] })
 }
 
-export async function commit(home: Home, remotes: readonly Remote[], number: number): Promise<Committed> {
-  return (await put(home, remotes, number)).commit(recordFor(number))
+export async function commit(home: Home, remotes: readonly RemoteDatabase[], number: number): Promise<Committed> {
+  return (await beginInsert(home, remotes, number)).commit(recordFor(number))
 }
 
 /** What is committed in the SQLite file. */
@@ -164,13 +164,13 @@ export function idsInFile(dataDir: string): unknown[] {
   }
 }
 
-export async function decidedIn(home: Home, number: number): Promise<boolean> {
+export async function hasOutcome(home: Home, number: number): Promise<boolean> {
   const { id } = entryOf(number)
   return (await home.outcomes([id])).has(id)
 }
 
 /** A copy of the data directory as it is now, and the end of every client. */
-export function crash(dataDir: string, remotes: readonly Remote[]): string {
+export function crash(dataDir: string, remotes: readonly RemoteDatabase[]): string {
   const copy = newFolder()
   cpSync(dataDir, copy, { recursive: true, filter: (path) => !path.endsWith('.lock') && !path.endsWith('-shm') })
   for (const remote of remotes) remote.kill()

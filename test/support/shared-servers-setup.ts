@@ -13,7 +13,7 @@ import { join } from 'node:path'
 import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
 import type { TestProject } from 'vitest/node'
-import { testCache } from '../../src/dev-servers/cache-folder.ts'
+import { testCacheFolder } from '../../src/dev-servers/cache-folder.ts'
 import { type Server, startMariadb, startPostgres, startRabbitmq } from '../../src/dev-servers/test-support/servers.ts'
 import { memoryFolder } from './memory-folder.ts'
 
@@ -80,7 +80,7 @@ const servers: Readonly<Record<string, SharedServer>> = {
 
 export default async function setup({ provide }: TestProject): Promise<() => Promise<void>> {
   // Workers and the processes that they start inherit the variable.
-  process.env['TEST_SERVER_TEMPLATES'] = testCache()
+  process.env['TEST_SERVER_TEMPLATES'] = testCacheFolder()
   const started = new Map<string, { readonly server: Promise<Server>; taken: number }>()
 
   async function newUrl(kind: string): Promise<string> {
@@ -93,17 +93,17 @@ export default async function setup({ provide }: TestProject): Promise<() => Pro
     return new URL(name, `${server.url.replace(/\/\w*$/, '')}/`).href
   }
 
-  const desk = createServer((request, response) => {
+  const urlServer = createServer((request, response) => {
     newUrl(String(request.url?.slice(1))).then(
       (url) => response.end(url),
       (error: unknown) => response.writeHead(500).end(String(error)),
     )
   })
-  desk.listen(0, '127.0.0.1')
-  await once(desk, 'listening')
-  provide('sharedServers', `http://127.0.0.1:${(desk.address() as AddressInfo).port}`)
+  urlServer.listen(0, '127.0.0.1')
+  await once(urlServer, 'listening')
+  provide('sharedServers', `http://127.0.0.1:${(urlServer.address() as AddressInfo).port}`)
   return async () => {
-    desk.close()
+    urlServer.close()
     // One that did not start has told the tests that asked for it.
     const running = [...started.values()].map(({ server }) =>
       server.then(

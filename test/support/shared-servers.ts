@@ -11,7 +11,7 @@ import { inject } from 'vitest'
  * transactions are those of the whole server: a deployment needs a name that no
  * other test has.
  */
-export const newDatabase = (kind: 'postgres' | 'mariadb'): Promise<string> => ask(kind)
+export const newDatabase = (kind: 'postgres' | 'mariadb'): Promise<string> => requestUrl(kind)
 
 /** As `newDatabase('postgres')`, with an encoding other than UTF8. */
 export async function newDatabaseIn(encoding: string): Promise<string> {
@@ -25,15 +25,15 @@ export async function newDatabaseIn(encoding: string): Promise<string> {
 }
 
 /** The url of an empty virtual host of the caller alone, on RabbitMQ. */
-export const newVirtualHost = (): Promise<string> => ask('rabbitmq')
+export const newVirtualHost = (): Promise<string> => requestUrl('rabbitmq')
 
 /** Makes a role of PostgreSQL that must give its password. Roles are those of the whole server: take a name that no other test has. */
 export const roleWithPassword = (name: string, password: string): string =>
   `create role ${name} login password '${password}' in role asks_password`
 
-async function ask(kind: string): Promise<string> {
+async function requestUrl(kind: string): Promise<string> {
   const response = await fetch(`${inject('sharedServers')}/${kind}`)
-  const answer = await response.text()
-  if (!response.ok) throw new Error(answer)
-  return answer
+  const body = await response.text()
+  if (!response.ok) throw new Error(body)
+  return body
 }

@@ -18,7 +18,7 @@ import {
   type Outcome,
   type Tables,
 } from '../../src/index.ts'
-import { afterTest, started, temporaryFolder } from './apps.ts'
+import { afterTest, startForTest, temporaryFolder } from './apps.ts'
 import { newDatabase } from './shared-servers.ts'
 
 export type Engine = 'sqlite' | 'postgres' | 'mariadb'
@@ -26,21 +26,21 @@ export type Engine = 'sqlite' | 'postgres' | 'mariadb'
 export interface TestDatabase {
   readonly handle: DatabaseHandle
   /** Runs one statement as another program, on a connection of its own. */
-  other(sql: string): Promise<Record<string, unknown>[]>
+  runExternal(sql: string): Promise<Record<string, unknown>[]>
 }
 
-/** `through` may put a relay between the app and the server. */
+/** `mapUrl` may put a relay between the app and the server. */
 export async function openDatabase(
   engine: Engine,
   schema: string,
   name = 'shop',
-  through = async (url: string) => url,
+  mapUrl = async (url: string) => url,
 ): Promise<TestDatabase> {
   if (engine === 'sqlite') {
     const file = join(temporaryFolder(), `${name}.sqlite`)
     // The other program may be the first to open the file, and would create it readable for everybody.
     writeFileSync(file, '', { mode: 0o600 })
-    const other = async (sql: string) => {
+    const runExternal = async (sql: string) => {
       const database = new DatabaseSync(file, { timeout: 10_000 })
       try {
         return database
@@ -51,22 +51,22 @@ export async function openDatabase(
         database.close()
       }
     }
-    return { handle: sqlite(name, { file, schema }), other }
+    return { handle: sqlite(name, { file, schema }), runExternal }
   }
   const url = await newDatabase(engine)
-  const handle = (engine === 'postgres' ? postgres : mysql)(name, { url: await through(url), schema })
+  const handle = (engine === 'postgres' ? postgres : mysql)(name, { url: await mapUrl(url), schema })
   const participant = await handle.connect()
   await participant.migrate()
   await participant.close()
   if (engine === 'mariadb') {
     const connection = await createConnection(url)
     afterTest(() => connection.end())
-    return { handle, other: async (sql) => (await connection.query(sql))[0] as never }
+    return { handle, runExternal: async (sql) => (await connection.query(sql))[0] as never }
   }
   const client = new pg.Client(url)
   await client.connect()
   afterTest(() => client.end())
-  return { handle, other: async (sql) => (await client.query(sql)).rows }
+  return { handle, runExternal: async (sql) => (await client.query(sql)).rows }
 }
 
 /** The handler of one command. Returning nothing accepts the command. */
@@ -88,7 +88,7 @@ export async function startSteps(tables: Tables, { constraints, ...options }: Ap
   }
   const batched = command('batched', common)
   const alone = command('alone', { ...common, databases: { database: Object.values(tables)[0]?.database as DatabaseHandle } })
-  const app = await started(
+  const app = await startForTest(
     defineApp({ name: 'steps', dataDir: temporaryFolder(), commands: [batched, alone], handlerTimeoutMs: 10_000, ...options }),
   )
   const submit = (step: Step, form: typeof batched | typeof alone = batched): Promise<Outcome> =>
@@ -101,8 +101,8 @@ export async function startSteps(tables: Tables, { constraints, ...options }: Ap
   return {
     app,
     /** Applies the steps in one batch. */
-    batch: (...given: Step[]) => Promise.all(given.map((step) => submit(step).then(summary))),
+    batch: (...batchSteps: Step[]) => Promise.all(batchSteps.map((step) => submit(step).then(summary))),
     /** Applies the steps in one batch, each under a savepoint. */
-    alone: (...given: Step[]) => Promise.all(given.map((step) => submit(step, alone).then(summary))),
+    alone: (...batchSteps: Step[]) => Promise.all(batchSteps.map((step) => submit(step, alone).then(summary))),
   }
 }

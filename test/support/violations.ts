@@ -4,7 +4,7 @@ import { z } from 'zod'
 import { sqlite } from '../../src/entries/sqlite.ts'
 import { accept, command, type Database, type DatabaseHandle, defineApp, type Row, reject } from '../../src/index.ts'
 import type { QueueEngine } from '../../src/queue/contract.ts'
-import { heard, started, temporaryFolder } from './apps.ts'
+import { collectEvents, startForTest, temporaryFolder } from './apps.ts'
 
 const input = z.object({ table: z.string(), row: z.record(z.string(), z.union([z.string(), z.number(), z.null()])) })
 type Input = z.infer<typeof input>
@@ -27,7 +27,7 @@ export async function openShop(handle: DatabaseHandle, options: ShopOptions = {}
   const { write = (shop, table, rows) => shop.insertMany(table, rows) } = options
   const file = sqlite('file', { schema: 'create table if not exists seen (id text primary key not null)' })
   const databases: Record<string, DatabaseHandle> = withFile ? { shop: handle, file } : { shop: handle }
-  const common = { input, key: (given: Input) => options.keyOf?.(given.row) ?? 'hot', databases, constraints, onDeadLetter } as const
+  const common = { input, key: (value: Input) => options.keyOf?.(value.row) ?? 'hot', databases, constraints, onDeadLetter } as const
   const load = async (shop: Database | undefined): Promise<Set<unknown>> => {
     const rows = await (shop as Database).sql`select id from item`
     await between?.()
@@ -35,11 +35,11 @@ export async function openShop(handle: DatabaseHandle, options: ShopOptions = {}
   }
   const decide = (ids: Set<unknown>, { row }: Input) =>
     between !== undefined && ids.has(row['id']) ? reject('known') : accept(ids.add(row['id']).size)
-  const save = async (given: readonly { id: string; input: Input }[], { shop, file }: Record<string, Database>): Promise<void> => {
-    const seen = given.map(({ id }) => ({ id }))
+  const save = async (commands: readonly { id: string; input: Input }[], { shop, file }: Record<string, Database>): Promise<void> => {
+    const seen = commands.map(({ id }) => ({ id }))
     await file?.insertMany('seen', seen)
-    const rows = given.map(({ input }) => input.row)
-    await write(shop as Database, given[0]?.input.table ?? '', rows)
+    const rows = commands.map(({ input }) => input.row)
+    await write(shop as Database, commands[0]?.input.table ?? '', rows)
   }
   const fast = command('add.fast', {
     ...common,
@@ -56,7 +56,9 @@ export async function openShop(handle: DatabaseHandle, options: ShopOptions = {}
     },
   })
   const dataDir = temporaryFolder()
-  const app = await started(defineApp({ name: 'shop', commands: [fast, run], dataDir, queue, retryBaseMs: 60_000, retryMaxMs: 60_000 }))
+  const app = await startForTest(
+    defineApp({ name: 'shop', commands: [fast, run], dataDir, queue, retryBaseMs: 60_000, retryMaxMs: 60_000 }),
+  )
   /** All in one batch. Of each, the result or the code. */
   const add = async (form: Form, rows: readonly Input['row'][], table = 'item'): Promise<unknown[]> => {
     const outcomes = await Promise.all(rows.map((row) => app.submit({ fast, run }[form], { table, row })))
@@ -68,7 +70,13 @@ export async function openShop(handle: DatabaseHandle, options: ShopOptions = {}
 export const forms = ['fast', 'run'] as const
 type Form = (typeof forms)[number]
 
-export const item = (id: string, more: Input['row'] = {}): Input['row'] => ({ id, file: `file-${id}`, n: 1, parent: null, ...more })
+export const item = (id: string, overrides: Input['row'] = {}): Input['row'] => ({
+  id,
+  file: `file-${id}`,
+  n: 1,
+  parent: null,
+  ...overrides,
+})
 
 /** The same on every engine. */
 export const itemSchema = `create table if not exists item (
@@ -84,15 +92,15 @@ export interface Engine {
   readonly primary: string
   readonly foreign: string
   /** Values that their columns refuse. */
-  readonly unfit: readonly Input['row'][]
+  readonly invalidRows: readonly Input['row'][]
 }
 
-export function violationsOn({ open, withFile = false, primary, foreign, unfit }: Engine): void {
+export function defineViolationTests({ open, withFile = false, primary, foreign, invalidRows }: Engine): void {
   it('answers each refused command at once and alone, and decides the later ones without it', async () => {
     const constraints = { item_file_key: 'file-taken', item_n_check: 'too-few', 'file not null': 'no-file', [foreign]: 'no-parent' }
     const { app, add, fast } = await openShop(await open(), { constraints, withFile })
-    const batches = heard('headrace:batch')
-    const retries = heard('headrace:retry')
+    const batches = collectEvents('headrace:batch')
+    const retries = collectEvents('headrace:retry')
     let count = 0
     for (const form of forms) {
       const rows = [
@@ -103,17 +111,17 @@ export function violationsOn({ open, withFile = false, primary, foreign, unfit }
         item(`${form}5`, { file: null }),
         item(`${form}6`, { parent: `${form}2` }),
         item(`${form}1`, { file: 'other' }),
-        ...unfit.map((more, place) => item(`${form}-${place}`, more)),
+        ...invalidRows.map((overrides, index) => item(`${form}-${index}`, overrides)),
         item(`${form}2`),
       ]
-      const failed = ['sql-failed', ...unfit.map(() => 'sql-failed')]
+      const failed = ['sql-failed', ...invalidRows.map(() => 'sql-failed')]
       expect(await add(form, rows)).toEqual([++count, 'file-taken', 'too-few', ++count, 'no-file', 'no-parent', ...failed, ++count])
     }
     expect([batches.length, retries]).toEqual([forms.length, []])
-    const letters = await app.deadLetters.list()
-    expect(letters.map(({ attempts }) => attempts)).toEqual(Array(forms.length * (1 + unfit.length)).fill(1))
-    expect(letters[0]?.message).toContain(`give command 'add.fast' constraints: { "${primary}": 'your-code' }`)
-    expect(letters[1]?.message).toContain("refuse it in the input schema of command 'add.fast'")
+    const deadLetters = await app.deadLetters.list()
+    expect(deadLetters.map(({ attempts }) => attempts)).toEqual(Array(forms.length * (1 + invalidRows.length)).fill(1))
+    expect(deadLetters[0]?.message).toContain(`give command 'add.fast' constraints: { "${primary}": 'your-code' }`)
+    expect(deadLetters[1]?.message).toContain("refuse it in the input schema of command 'add.fast'")
 
     const again = () => app.submit(fast, { table: 'item', row: item('x', { file: 'file-run1' }) }, { id: 'again' })
     const first = await again()
@@ -129,31 +137,31 @@ export function violationsOn({ open, withFile = false, primary, foreign, unfit }
     }
     const options = { constraints: { item_n_check: 'too-few' }, withFile, write }
     const { app, fast, run } = await openShop(await open(), { ...options, keyOf: ({ id }) => `${id}` })
-    const rows = Array.from({ length: 40 }, (_, place) => item(`${place}`, { n: 0 }))
-    const outcomes = await Promise.all(rows.map((row, place) => app.submit(place % 2 === 0 ? fast : run, { table: 'item', row })))
+    const rows = Array.from({ length: 40 }, (_, index) => item(`${index}`, { n: 0 }))
+    const outcomes = await Promise.all(rows.map((row, index) => app.submit(index % 2 === 0 ? fast : run, { table: 'item', row })))
     expect(outcomes).toMatchObject(rows.map(() => ({ code: 'too-few' })))
     expect(writes).toBeLessThan(5 * rows.length)
   })
 
   it('blames no child that its batch has put ahead of a parent which came before it', async () => {
     const { app, fast, run } = await openShop(await open(), { constraints: { [foreign]: 'no-parent' }, withFile, keyOf: ({ n }) => `${n}` })
-    for (const [place, [one, other]] of [[fast, run] as const, [run, fast] as const].entries()) {
-      const [parent, child] = [`parent${place}`, `child${place}`]
+    for (const [index, [one, other]] of [[fast, run] as const, [run, fast] as const].entries()) {
+      const [parent, child] = [`parent${index}`, `child${index}`]
       const outcomes = await Promise.all([
-        app.submit(one, { table: 'item', row: item(`first${place}`, { n: 1 }) }),
+        app.submit(one, { table: 'item', row: item(`first${index}`, { n: 1 }) }),
         app.submit(other, { table: 'item', row: item(parent, { n: 2 }) }),
         app.submit(one, { table: 'item', row: item(child, { n: 3, parent }) }),
-        app.submit(one, { table: 'item', row: item(`orphan${place}`, { n: 4, parent: 'none' }) }),
-        app.submit(one, { table: 'item', row: item(`behind${place}`, { n: 3 }) }),
+        app.submit(one, { table: 'item', row: item(`orphan${index}`, { n: 4, parent: 'none' }) }),
+        app.submit(one, { table: 'item', row: item(`behind${index}`, { n: 3 }) }),
       ])
-      const ends = outcomes.map((outcome) => (outcome.status === 'committed' ? outcome.result - 4 * place : outcome.code))
-      expect(ends).toEqual([1, 2, 3, 'no-parent', 4])
+      const results = outcomes.map((outcome) => (outcome.status === 'committed' ? outcome.result - 4 * index : outcome.code))
+      expect(results).toEqual([1, 2, 3, 'no-parent', 4])
     }
   })
 }
 
 /** Ways to hide that a statement has failed. */
-export const hiding: Readonly<Record<string, NonNullable<ShopOptions['write']>>> = {
+export const errorHidingWrites: Readonly<Record<string, NonNullable<ShopOptions['write']>>> = {
   wraps: (shop, table, rows) => shop.insertMany(table, rows).catch(() => Promise.reject(new Error('Failed query'))),
   swallows: (shop, table, rows) => shop.insertMany(table, rows).catch(() => undefined),
   'does not await': async (shop, table, rows) => [shop.insertMany(table, rows)],

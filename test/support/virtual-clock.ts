@@ -31,13 +31,13 @@ export class VirtualClock implements TransactionClock {
   pause(ms: number, signal?: AbortSignal): Promise<void> {
     if (signal?.aborted === true) return Promise.resolve()
     return new Promise((resolve) => {
-      const over = (): void => {
+      const finish = (): void => {
         this.#timers.delete(timer)
-        signal?.removeEventListener('abort', over)
+        signal?.removeEventListener('abort', finish)
         resolve()
       }
-      const timer: Timer = { at: this.#now + ms, fire: over }
-      signal?.addEventListener('abort', over, { once: true })
+      const timer: Timer = { at: this.#now + ms, fire: finish }
+      signal?.addEventListener('abort', finish, { once: true })
       this.#timers.add(timer)
     })
   }
@@ -45,10 +45,10 @@ export class VirtualClock implements TransactionClock {
   /** Goes on until `work` is done. Throws when it hangs, or does not end. */
   async run<T>(work: Promise<T>): Promise<T> {
     let done = false
-    const over = (): void => {
+    const finish = (): void => {
       done = true
     }
-    work.then(over, over)
+    work.then(finish, finish)
     for (let idle = 0; !done; idle += 1) {
       await new Promise(setImmediate)
       const next = this.#next()

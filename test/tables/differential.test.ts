@@ -1,7 +1,7 @@
 /** The differential test of `tables` on SQLite. */
 import { describe } from 'vitest'
 import { differentialOn } from './differential.ts'
-import { rounds } from '../support/sample.ts'
+import { repeatCount } from '../support/sample.ts'
 
 describe('on sqlite a batch gives the same results as single statements', () =>
-  differentialOn('sqlite', rounds({ some: 2, all: 5 }), 'test/tables/differential.test'))
+  differentialOn('sqlite', repeatCount({ some: 2, all: 5 }), 'test/tables/differential.test'))

@@ -14,11 +14,11 @@ import { isDeepStrictEqual } from 'node:util'
 import { expect, it, vi } from 'vitest'
 import { z } from 'zod'
 import type { Row } from '../../src/databases/contract.ts'
-import { ask } from '../../src/databases/sql/table-schema.ts'
+import { runQuery } from '../../src/databases/sql/table-schema.ts'
 import { accept, command, defineApp, type Outcome, table } from '../../src/index.ts'
-import { Violations } from '../../src/owner/failures/constraint-violations.ts'
+import { ConstraintViolations } from '../../src/owner/failures/constraint-violations.ts'
 import { testSeed } from '../../src/testing/seed.ts'
-import { afterTest, heard, started, temporaryFolder } from '../support/apps.ts'
+import { afterTest, collectEvents, startForTest, temporaryFolder } from '../support/apps.ts'
 import { type Engine, openDatabase } from '../support/tables.ts'
 import {
   type Call,
@@ -60,8 +60,8 @@ function agrees(outcome: string | undefined, reference: string | undefined, { ca
 }
 
 async function startApp(engine: Engine, schema: Schema) {
-  const { handle, other } = await openDatabase(engine, 'create table if not exists unused (n integer)')
-  for (const statement of schema.statements) await other(statement)
+  const { handle, runExternal } = await openDatabase(engine, 'create table if not exists unused (n integer)')
+  for (const statement of schema.statements) await runExternal(statement)
   const declarations = Object.entries(schema.tables)
   const tables = Object.fromEntries(
     declarations.map(([name, { table: stored = name, key, triggersSet }]) => {
@@ -98,15 +98,15 @@ async function startApp(engine: Engine, schema: Schema) {
       const rows: Record<string, string[]> = {}
       for (const name of names) {
         // The text of a row shows the microseconds that a Date lacks.
-        const found = await ask(databases.handle, queries[name] ?? `select ${engine === 'postgres' ? 't::text' : '*'} from ${name} t`)
+        const found = await runQuery(databases.handle, queries[name] ?? `select ${engine === 'postgres' ? 't::text' : '*'} from ${name} t`)
         rows[name] = name in queries ? found.map(textOf) : found.map(textOf).sort()
       }
-      if (schema.beforeDelete !== undefined) await ask(databases.handle, schema.beforeDelete)
-      for (const name of names.toReversed()) await ask(databases.handle, `delete from ${name}`)
+      if (schema.beforeDelete !== undefined) await runQuery(databases.handle, schema.beforeDelete)
+      for (const name of names.toReversed()) await runQuery(databases.handle, `delete from ${name}`)
       return accept(rows)
     },
   })
-  const app = await started(
+  const app = await startForTest(
     defineApp({
       name: 'differential',
       dataDir: temporaryFolder(),
@@ -129,9 +129,9 @@ async function startApp(engine: Engine, schema: Schema) {
 export async function startDifferential(engine: Engine, schemaName: SchemaName) {
   const schema: Schema = schemas[schemaName](engine)
   const app = await startApp(engine, schema)
-  const batches = heard('headrace:batch')
+  const batches = collectEvents('headrace:batch')
   // No event reports a refusal that is undone within its batch.
-  const refusals = vi.spyOn(Violations.prototype, 'guard')
+  const refusals = vi.spyOn(ConstraintViolations.prototype, 'guard')
   afterTest(() => refusals.mockRestore())
   const counts = { committed: 0, refused: 0, wholeBatches: 0 }
 
@@ -139,16 +139,16 @@ export async function startDifferential(engine: Engine, schemaName: SchemaName) 
   async function differenceAt(seed: number): Promise<string | null> {
     const { initial, commands } = scenarioOf(schema, seed)
     const direct = (calls: readonly Call[]): Promise<string> => app.submit({ name: 'direct', key: 'shared', calls })
-    const tried = await Promise.all(initial.map((call) => direct([call])))
-    const inserts = initial.filter((_, index) => isCommitted(tried[index]))
+    const initialOutcomes = await Promise.all(initial.map((call) => direct([call])))
+    const inserts = initial.filter((_, index) => isCommitted(initialOutcomes[index]))
     await app.takeRows()
 
-    async function play(way: 'direct' | 'alone' | 'batched', list: readonly Submission[]): Promise<Result> {
+    async function play(mode: 'direct' | 'alone' | 'batched', list: readonly Submission[]): Promise<Result> {
       expect(await direct(inserts)).toBe('committed []')
       batches.length = 0
       refusals.mockClear()
-      const outcomes = way === 'batched' ? await Promise.all(list.map((each) => app.submit(each))) : []
-      if (way !== 'batched') for (const each of list) outcomes.push(await app.submit(each, way))
+      const outcomes = mode === 'batched' ? await Promise.all(list.map((each) => app.submit(each))) : []
+      if (mode !== 'batched') for (const each of list) outcomes.push(await app.submit(each, mode))
       const rows = await app.takeRows()
       if (batches.some((batch) => batch.commands === commandsPerScenario)) counts.wholeBatches += 1
       return { outcomes, rows, hadRefusal: refusals.mock.calls.length > 0 }
@@ -164,22 +164,22 @@ export async function startDifferential(engine: Engine, schemaName: SchemaName) 
     const subsets = [committed, ...withOneRefused].filter(({ length }) => length < all.length)
     const replays = [['alone', all] as const, ...[...subsets, all].map((subset) => ['batched', subset] as const)]
 
-    for (const [way, indexes] of replays) {
+    for (const [mode, indexes] of replays) {
       const list = indexes.map((index) => commands[index] as Submission)
       const expected = indexes.map((index) => reference.outcomes[index])
-      const { outcomes, rows, hadRefusal } = await play(way, list)
+      const { outcomes, rows, hadRefusal } = await play(mode, list)
       const agreements = list.map((each, place) => agrees(outcomes[place], expected[place], each))
       const isWronglyRefused = hadRefusal && !expected.some(isRefused)
       if (!agreements.includes(false) && isDeepStrictEqual(rows, reference.rows) && !isWronglyRefused) continue
       return [
-        `Seed ${seed}: '${way}' ${isWronglyRefused ? 'sent a statement that the database refused' : "differs from 'direct'"}.`,
+        `Seed ${seed}: '${mode}' ${isWronglyRefused ? 'sent a statement that the database refused' : "differs from 'direct'"}.`,
         ...inserts.map((call) => `initial ${textOf(call)}`),
         ...list.flatMap(({ name, calls }, place) => [
-          `${name}: ${expected[place]}${agreements[place] ? '' : `, BUT ${way.toUpperCase()}: ${outcomes[place]}`}`,
+          `${name}: ${expected[place]}${agreements[place] ? '' : `, BUT ${mode.toUpperCase()}: ${outcomes[place]}`}`,
           ...calls.map((call) => `    ${textOf(call)}`),
         ]),
         `rows direct: ${textOf(reference.rows)}`,
-        `rows ${way}: ${textOf(rows)}`,
+        `rows ${mode}: ${textOf(rows)}`,
       ].join('\n')
     }
     return null
@@ -192,14 +192,19 @@ export const schemaNames = Object.keys(schemas) as SchemaName[]
 /**
  * Runs `seedsByDefault` fixed seeds on each schema. With HEADRACE_SEEDS=n, runs n seeds that start at the seed of the run.
  */
-export function differentialOn(engine: Engine, seedsByDefault: number, file: string, tried: readonly SchemaName[] = schemaNames): void {
-  const givenCount = process.env['HEADRACE_SEEDS']
-  const count = Number(givenCount ?? seedsByDefault)
-  it.each(tried)('with %s', { timeout: 200_000 + count * 10_000 }, async (name) => {
+export function differentialOn(
+  engine: Engine,
+  seedsByDefault: number,
+  file: string,
+  selectedSchemas: readonly SchemaName[] = schemaNames,
+): void {
+  const configuredCount = process.env['HEADRACE_SEEDS']
+  const count = Number(configuredCount ?? seedsByDefault)
+  it.each(selectedSchemas)('with %s', { timeout: 200_000 + count * 10_000 }, async (name) => {
     const { differenceAt, counts } = await startDifferential(engine, name)
     // A seed also selects the actions, so each schema starts at another seed.
-    const first = givenCount === undefined ? 1 + 1000 * schemaNames.indexOf(name) : testSeed
-    const isOnlyRepeated = givenCount === '1'
+    const first = configuredCount === undefined ? 1 + 1000 * schemaNames.indexOf(name) : testSeed
+    const isOnlyRepeated = configuredCount === '1'
     // Some seeds have no command that the database refuses, so a few more may be needed.
     const needsRefusal = (seed: number): boolean => !isOnlyRepeated && counts.refused === 0 && seed < first + count + extraSeedsMax
     for (let seed = first; seed < first + count || needsRefusal(seed); seed++) {

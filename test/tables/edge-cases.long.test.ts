@@ -1,10 +1,10 @@
 /** The known traps of batching, on PostgreSQL, MySQL and MariaDB. */
 import { describe } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { because } from '../crash/disk.ts'
-import { trapsOn } from './edge-cases.ts'
+import { skipSuffix } from '../crash/disk.ts'
+import { describeEdgeCases } from './edge-cases.ts'
 
 describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
   const missing = serverMissing(engine)
-  describe.skipIf(missing !== null)(`tables${because(missing)}`, () => trapsOn(engine))
+  describe.skipIf(missing !== null)(`tables${skipSuffix(missing)}`, () => describeEdgeCases(engine))
 })

@@ -1,5 +1,5 @@
 /** The known traps of batching, on SQLite. */
 import { describe } from 'vitest'
-import { trapsOn } from './edge-cases.ts'
+import { describeEdgeCases } from './edge-cases.ts'
 
-describe('on sqlite', () => trapsOn('sqlite'))
+describe('on sqlite', () => describeEdgeCases('sqlite'))

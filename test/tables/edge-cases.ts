@@ -5,7 +5,7 @@ import { accept, reject, table } from '../../src/index.ts'
 import { type Engine, openDatabase, type Step, startSteps } from '../support/tables.ts'
 import { byEngine, trigger } from './schemas.ts'
 
-interface Trap {
+interface EdgeCase {
   /** Creates the table `a`, and perhaps `b`. The key of both is `id`. */
   readonly statements: readonly string[]
   readonly steps: readonly Step[]
@@ -21,7 +21,7 @@ const count =
     a.update(key, { n: n + 1 })
     return accept(n)
   }
-const look =
+const read =
   (key: unknown, column = 'n'): Step =>
   async ({ a }) =>
     accept((await a.get(key))[column])
@@ -59,9 +59,9 @@ const family = (action = ''): string[] => [
 const uuid = 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11'
 const noon = '2026-01-01T12:00:00.000Z'
 
-function casesOn(engine: Engine): Record<string, Trap> {
+function casesOn(engine: Engine): Record<string, EdgeCase> {
   const of = byEngine(engine)
-  const everywhere: Record<string, Trap> = {
+  const everywhere: Record<string, EdgeCase> = {
     "takes 1 and '1' for one key": { statements: simple, steps: [count(1), count('1'), count(1n)], outcomes: [0, 1, 2] },
     'ignores the case of a key if its column does': {
       statements: [
@@ -78,7 +78,7 @@ function casesOn(engine: Engine): Record<string, Trap> {
     },
     "reads a computed default, also of the command's own row": {
       statements: tableA('id integer primary key, n integer default (2 + 3)'),
-      steps: [insert({ id: 1 }), look(1), inTurn(insert({ id: 2 }), look(2))],
+      steps: [insert({ id: 1 }), read(1), inTurn(insert({ id: 2 }), read(2))],
       outcomes: [null, 5, 5],
     },
     'fires a trigger for each version of a row': {
@@ -151,13 +151,13 @@ function casesOn(engine: Engine): Record<string, Trap> {
     },
     'refuses to insert a key that was read': {
       statements: simple,
-      steps: [look(1), insert({ id: 1, n: 9 })],
+      steps: [read(1), insert({ id: 1, n: 9 })],
       outcomes: [0, 'violation'],
       values: [0, 0],
     },
     'gives the defaults to a row that is deleted and inserted again': {
       statements: tableA('id integer primary key, n integer default 7', '(1, 0)'),
-      steps: [remove(1), insert({ id: 1 }), look(1)],
+      steps: [remove(1), insert({ id: 1 }), read(1)],
       outcomes: [null, null, 7],
       values: [7],
     },
@@ -166,7 +166,7 @@ function casesOn(engine: Engine): Record<string, Trap> {
       steps: [insert({ id: 1, n: 9 }), async ({ a }) => ((await a.get(1)).n === 9 ? Promise.reject(new Error('Impossible.')) : accept())],
       outcomes: ['violation', null],
     },
-    'ignores an error of an outdated run': { statements: simple, steps: [insert({ id: 3, n: 4 }), look(3)], outcomes: [null, 4] },
+    'ignores an error of an outdated run': { statements: simple, steps: [insert({ id: 3, n: 4 }), read(3)], outcomes: [null, 4] },
     'fails only the command whose key is no integer': {
       statements: simple,
       steps: [count(1), count('x'), count(2)],
@@ -192,15 +192,15 @@ function casesOn(engine: Engine): Record<string, Trap> {
       outcomes: ['violation'],
     },
   }
-  const onServers: Record<string, Trap> = {
+  const onServers: Record<string, EdgeCase> = {
     'reads a decimal as its column has rounded it': {
       statements: tableA('id integer primary key, n numeric(6,2)', '(1, 0)'),
-      steps: [set(1, { n: '1.005' }), look(1), set(1, { n: 2 }), look(1)],
+      steps: [set(1, { n: '1.005' }), read(1), set(1, { n: 2 }), read(1)],
       outcomes: [null, '1.01', null, '2.00'],
     },
     'reads a time as its column has rounded it': {
       statements: tableA(`id integer primary key, at ${of('', 'timestamptz(0)', 'datetime')}`, '(1, null)'),
-      steps: [set(1, { at: new Date(Date.parse(noon) + 400) }), look(1, 'at')],
+      steps: [set(1, { at: new Date(Date.parse(noon) + 400) }), read(1, 'at')],
       outcomes: [null, noon],
     },
     'keeps the microseconds of a column that it does not change': {
@@ -212,7 +212,7 @@ function casesOn(engine: Engine): Record<string, Trap> {
       outcomes: [0, 1],
     },
   }
-  const onPostgres: Record<string, Trap> = {
+  const onPostgres: Record<string, EdgeCase> = {
     'ignores the case of a uuid': {
       statements: tableA('id uuid primary key, n integer', `('${uuid}', 0)`),
       steps: [count(uuid), count(uuid.toUpperCase()), count(`{${uuid}}`), count(uuid)],
@@ -223,15 +223,15 @@ function casesOn(engine: Engine): Record<string, Trap> {
 }
 
 async function start(engine: Engine, statements: readonly string[]) {
-  const { handle, other } = await openDatabase(engine, 'create table if not exists unused (n integer)')
-  for (const statement of statements) await other(statement)
+  const { handle, runExternal } = await openDatabase(engine, 'create table if not exists unused (n integer)')
+  for (const statement of statements) await runExternal(statement)
   const names = ['a', 'b'].filter((name) => statements.some((statement) => statement.startsWith(`create table ${name} `)))
   const tables = Object.fromEntries(names.map((name) => [name, table<Row>(handle, name).key('id')]))
-  const values = async () => (await other('select n from a order by id')).map(({ n }) => n)
+  const values = async () => (await runExternal('select n from a order by id')).map(({ n }) => n)
   return { values, ...(await startSteps(tables, { constraints: { '*': 'violation' } })) }
 }
 
-export function trapsOn(engine: Engine): void {
+export function describeEdgeCases(engine: Engine): void {
   describe('a batch', () => {
     it.each(Object.entries(casesOn(engine)))('%s', async (_, { statements, steps, outcomes, values }) => {
       const shop = await start(engine, statements)
@@ -241,7 +241,7 @@ export function trapsOn(engine: Engine): void {
 
     it("reports the handler's own rejection, even after a write that the database would refuse", async () => {
       const shop = await start(engine, simple)
-      const step = inTurn(insert({ id: 1 }), look(2), () => reject('own'))
+      const step = inTurn(insert({ id: 1 }), read(2), () => reject('own'))
       expect(await shop.batch(step)).toEqual(['own'])
       // On PostgreSQL, no read succeeds after a failed statement, so the handler does not reach its rejection.
       expect(await shop.alone(step)).toEqual([engine === 'postgres' ? 'violation' : 'own'])

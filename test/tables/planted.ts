@@ -1,7 +1,7 @@
 /** The faults that the differential test must find. It runs the source in its own process, so each fault replaces a method. */
 import { type MockInstance, vi } from 'vitest'
 import { tableCatalog } from '../../src/databases/sqlite/catalog/declared-tables.ts'
-import { Run } from '../../src/owner/tables/speculative-run.ts'
+import { SpeculativeRun } from '../../src/owner/tables/speculative-run.ts'
 import { WriteLog } from '../../src/owner/tables/write-log.ts'
 import type { Write } from '../../src/owner/tables/writes.ts'
 import type { SchemaName } from './schemas.ts'
@@ -36,13 +36,17 @@ function compareKeysExactly() {
 
 /** The name of each fault, a schema that reveals the fault, and the function that plants it. */
 export const tableFaults: readonly (readonly [name: string, schema: SchemaName, plant: () => MockInstance])[] = [
-  ['validation that accepts outdated reads', 'checks and ranges', () => vi.spyOn(Run.prototype, 'isCurrent', 'get').mockReturnValue(true)],
+  [
+    'validation that accepts outdated reads',
+    'checks and ranges',
+    () => vi.spyOn(SpeculativeRun.prototype, 'isCurrent', 'get').mockReturnValue(true),
+  ],
   ['a write order that ignores foreign keys', 'foreign keys', () => beforePush(({ shape }) => shape.table.links.splice(0))],
   ['a write order that ignores earlier writes to the row', 'checks and ranges', giveEachWriteItsOwnRow],
   [
     'merging that hides a value from a check',
     'checks and ranges',
-    () => beforePush(({ shape }) => overwrite(shape, { isMergeable: shape.verb !== 'insert' && !shape.isRelated })),
+    () => beforePush(({ shape }) => overwrite(shape, { isMergeable: shape.method !== 'insert' && !shape.isRelated })),
   ],
   ['key matching that ignores the collation', 'case-insensitive keys', compareKeysExactly],
 ]

@@ -1,16 +1,16 @@
 /** The differential test of `tables` on PostgreSQL, MySQL and MariaDB. */
 import { describe } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { because } from '../crash/disk.ts'
+import { skipSuffix } from '../crash/disk.ts'
 import { sampled } from '../support/sample.ts'
 import { differentialOn, schemaNames } from './differential.ts'
 
 /** Every schema runs on SQLite on every commit, and so do the known traps on these servers (`edge-cases.long.test.ts`). */
-const tried = process.env['HEADRACE_SEEDS'] === undefined ? sampled(schemaNames, 2) : schemaNames
+const selectedSchemas = process.env['HEADRACE_SEEDS'] === undefined ? sampled(schemaNames, 2) : schemaNames
 
 describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
   const missing = serverMissing(engine)
-  describe.skipIf(missing !== null)(`a batch gives the same results as single statements${because(missing)}`, () => {
-    differentialOn(engine, 5, 'test/tables/servers.long', tried)
+  describe.skipIf(missing !== null)(`a batch gives the same results as single statements${skipSuffix(missing)}`, () => {
+    differentialOn(engine, 5, 'test/tables/servers.long', selectedSchemas)
   })
 })

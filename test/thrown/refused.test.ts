@@ -15,12 +15,12 @@ import type { QueueEngine } from '../../src/queue/contract.ts'
 import { createQueue } from '../../src/queue/index.ts'
 import { createHttpClient } from '../../src/transaction/index.ts'
 import { afterTest, errorOf } from '../support/apps.ts'
-import { nowhere } from '../support/nowhere.ts'
+import { refusingAddress } from '../support/nowhere.ts'
 import { useSteppedClock } from '../support/stepped-clock.ts'
 
-const host = nowhere.replace('127.0.0.1', 'localhost')
+const host = refusingAddress.replace('127.0.0.1', 'localhost')
 
-/** Not every machine gives `localhost` two addresses. Both of these lead to `nowhere`, and the sockets are real. */
+/** Not every machine gives `localhost` two addresses. Both of these lead to `refusingAddress`, and the sockets are real. */
 const addresses = [
   { address: '::ffff:127.0.0.1', family: 6 },
   { address: '127.0.0.1', family: 4 },
@@ -28,7 +28,7 @@ const addresses = [
 
 beforeAll(() => {
   const { lookup } = dns
-  vi.spyOn(dns, 'lookup').mockImplementation(((name: string, options: dns.LookupAllOptions, done: (...answer: unknown[]) => void) =>
+  vi.spyOn(dns, 'lookup').mockImplementation(((name: string, options: dns.LookupAllOptions, done: (...result: unknown[]) => void) =>
     name === 'localhost' && options.all ? process.nextTick(done, null, addresses) : lookup(name, options, done)) as typeof lookup)
 })
 afterAll(() => void vi.restoreAllMocks())

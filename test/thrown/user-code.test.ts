@@ -12,8 +12,8 @@ import { createLocks } from '../../src/lock/index.ts'
 import { logEvents } from '../../src/observe/log.ts'
 import { createQueue } from '../../src/queue/index.ts'
 import { createCoordinator, createOrchestrator, defineSaga, defineTcc, defineThreePhase, receiveCall } from '../../src/transaction/index.ts'
-import { afterTest, errorOf, started, temporaryFolder } from '../support/apps.ts'
-import { nowhere } from '../support/nowhere.ts'
+import { afterTest, errorOf, startForTest, temporaryFolder } from '../support/apps.ts'
+import { refusingAddress } from '../support/nowhere.ts'
 import { oddThrows } from '../support/odd-throws.ts'
 import { useSteppedClock } from '../support/stepped-clock.ts'
 
@@ -44,7 +44,7 @@ describe('an app', () => {
     const run = command('odd.run', { ...common, run: ({ input }) => fail(input) })
     // Only the first throw of a `decide` makes its batch retry, which logs the thrown value. So each value gets its own command.
     const decides = places.map((at) => command(`odd.decide${at}`, { ...common, load: nothing, decide: () => fail({ at }), save: nothing }))
-    const app = await started(defineApp({ name: 'odd', commands: [run, ...decides], dataDir: temporaryFolder() }))
+    const app = await startForTest(defineApp({ name: 'odd', commands: [run, ...decides], dataDir: temporaryFolder() }))
     const { lines, logger } = memoryPino()
     afterTest(logEvents('odd', logger, { linesMax: 1_000 }))
     for (const [at, decide] of decides.entries())
@@ -59,7 +59,7 @@ describe('an app', () => {
     const key = command('odd.key', { input, key: fail, run: () => accept() })
     const schema = command('odd.schema', { ...common, input: input.refine(fail), run: () => accept() })
     const get = query('odd.get', { input, load: fail })
-    const app = await started(defineApp({ name: 'odd', commands: [key, schema], queries: [get], dataDir: temporaryFolder() }))
+    const app = await startForTest(defineApp({ name: 'odd', commands: [key, schema], queries: [get], dataDir: temporaryFolder() }))
     for (const at of places) {
       const errors = await Promise.all([app.submit(key, { at }), app.submit(schema, { at }), app.query(get, { at })].map(errorOf))
       expect(errors.map(({ code }) => code)).toEqual(['handler-failed', 'handler-failed', 'query-failed'])
@@ -68,7 +68,7 @@ describe('an app', () => {
   })
 
   it('answers with a problem, and logs it, when identify or a query throws behind HTTP', async () => {
-    const app = await started(
+    const app = await startForTest(
       defineApp({
         name: 'odd',
         commands: [command('odd.run', { ...common, run: () => accept() })],
@@ -170,7 +170,7 @@ it('a client fails with an error of its own when its fetch throws', async () => 
   })
   await Promise.all(
     places.map(async (at) => {
-      const client = createClient<typeof app>({ urls: [`http://${nowhere}`], timeoutMs: 100, fetch: async () => fail({ at }) })
+      const client = createClient<typeof app>({ urls: [`http://${refusingAddress}`], timeoutMs: 100, fetch: async () => fail({ at }) })
       const error = await client.query.odd.get({ at }).catch((error: unknown) => error)
       expect(error).toBeInstanceOf(ClientError)
       expect(error).toMatchObject({ message: expect.stringMatching(/did not respond: [^.]/) })

@@ -11,7 +11,7 @@ import { type ErrorCode, errorTable } from '../../std/errors/error-table.ts'
 import type { AnyCommand } from '../command.ts'
 import type { IdentifyOptions } from '../identify.ts'
 import { queryParameters } from './query-parameters.ts'
-import { type AnyQuery, answerTtlMs } from '../query.ts'
+import { type AnyQuery, resultTtlMsDefault } from '../query.ts'
 import { parameters, responseHeaders, responses, schemas } from './static-parts.ts'
 
 export type JsonSchema = Record<string, unknown>
@@ -28,20 +28,20 @@ export function inputSchema(schema: StandardSchemaV1): JsonSchema {
 }
 
 /** Moves a schema into the document: its own references then start from its new place. */
-function placed(schema: JsonSchema, place: string): JsonSchema {
-  const move = (value: unknown): unknown => {
-    if (Array.isArray(value)) return value.map(move)
+function rebaseRefs(schema: JsonSchema, basePath: string): JsonSchema {
+  const rebase = (value: unknown): unknown => {
+    if (Array.isArray(value)) return value.map(rebase)
     if (typeof value !== 'object' || value === null) return value
     return Object.fromEntries(
       Object.entries(value).map(([key, child]) => [
         key,
         key === '$ref' && typeof child === 'string' && (child === '#' || child.startsWith('#/'))
-          ? `${place}${child.slice(1)}`
-          : move(child),
+          ? `${basePath}${child.slice(1)}`
+          : rebase(child),
       ]),
     )
   }
-  return move(schema) as JsonSchema
+  return rebase(schema) as JsonSchema
 }
 
 const ref = (kind: 'schemas' | 'parameters' | 'headers' | 'responses', name: string): JsonSchema => ({
@@ -54,15 +54,17 @@ function rateHeaders(codes: readonly ErrorCode[]): JsonSchema {
     : {}
 }
 
-function problems(...codes: readonly ErrorCode[]): Record<string, JsonSchema> {
+function problemResponses(...codes: readonly ErrorCode[]): Record<string, JsonSchema> {
   const byStatus = new Map<number, ErrorCode[]>()
   for (const code of codes) byStatus.set(errorTable[code].status, [...(byStatus.get(errorTable[code].status) ?? []), code])
   return Object.fromEntries(
-    [...byStatus].map(([status, of]) => [
+    [...byStatus].map(([status, statusCodes]) => [
       String(status),
       {
-        description: of.map((code) => `\`${code}\`: ${errorTable[code].title}.`).join(' '),
-        ...(status === 429 || status === 503 ? { headers: { 'Retry-After': ref('headers', 'RetryAfter'), ...rateHeaders(of) } } : {}),
+        description: statusCodes.map((code) => `\`${code}\`: ${errorTable[code].title}.`).join(' '),
+        ...(status === 429 || status === 503
+          ? { headers: { 'Retry-After': ref('headers', 'RetryAfter'), ...rateHeaders(statusCodes) } }
+          : {}),
         content: { 'application/problem+json': { schema: ref('schemas', 'Problem') } },
       },
     ]),
@@ -70,13 +72,13 @@ function problems(...codes: readonly ErrorCode[]): Record<string, JsonSchema> {
 }
 
 /** What the routes have in common that know their caller. */
-interface Guard {
+interface RouteSecurity {
   /** Each of the header fields that tell who is calling; how they go together only the app knows. */
   readonly security: { readonly security?: readonly JsonSchema[] }
   readonly codes: readonly ErrorCode[]
 }
 
-function guardOf({ identify }: DescribedApp): Guard {
+function routeSecurityOf({ identify }: DescribedApp): RouteSecurity {
   if (identify === null) return { security: {}, codes: [] }
   return {
     security: { security: identify.headers.map((name) => ({ [name]: [] })) },
@@ -92,7 +94,7 @@ function outcomeResponse(rejections: readonly string[]): JsonSchema {
   return { ...ref('responses', 'Outcome'), description }
 }
 
-function commandPath(command: AnyCommand, { security, codes }: Guard): JsonSchema {
+function commandPath(command: AnyCommand, { security, codes }: RouteSecurity): JsonSchema {
   const input = `${command.name}.input`
   const failed = responses.failed
   const rejections = [...new Set(Object.values(command.options.constraints ?? {}))]
@@ -114,7 +116,7 @@ function commandPath(command: AnyCommand, { security, codes }: Guard): JsonSchem
       responses: {
         200: outcomeResponse(rejections),
         202: ref('responses', 'Pending'),
-        ...problems(
+        ...problemResponses(
           'body-not-json',
           'body-too-deep',
           'body-forbidden-key',
@@ -159,8 +161,8 @@ function lineSchema(command: AnyCommand): JsonSchema {
   }
 }
 
-function queryPath(query: AnyQuery, { security, codes }: Guard): JsonSchema {
-  const schema = placed(inputSchema(query.definition.input), `#/components/schemas/${query.name}.input`)
+function queryPath(query: AnyQuery, { security, codes }: RouteSecurity): JsonSchema {
+  const schema = rebaseRefs(inputSchema(query.definition.input), `#/components/schemas/${query.name}.input`)
   return {
     get: {
       operationId: query.name,
@@ -168,11 +170,11 @@ function queryPath(query: AnyQuery, { security, codes }: Guard): JsonSchema {
       tags: ['queries'],
       ...security,
       // For programs that compare what a cache does with what it should do.
-      ...(query.definition.key === undefined ? {} : { 'x-headrace-cache': { ttlMs: query.definition.ttlMs ?? answerTtlMs } }),
+      ...(query.definition.key === undefined ? {} : { 'x-headrace-cache': { ttlMs: query.definition.ttlMs ?? resultTtlMsDefault } }),
       parameters: queryParameters(schema),
       responses: {
         200: { description: 'The query result.', content: { 'application/json': { schema: {} } } },
-        ...problems(
+        ...problemResponses(
           'input-invalid',
           'parameter-invalid',
           'body-not-json',
@@ -190,7 +192,7 @@ function queryPath(query: AnyQuery, { security, codes }: Guard): JsonSchema {
   }
 }
 
-const outcomePath = ({ security, codes }: Guard): JsonSchema => ({
+const outcomePath = ({ security, codes }: RouteSecurity): JsonSchema => ({
   get: {
     operationId: 'getOutcome',
     summary:
@@ -204,18 +206,18 @@ const outcomePath = ({ security, codes }: Guard): JsonSchema => ({
     responses: {
       200: ref('responses', 'StoredOutcome'),
       202: ref('responses', 'Pending'),
-      ...problems('id-invalid', 'outcome-missing', 'streams-full', 'stopping', ...codes),
+      ...problemResponses('id-invalid', 'outcome-missing', 'streams-full', 'stopping', ...codes),
     },
   },
 })
 
-const plainRoutes = {
+const healthRoutes = {
   '/livez': {
     get: {
       operationId: 'livez',
       summary: 'Whether the process is alive.',
       tags: ['health'],
-      responses: { 200: { description: 'The process is alive.' }, ...problems('not-ready') },
+      responses: { 200: { description: 'The process is alive.' }, ...problemResponses('not-ready') },
     },
   },
   '/readyz': {
@@ -223,7 +225,7 @@ const plainRoutes = {
       operationId: 'readyz',
       summary: 'Whether the node accepts commands.',
       tags: ['health'],
-      responses: { 200: { description: 'The node accepts commands.' }, ...problems('not-ready', 'stopping') },
+      responses: { 200: { description: 'The node accepts commands.' }, ...problemResponses('not-ready', 'stopping') },
     },
   },
   '/metrics': {
@@ -239,7 +241,7 @@ const plainRoutes = {
 /** The text of a description, for a server whose probes and metrics are on another port. */
 export function withoutHealth(text: string): string {
   const document = JSON.parse(text) as { readonly paths: object }
-  const paths = Object.entries(document.paths).filter(([path]) => !Object.hasOwn(plainRoutes, path))
+  const paths = Object.entries(document.paths).filter(([path]) => !Object.hasOwn(healthRoutes, path))
   return JSON.stringify({ ...document, paths: Object.fromEntries(paths) })
 }
 
@@ -254,7 +256,7 @@ export interface DescribedApp {
 export function describeApp(app: DescribedApp, prefix: string): JsonSchema {
   const commands = [...app.commands.values()]
   const queries = [...app.queries.values()]
-  const guard = guardOf(app)
+  const routeSecurity = routeSecurityOf(app)
   const inputs = [
     ...commands.map((command) => ({ name: command.name, schema: command.options.input })),
     ...queries.map((query) => ({ name: query.name, schema: query.definition.input })),
@@ -270,16 +272,16 @@ export function describeApp(app: DescribedApp, prefix: string): JsonSchema {
     servers: [{ url: prefix === '' ? '/' : prefix }],
     tags: [{ name: 'commands' }, { name: 'queries' }, { name: 'outcomes' }, { name: 'health' }],
     paths: {
-      ...Object.fromEntries(commands.map((command) => [`/commands/${command.name}`, commandPath(command, guard)])),
-      ...Object.fromEntries(queries.map((query) => [`/queries/${query.name}`, queryPath(query, guard)])),
-      '/outcomes/{command}/{id}': outcomePath(guard),
-      ...plainRoutes,
+      ...Object.fromEntries(commands.map((command) => [`/commands/${command.name}`, commandPath(command, routeSecurity)])),
+      ...Object.fromEntries(queries.map((query) => [`/queries/${query.name}`, queryPath(query, routeSecurity)])),
+      '/outcomes/{command}/{id}': outcomePath(routeSecurity),
+      ...healthRoutes,
     },
     components: {
       schemas: {
         ...schemas,
         ...Object.fromEntries(
-          inputs.map(({ name, schema }) => [`${name}.input`, placed(inputSchema(schema), `#/components/schemas/${name}.input`)]),
+          inputs.map(({ name, schema }) => [`${name}.input`, rebaseRefs(inputSchema(schema), `#/components/schemas/${name}.input`)]),
         ),
         ...Object.fromEntries(commands.map((command) => [`${command.name}.line`, lineSchema(command)])),
       },

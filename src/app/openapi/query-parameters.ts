@@ -10,27 +10,27 @@ export function queryParameters(schema: Readonly<Record<string, unknown>>): obje
     return schema['type'] === undefined || schema['type'] === 'object'
       ? []
       : [{ name: '$input', in: 'query', required: false, description: 'The whole input, as JSON.', ...asJson(schema) }]
-  const fields = Object.entries(properties).map(([name, of]: [string, unknown]) => {
-    const type = fieldOf(of, 'type')
-    return { name, of, type, memberType: type === 'array' ? fieldOf(fieldOf(of, 'items'), 'type') : type }
+  const fields = Object.entries(properties).map(([name, fieldSchema]: [string, unknown]) => {
+    const type = fieldOf(fieldSchema, 'type')
+    return { name, of: fieldSchema, type, memberType: type === 'array' ? fieldOf(fieldOf(fieldSchema, 'items'), 'type') : type }
   })
-  const naming = (name: string, description: string, some: typeof fields): object[] => {
-    const names = { type: 'array', items: { type: 'string', enum: some.map((field) => field.name) } }
-    return some.length === 0 ? [] : [{ name, in: 'query', required: false, description, explode: false, schema: names }]
+  const nameListParameter = (name: string, description: string, matching: typeof fields): object[] => {
+    const names = { type: 'array', items: { type: 'string', enum: matching.map((field) => field.name) } }
+    return matching.length === 0 ? [] : [{ name, in: 'query', required: false, description, explode: false, schema: names }]
   }
   return [
-    ...fields.map(({ name, of, type }) => ({
+    ...fields.map(({ name, of: fieldSchema, type }) => ({
       name,
       in: 'query',
       required: Array.isArray(required) && required.includes(name),
-      ...(type === 'object' ? asJson(of) : { schema: of }),
+      ...(type === 'object' ? asJson(fieldSchema) : { schema: fieldSchema }),
     })),
-    ...naming(
+    ...nameListParameter(
       '$json',
       'The parameters whose values are JSON, such as numbers. All other parameters are strings. A parameter that is listed here but not sent is null.',
       fields.filter(({ memberType }) => memberType !== 'string'),
     ),
-    ...naming(
+    ...nameListParameter(
       '$list',
       'The parameters that are lists, even if they are sent only once or not at all.',
       fields.filter(({ type }) => type === 'array' || type === undefined),

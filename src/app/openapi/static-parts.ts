@@ -89,7 +89,7 @@ export const responseHeaders = {
   PreferenceApplied: { description: 'The preferences from the Prefer header that were applied.', schema: { type: 'string' } },
 }
 
-const answerHeaders = {
+const outcomeHeaders = {
   'Headrace-Status': { $ref: '#/components/headers/Status' },
   'Preference-Applied': { $ref: '#/components/headers/PreferenceApplied' },
 }
@@ -99,7 +99,7 @@ export const responses = {
   shared: {
     Outcome: {
       description: 'The command was committed or rejected. For a bulk request, the response has one line per request line.',
-      headers: answerHeaders,
+      headers: outcomeHeaders,
       content: {
         ...outcomeContent,
         'application/x-ndjson': {
@@ -115,18 +115,18 @@ export const responses = {
     },
     StoredOutcome: {
       description: 'The outcome: committed, rejected or failed.',
-      headers: answerHeaders,
+      headers: outcomeHeaders,
       content: { ...outcomeContent, 'text/event-stream': { schema: { type: 'string' } } },
     },
     Pending: {
       description: 'The command is durable; its outcome is not known yet.',
-      headers: { ...answerHeaders, Location: { $ref: '#/components/headers/Location' } },
+      headers: { ...outcomeHeaders, Location: { $ref: '#/components/headers/Location' } },
       content: { 'application/json': { schema: { $ref: '#/components/schemas/Pending' } } },
     },
   },
   failed: {
     description: 'The command failed and was dead-lettered (an outcome document), or the node had an internal error (a problem document).',
-    headers: answerHeaders,
+    headers: outcomeHeaders,
     content: { ...outcomeContent, 'application/problem+json': { schema: { $ref: '#/components/schemas/Problem' } } },
   },
 }

@@ -3,17 +3,17 @@
  * take and leave at run time, and, where the program is started here, all that
  * stands around it.
  */
-import { addressOf } from '../../std/net/address.ts'
-import { type Endpoint, headBytes, type Shape, type Target } from '../contract.ts'
+import { formatAddress } from '../../std/net/address.ts'
+import { type Endpoint, headerBufferBytes, type BalancerSettings, type Target } from '../contract.ts'
 
 /** Nodes that a backend can hold at once. */
 const slotsMax = 64
 
 /** Begins the name of the server that is tried when the checks of all nodes fail: `last3` leads where `n3` does. */
-export const lastPrefix = 'last'
+export const backupPrefix = 'last'
 
 /** An address where nothing is: of slots that no node has. */
-const nowhere = '127.0.0.1:1'
+const unusedAddress = '127.0.0.1:1'
 
 /**
  * A whole file. `socket` is where it is followed through.
@@ -23,27 +23,27 @@ const nowhere = '127.0.0.1:1'
  * when it was sent already, and when HAProxy itself ends the connection to a
  * node whose checks fail.
  */
-export function configuration(shape: Shape, place: Endpoint, socket: string, targets: readonly Target[]): string {
-  const { name, algorithm } = shape
-  const taken = targets.slice(0, slotsMax)
-  const free = taken.length + 1
+export function configuration(settings: BalancerSettings, endpoint: Endpoint, socket: string, targets: readonly Target[]): string {
+  const { name, algorithm } = settings
+  const assigned = targets.slice(0, slotsMax)
+  const firstFreeSlot = assigned.length + 1
   const line = ({ check, weight, ...node }: Target): string =>
-    `${addressOf(node)} weight ${weight}${check === undefined ? '' : ` addr ${check.host} port ${check.port}`}`
-  const slots = (prefix: string, more: string): string =>
-    taken.map((target, index) => `  server ${prefix}${index + 1} ${line(target)}${more}\n`).join('') +
-    (free > slotsMax ? '' : `  server-template ${prefix} ${free}-${slotsMax} ${nowhere} disabled${more}\n`)
+    `${formatAddress(node)} weight ${weight}${check === undefined ? '' : ` addr ${check.host} port ${check.port}`}`
+  const slots = (prefix: string, suffix: string): string =>
+    assigned.map((target, index) => `  server ${prefix}${index + 1} ${line(target)}${suffix}\n`).join('') +
+    (firstFreeSlot > slotsMax ? '' : `  server-template ${prefix} ${firstFreeSlot}-${slotsMax} ${unusedAddress} disabled${suffix}\n`)
   return `global
   stats socket ${socket} mode 600 level admin
   # A second program on the port is refused, and does not take half of the requests.
   noreuseport
   hard-stop-after 30s
   # Header fields as large and as many as the nodes take.
-  tune.bufsize ${headBytes(shape)}
+  tune.bufsize ${headerBufferBytes(settings)}
   tune.http.maxhdr 1024
 ${process.getuid?.() === 0 ? '  uid 65534\n  gid 65534\n' : ''}
 frontend ${name}
   mode http
-  bind ${addressOf(place)}
+  bind ${formatAddress(endpoint)}
   timeout client 130s
   timeout http-request 30s
   timeout http-keep-alive 60s
@@ -55,7 +55,7 @@ backend ${name}
   timeout server 130s
   # Longer than the second after which a node says that it cannot tell.
   timeout check 1500ms
-${balanceOf(algorithm)}
+${balanceDirectives(algorithm)}
   http-reuse always
   # Who is calling, for the nodes.
   option forwardfor
@@ -70,10 +70,10 @@ ${balanceOf(algorithm)}
   # The nodes, and places for those that join.
 ${slots('n', '')}  # The same ones again, for when all checks fail: a node that is only slow still answers.
   option allbackups
-${slots(lastPrefix, ' no-check backup')}`
+${slots(backupPrefix, ' no-check backup')}`
 }
 
-function balanceOf(algorithm: Shape['algorithm']): string {
+function balanceDirectives(algorithm: BalancerSettings['algorithm']): string {
   if (algorithm === 'least-connections') return '  balance leastconn'
   if (algorithm === 'round-robin') return '  balance roundrobin'
   // A node that has much more than its share passes requests on to the next one.

@@ -13,39 +13,39 @@ import { join } from 'node:path'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { hash32 } from '../../std/hash.ts'
 import { makeTemporaryFolder, writeFile } from '../../std/os/private-files.ts'
-import { addressOf } from '../../std/net/address.ts'
-import type { Balancer, Endpoint, Shape, Target } from '../contract.ts'
-import { ask, findProgram, RunningProgram } from '../balancer-process.ts'
+import { formatAddress } from '../../std/net/address.ts'
+import type { Balancer, Endpoint, BalancerSettings, Target } from '../contract.ts'
+import { runProgram, findProgram, BalancerProcess } from '../balancer-process.ts'
 import { configuration } from './configuration.ts'
-import { Runtime, type Slot } from './runtime-socket.ts'
+import { RuntimeSocket, type Slot } from './runtime-socket.ts'
 
 /** Follows a HAProxy that runs already, and has the backend `name`. */
 export function adoptHaproxy(socket: string, name: string): Balancer {
-  return { follow: follower(new Runtime(socket, name)), close: async () => {}, failure: new Promise(() => {}) }
+  return { setTargets: createTargetSetter(new RuntimeSocket(socket, name)), close: async () => {}, failure: new Promise(() => {}) }
 }
 
 /** Starts HAProxy in front of these nodes. Throws 'balancer-missing' and 'balancer-refused'. */
-export async function startHaproxy(shape: Shape, place: Endpoint, targets: readonly Target[]): Promise<Balancer> {
+export async function startHaproxy(settings: BalancerSettings, endpoint: Endpoint, targets: readonly Target[]): Promise<Balancer> {
   const path = findProgram('haproxy')
   const folder = makeTemporaryFolder(join(tmpdir(), 'headrace-balance-'))
-  let started: RunningProgram | undefined
+  let started: BalancerProcess | undefined
   try {
     const [file, socket] = [join(folder, 'haproxy.cfg'), join(folder, 'admin.sock')]
-    writeFile(file, configuration(shape, place, socket, []))
-    await ask(path, ['-c', '-f', file], 'HAProxy refuses the configuration')
-    const program = new RunningProgram(path, 'haproxy', ['-db', '-f', file])
+    writeFile(file, configuration(settings, endpoint, socket, []))
+    await runProgram(path, ['-c', '-f', file], 'HAProxy refuses the configuration')
+    const program = new BalancerProcess(path, 'haproxy', ['-db', '-f', file])
     started = program
-    const runtime = new Runtime(socket, shape.name)
-    await program.ready(() =>
-      runtime.slots().then(
+    const runtime = new RuntimeSocket(socket, settings.name)
+    await program.waitUntilReady(() =>
+      runtime.listSlots().then(
         () => true,
         () => false,
       ),
     )
-    const follow = follower(runtime)
-    await follow(targets)
+    const setTargets = createTargetSetter(runtime)
+    await setTargets(targets)
     return {
-      follow,
+      setTargets,
       failure: program.failure,
       close: async () => {
         // Soft stop: it listens no more, and ends with its last connection.
@@ -61,18 +61,18 @@ export async function startHaproxy(shape: Shape, place: Endpoint, targets: reado
 }
 
 /** By slot that has had a node with a port for operators: where its checks went before. */
-type FormerChecks = Map<string, Slot['check']>
+type PreviousChecks = Map<string, Slot['check']>
 
-function follower(runtime: Runtime): Balancer['follow'] {
-  const former: FormerChecks = new Map()
-  return (targets) => followOnce(runtime, targets, former)
+function createTargetSetter(runtime: RuntimeSocket): Balancer['setTargets'] {
+  const previousChecks: PreviousChecks = new Map()
+  return (targets) => applyTargets(runtime, targets, previousChecks)
 }
 
-async function followOnce(runtime: Runtime, targets: readonly Target[], former: FormerChecks): Promise<void> {
-  const slots = await runtime.slots()
-  const changes = changesOf(slots, targets, former)
-  if (changes.length > 0) await runtime.set(changes)
-  const missing = targets.filter(({ open }) => open).length - slots.length
+async function applyTargets(runtime: RuntimeSocket, targets: readonly Target[], previousChecks: PreviousChecks): Promise<void> {
+  const slots = await runtime.listSlots()
+  const changes = changesOf(slots, targets, previousChecks)
+  if (changes.length > 0) await runtime.setServers(changes)
+  const missing = targets.filter(({ acceptsRequests }) => acceptsRequests).length - slots.length
   if (missing > 0)
     throw new HeadraceError(
       'balancer-refused',
@@ -81,50 +81,50 @@ async function followOnce(runtime: Runtime, targets: readonly Target[], former: 
 }
 
 /** What to set so that the slots have these nodes. */
-function changesOf(slots: readonly Slot[], targets: readonly Target[], former: FormerChecks): string[] {
+function changesOf(slots: readonly Slot[], targets: readonly Target[], previousChecks: PreviousChecks): string[] {
   const changes: string[] = []
-  const left = new Map(slots.map((slot) => [slot.name, slot]))
-  const homeless: Target[] = []
+  const unassigned = new Map(slots.map((slot) => [slot.name, slot]))
+  const unplaced: Target[] = []
   for (const target of targets) {
-    const slot = slots.find(({ name, host, port }) => left.has(name) && host === target.host && port === target.port)
+    const slot = slots.find(({ name, host, port }) => unassigned.has(name) && host === target.host && port === target.port)
     if (slot === undefined) {
-      if (target.open) homeless.push(target)
+      if (target.acceptsRequests) unplaced.push(target)
       continue
     }
-    left.delete(slot.name)
-    changes.push(...settings(slot, target, former))
+    unassigned.delete(slot.name)
+    changes.push(...slotChanges(slot, target, previousChecks))
   }
-  for (const target of homeless) {
-    const slot = freeSlot(slots, left, target)
+  for (const target of unplaced) {
+    const slot = findFreeSlot(slots, unassigned, target)
     if (slot === undefined) break
-    left.delete(slot.name)
-    changes.push(`${slot.name} addr ${target.host} port ${target.port}`, ...settings(slot, target, former))
+    unassigned.delete(slot.name)
+    changes.push(`${slot.name} addr ${target.host} port ${target.port}`, ...slotChanges(slot, target, previousChecks))
   }
-  for (const { name, state } of left.values()) if (state !== 'maint') changes.push(`${name} state maint`)
+  for (const { name, state } of unassigned.values()) if (state !== 'maint') changes.push(`${name} state maint`)
   return changes
 }
 
-function settings(slot: Slot, target: Target, former: FormerChecks): string[] {
+function slotChanges(slot: Slot, target: Target, previousChecks: PreviousChecks): string[] {
   const { name, state, weight, check } = slot
-  const to = checkOf(slot, target, former)
-  const wanted = target.open ? 'ready' : 'drain'
+  const wantedCheck = resolveCheckEndpoint(slot, target, previousChecks)
+  const wantedState = target.acceptsRequests ? 'ready' : 'drain'
   return [
-    ...((check.host ?? target.host) === to.host ? [] : [`${name} check-addr ${to.host}`]),
-    ...((check.port ?? target.port) === to.port ? [] : [`${name} check-port ${to.port}`]),
+    ...((check.host ?? target.host) === wantedCheck.host ? [] : [`${name} check-addr ${wantedCheck.host}`]),
+    ...((check.port ?? target.port) === wantedCheck.port ? [] : [`${name} check-port ${wantedCheck.port}`]),
     ...(weight === target.weight ? [] : [`${name} weight ${target.weight}`]),
     // A node that leaves, and never had requests, gets none.
-    ...(state === wanted || (state === 'maint' && !target.open) ? [] : [`${name} state ${wanted}`]),
+    ...(state === wantedState || (state === 'maint' && !target.acceptsRequests) ? [] : [`${name} state ${wantedState}`]),
   ]
 }
 
-/** Where a node is checked: at its port for operators, or else where the configuration says. Notes in `former` what is overwritten. */
-function checkOf({ name, check }: Slot, target: Target, former: FormerChecks): Endpoint {
+/** Where a node is checked: at its port for operators, or else where the configuration says. Notes in `previousChecks` what is overwritten. */
+function resolveCheckEndpoint({ name, check }: Slot, target: Target, previousChecks: PreviousChecks): Endpoint {
   if (target.check === undefined) {
-    const { host, port } = former.get(name) ?? check
+    const { host, port } = previousChecks.get(name) ?? check
     return { host: host ?? target.host, port: port ?? target.port }
   }
   // What fits this node already was set for it, by a printed configuration or by an earlier process.
-  if (!former.has(name)) former.set(name, check.port === target.check.port ? { host: null, port: null } : check)
+  if (!previousChecks.has(name)) previousChecks.set(name, check.port === target.check.port ? { host: null, port: null } : check)
   return target.check
 }
 
@@ -133,8 +133,8 @@ function checkOf({ name, check }: Slot, target: Target, former: FormerChecks): E
  * says where to look for a free one first: several balancers then place most
  * nodes alike. Slots in use come last, for nodes that take the place of others.
  */
-function freeSlot(slots: readonly Slot[], left: ReadonlyMap<string, Slot>, target: Target): Slot | undefined {
-  const first = hash32(addressOf(target)) % slots.length
-  const turned = [...slots.slice(first), ...slots.slice(0, first)].filter(({ name }) => left.has(name))
-  return turned.find(({ state }) => state === 'maint') ?? turned[0]
+function findFreeSlot(slots: readonly Slot[], unassigned: ReadonlyMap<string, Slot>, target: Target): Slot | undefined {
+  const first = hash32(formatAddress(target)) % slots.length
+  const rotated = [...slots.slice(first), ...slots.slice(0, first)].filter(({ name }) => unassigned.has(name))
+  return rotated.find(({ state }) => state === 'maint') ?? rotated[0]
 }

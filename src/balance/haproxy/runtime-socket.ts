@@ -5,10 +5,10 @@
 import { connect } from 'node:net'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
-import { lastPrefix } from './configuration.ts'
+import { backupPrefix } from './configuration.ts'
 
 /** Longest wait for an answer, in milliseconds. */
-const answerTimeoutMs = 5_000
+const responseTimeoutMs = 5_000
 
 /** A server line of the backend: a place that a node can take. */
 export interface Slot {
@@ -22,10 +22,10 @@ export interface Slot {
 }
 
 /** Bits of srv_admin_state: what a person or this program has set, beside what the configuration began with. */
-const maintenance = 0x01 | 0x02 | 0x20
-const draining = 0x08 | 0x10
+const maintenanceBits = 0x01 | 0x02 | 0x20
+const drainingBits = 0x08 | 0x10
 
-export class Runtime {
+export class RuntimeSocket {
   readonly #path: string
   readonly #backend: string
 
@@ -35,15 +35,15 @@ export class Runtime {
   }
 
   /** Every slot, as it is at this moment. Throws 'balancer-refused' when there is no such backend. */
-  async slots(): Promise<Slot[]> {
-    const answer = await this.#send(`show servers state ${this.#backend}`)
-    const [, names, ...rows] = answer.trim().split('\n')
+  async listSlots(): Promise<Slot[]> {
+    const response = await this.#send(`show servers state ${this.#backend}`)
+    const [, names, ...rows] = response.trim().split('\n')
     if (!names?.startsWith('# be_id')) {
       throw new HeadraceError(
         'balancer-refused',
-        answer.includes('find backend')
+        response.includes('find backend')
           ? `HAProxy at ${this.#path} has no backend '${this.#backend}'. headrace balance --with haproxy --print shows a configuration with this backend.`
-          : `HAProxy at ${this.#path} did not list its servers: ${answer.trim()}`,
+          : `HAProxy at ${this.#path} did not list its servers: ${response.trim()}`,
       )
     }
     const columns = names.slice(2).split(' ')
@@ -58,17 +58,17 @@ export class Runtime {
         // HAProxy before 2.4 has no address for checks.
         check: { host: value('srv_check_addr').replace(/^-$/, '') || null, port: Number(value('srv_check_port')) || null },
         weight: Number(value('srv_uweight')),
-        state: admin & maintenance ? 'maint' : admin & draining ? 'drain' : 'ready',
+        state: admin & maintenanceBits ? 'maint' : admin & drainingBits ? 'drain' : 'ready',
       } as const
     })
-    return all.filter(({ name }) => !name.startsWith(lastPrefix))
+    return all.filter(({ name }) => !name.startsWith(backupPrefix))
   }
 
   /** Sets servers, and those that stand in for them: `n3 state drain`. Throws 'balancer-refused' when the socket may not. */
-  async set(changes: readonly string[]): Promise<void> {
-    const both = changes.flatMap((change) => (/^n\d+ (?!check-)/.test(change) ? [change, lastPrefix + change.slice(1)] : [change]))
-    const answer = await this.#send(both.map((change) => `set server ${this.#backend}/${change}`).join('; '))
-    if (answer.includes('Permission denied')) {
+  async setServers(changes: readonly string[]): Promise<void> {
+    const withBackups = changes.flatMap((change) => (/^n\d+ (?!check-)/.test(change) ? [change, backupPrefix + change.slice(1)] : [change]))
+    const response = await this.#send(withBackups.map((change) => `set server ${this.#backend}/${change}`).join('; '))
+    if (response.includes('Permission denied')) {
       throw new HeadraceError(
         'balancer-refused',
         `The HAProxy socket ${this.#path} is not allowed to change servers. Set its level to admin: stats socket ${this.#path} level admin`,
@@ -78,18 +78,18 @@ export class Runtime {
 
   #send(line: string): Promise<string> {
     return new Promise((resolve, reject) => {
-      let answer = ''
+      let response = ''
       const socket = connect(this.#path, () => socket.write(`${line}\n`))
-      const fail = (why: string): void => {
+      const fail = (reason: string): void => {
         socket.destroy()
-        reject(new HeadraceError('balancer-unreachable', `Cannot reach HAProxy at ${this.#path}: ${why}.`))
+        reject(new HeadraceError('balancer-unreachable', `Cannot reach HAProxy at ${this.#path}: ${reason}.`))
       }
-      socket.setTimeout(answerTimeoutMs, () => fail(`no answer in ${answerTimeoutMs} ms`))
+      socket.setTimeout(responseTimeoutMs, () => fail(`no answer in ${responseTimeoutMs} ms`))
       socket.setEncoding('utf8').on('data', (text: string) => {
-        answer += text
+        response += text
       })
       socket.once('error', (error: NodeJS.ErrnoException) => fail(reasons[error.code ?? ''] ?? errorMessage(error)))
-      socket.once('end', () => resolve(answer))
+      socket.once('end', () => resolve(response))
     })
   }
 }

@@ -3,11 +3,11 @@
  * when the nodes change, and, where the program is started here, all that stands
  * around it.
  */
-import { addressOf } from '../../std/net/address.ts'
-import { type Endpoint, headBytes, type Shape, type Target } from '../contract.ts'
+import { formatAddress } from '../../std/net/address.ts'
+import { type Endpoint, headerBufferBytes, type BalancerSettings, type Target } from '../contract.ts'
 
 /** The file that is included where nginx has `http { … }`. */
-export function upstream({ name, algorithm }: Shape, targets: readonly Target[]): string {
+export function upstream({ name, algorithm }: BalancerSettings, targets: readonly Target[]): string {
   const header = algorithm.startsWith('hash:') ? algorithm.slice('hash:'.length) : null
   // Requests without the header would all go to one node.
   const key =
@@ -15,7 +15,7 @@ export function upstream({ name, algorithm }: Shape, targets: readonly Target[])
       ? ''
       : `map $http_${header.toLowerCase().replaceAll('-', '_')} $${name}_key {\n  default $http_${header.toLowerCase().replaceAll('-', '_')};\n  "" $request_id;\n}\n\n`
   const method = header === null ? (algorithm === 'least-connections' ? '  least_conn;\n' : '') : `  hash $${name}_key consistent;\n`
-  const servers = targets.map((target) => `  server ${addressOf(target)} weight=${target.weight} max_fails=1 fail_timeout=1s;\n`)
+  const servers = targets.map((target) => `  server ${formatAddress(target)} weight=${target.weight} max_fails=1 fail_timeout=1s;\n`)
   return `# Written by headrace balance: it writes this file anew when the nodes change.
 ${key}upstream ${name} {
   zone ${name} 256k;
@@ -25,7 +25,7 @@ ${method}${servers.join('') || '  server 127.0.0.1:1 down;\n'}  keepalive 64;
 }
 
 /** Stands beside the include while nginx is about to load it. */
-export const leavingMark = (include: string): string => `${include}.loading`
+export const reloadMarkerPath = (include: string): string => `${include}.loading`
 
 /**
  * A command has one effect whatever happens, since its id is known to all nodes
@@ -37,26 +37,26 @@ export const leavingMark = (include: string): string => `${include}.loading`
  * its connection ends, and clients open new ones. Without an include nothing is
  * loaded anew by itself.
  */
-export function server(shape: Shape, place: Endpoint, include: string | null): string {
-  const { name } = shape
-  const leave =
+export function server(settings: BalancerSettings, endpoint: Endpoint, include: string | null): string {
+  const { name } = settings
+  const reloadCheck =
     include === null
       ? ''
       : `    # Connections end before nginx closes them, when it is about to load this anew.
     open_file_cache off;
-    if (-f ${leavingMark(include)}) { return 418; }
+    if (-f ${reloadMarkerPath(include)}) { return 418; }
 `
-  const last = `  error_page 418 = @last;
+  const closingLocation = `  error_page 418 = @last;
   location @last {
     keepalive_timeout 0;
     proxy_pass http://${name};
   }
 `
   return `server {
-  listen ${addressOf(place)};
+  listen ${formatAddress(endpoint)};
   client_max_body_size 0;
   # Header fields as large as the nodes take, and with any name.
-  large_client_header_buffers 2 ${headBytes(shape) / 1024}k;
+  large_client_header_buffers 2 ${headerBufferBytes(settings) / 1024}k;
   ignore_invalid_headers off;
   proxy_buffer_size 16k;
   proxy_buffers 4 16k;
@@ -75,14 +75,14 @@ export function server(shape: Shape, place: Endpoint, include: string | null): s
   # A request without an answer goes to another node. An id is applied once, whichever node it comes to.
   proxy_next_upstream error timeout non_idempotent;
   location / {
-${leave}    proxy_pass http://${name};
+${reloadCheck}    proxy_pass http://${name};
   }
-${include === null ? '' : last}}
+${include === null ? '' : closingLocation}}
 `
 }
 
 /** A whole file; what nginx writes stays in `folder`. */
-export function configuration(shape: Shape, place: Endpoint, include: string, folder: string): string {
+export function configuration(settings: BalancerSettings, endpoint: Endpoint, include: string, folder: string): string {
   const temporary = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((kind) => `  ${kind}_temp_path ${folder}/${kind};\n`)
   return `daemon off;
 worker_processes auto;
@@ -95,6 +95,6 @@ events {
 http {
   access_log off;
 ${temporary.join('')}  include ${include};
-${server(shape, place, include).replace(/^(?=.)/gm, '  ')}}
+${server(settings, endpoint, include).replace(/^(?=.)/gm, '  ')}}
 `
 }

@@ -13,21 +13,21 @@ import type { CacheBus, Change } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { backoffMs } from '../../std/async/backoff.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
-import { everyTag } from './tags.ts'
-import { within } from '../../std/async/timeout.ts'
-import type { Core } from '../shared-state.ts'
-import type { SafeStore } from '../l2/circuit-breaker.ts'
-import type { Ring } from '../l2/rendezvous-hash.ts'
+import { allKeysTag } from './tags.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
+import type { CacheCore } from '../shared-state.ts'
+import type { GuardedStore } from '../l2/circuit-breaker.ts'
+import type { RendezvousHash } from '../l2/rendezvous-hash.ts'
 
-interface Pending {
+interface PendingChange {
   readonly namespace: string
   readonly change: Change
   /** In force here already, and not to be sent yet. */
-  held: boolean
+  isDeferred: boolean
   /** The stores that do not know of it yet. */
-  stores: readonly SafeStore[]
+  stores: readonly GuardedStore[]
   /** Whether the bus has brought it: it does so once more when the last store has it. */
-  told: boolean
+  isPublished: boolean
 }
 
 const retryPauseMs = 50
@@ -39,26 +39,26 @@ const retryChangesMax = 200
 /** Changes in one call of a store, which has the same time however many they are. */
 const callChangesMax = 1_000
 
-const clearing: Change = { kind: 'tag', name: everyTag, version: null }
+const clearAllChange: Change = { kind: 'tag', name: allKeysTag, version: null }
 
 /** On top of the time that a publisher waits for other nodes. */
 const busSlackMs = 1_000
 
-export class Delivery {
-  readonly #core: Core
-  readonly #ring: Ring<SafeStore> | null
+export class Invalidator {
+  readonly #core: CacheCore
+  readonly #shards: RendezvousHash<GuardedStore> | null
   readonly #bus: CacheBus | null
-  readonly #eraEnded: (namespace: string) => void
+  readonly #onEraEnded: (namespace: string) => void
   /** By namespace, kind and name; of two changes of one name with a version the higher one. */
-  readonly #pending = new Map<string, Pending>()
+  readonly #pending = new Map<string, PendingChange>()
   #cancelRetry: (() => void) | null = null
   #attempt = 0
   #retrying = false
 
-  constructor(core: Core, ring: Ring<SafeStore> | null, bus: CacheBus | null, eraEnded: (namespace: string) => void) {
-    this.#eraEnded = eraEnded
+  constructor(core: CacheCore, shards: RendezvousHash<GuardedStore> | null, bus: CacheBus | null, onEraEnded: (namespace: string) => void) {
+    this.#onEraEnded = onEraEnded
     this.#core = core
-    this.#ring = ring
+    this.#shards = shards
     this.#bus = bus
   }
 
@@ -68,8 +68,8 @@ export class Delivery {
   }
 
   /** Whether the namespace was cleared, and this store does not know of it yet. */
-  isCleared(namespace: string, store: SafeStore): boolean {
-    return this.#pending.size > 0 && this.#pending.get(idOf(namespace, clearing))?.stores.includes(store) === true
+  isCleared(namespace: string, store: GuardedStore): boolean {
+    return this.#pending.size > 0 && this.#pending.get(idOf(namespace, clearAllChange))?.stores.includes(store) === true
   }
 
   /** The floor that a tag is getting, which the store may not know of yet; else 0. */
@@ -85,21 +85,21 @@ export class Delivery {
     const batch = changes.map((change) => ({
       namespace,
       change,
-      held: after !== null,
+      isDeferred: after !== null,
       stores: this.#storesOf(namespace, change),
-      told: false,
+      isPublished: false,
     }))
     // From here on reads of the store know of the cuts.
-    const added = batch.filter((item) => this.#remember(item))
+    const added = batch.filter((item) => this.#addPending(item))
     if (after !== null) {
       await after
-      for (const item of batch) item.held = false
+      for (const item of batch) item.isDeferred = false
     }
     try {
       await this.#attemptAll(batch)
     } catch (cause) {
       const { pendingChangesMax } = this.#core.limits
-      if (this.#pending.size <= pendingChangesMax || !this.#fold(namespace, added)) throw cause
+      if (this.#pending.size <= pendingChangesMax || !this.#collapseIntoClear(namespace, added)) throw cause
       throw new HeadraceError(
         'cache-busy',
         `More than ${pendingChangesMax} invalidations are queued for the shared cache (pendingChangesMax). This invalidation has been applied in this process. For other processes, the whole namespace '${namespace}' is cleared instead, as soon as possible. Resend the invalidation if it has a version.`,
@@ -110,60 +110,60 @@ export class Delivery {
 
   /** Tells the other nodes only: the store knows already. */
   async tell(namespace: string, changes: readonly Change[]): Promise<void> {
-    await this.#toBus(changes.map((change) => ({ namespace, change })))
+    await this.#sendToBus(changes.map((change) => ({ namespace, change })))
   }
 
   /** Tries what is left, now. */
   retry(): void {
     this.#cancelRetry?.()
     this.#cancelRetry = null
-    if (this.#pending.size > 0) this.#schedule(0)
+    if (this.#pending.size > 0) this.#scheduleRetry(0)
   }
 
-  #storesOf(namespace: string, { name }: Change): readonly SafeStore[] {
-    if (this.#ring === null) return []
-    return name === everyTag ? this.#ring.all : [this.#ring.of(`${namespace}:${name}`)]
+  #storesOf(namespace: string, { name }: Change): readonly GuardedStore[] {
+    if (this.#shards === null) return []
+    return name === allKeysTag ? this.#shards.all : [this.#shards.of(`${namespace}:${name}`)]
   }
 
   /** Puts one `clear()` in the place of those that still wait. False when none does. */
-  #fold(namespace: string, items: readonly Pending[]): boolean {
+  #collapseIntoClear(namespace: string, items: readonly PendingChange[]): boolean {
     // A later change of the same name may have the place by now.
-    const left = items
+    const remaining = items
       .flatMap(({ change }) => this.#pending.get(idOf(namespace, change)) ?? [])
-      .filter(({ change, held }) => change.name !== everyTag && !held)
-    if (left.length === 0) return false
-    const before = this.#pending.get(idOf(namespace, clearing))
-    const stores = new Set(before?.stores)
-    for (const item of left) {
-      this.#forget(item)
+      .filter(({ change, isDeferred }) => change.name !== allKeysTag && !isDeferred)
+    if (remaining.length === 0) return false
+    const existingClear = this.#pending.get(idOf(namespace, clearAllChange))
+    const stores = new Set(existingClear?.stores)
+    for (const item of remaining) {
+      this.#removePending(item)
       // The values that carry a tag are on all stores.
-      const missed = item.change.kind === 'tag' && item.stores.length > 0 ? this.#storesOf(namespace, clearing) : item.stores
+      const missed = item.change.kind === 'tag' && item.stores.length > 0 ? this.#storesOf(namespace, clearAllChange) : item.stores
       for (const store of missed) stores.add(store)
     }
-    const told = before?.told !== false && left.every((item) => item.told)
-    this.#remember({ namespace, change: clearing, held: false, stores: [...stores], told })
+    const isPublished = existingClear?.isPublished !== false && remaining.every((item) => item.isPublished)
+    this.#addPending({ namespace, change: clearAllChange, isDeferred: false, stores: [...stores], isPublished })
     return true
   }
 
-  async #attemptAll(batch: readonly Pending[]): Promise<void> {
-    const stores = this.#toStores(batch)
+  async #attemptAll(batch: readonly PendingChange[]): Promise<void> {
+    const stores = this.#sendToStores(batch)
     await Promise.allSettled(stores)
     const done = batch.filter((item) => item.stores.length === 0)
     // Told at each try, the other nodes would drop their values again and again for as long as a store is out.
-    const due = batch.filter((item) => item.stores.length === 0 || !item.told)
-    const bus = this.#toBus(due).then(() => {
-      for (const item of due) item.told = true
-      for (const item of done) this.#forget(item)
+    const due = batch.filter((item) => item.stores.length === 0 || !item.isPublished)
+    const bus = this.#sendToBus(due).then(() => {
+      for (const item of due) item.isPublished = true
+      for (const item of done) this.#removePending(item)
     })
-    const failed = (await Promise.allSettled([...stores, bus])).find((answer) => answer.status === 'rejected')
+    const failed = (await Promise.allSettled([...stores, bus])).find((result) => result.status === 'rejected')
     if (failed === undefined) return
-    this.#schedule(backoffMs(this.#attempt, retryPauseMs, retryPauseMsMax, this.#core.random))
+    this.#scheduleRetry(backoffMs(this.#attempt, retryPauseMs, retryPauseMsMax, this.#core.random))
     throw failed.reason
   }
 
   /** For each store that lacks one of the changes, its answer. */
-  #toStores(batch: readonly Pending[]): Promise<void>[] {
-    const groups = new Map<SafeStore, Pending[]>()
+  #sendToStores(batch: readonly PendingChange[]): Promise<void>[] {
+    const groups = new Map<GuardedStore, PendingChange[]>()
     for (const item of batch) {
       for (const store of item.stores) {
         const group = groups.get(store)
@@ -172,11 +172,12 @@ export class Delivery {
       }
     }
     return [...groups].map(async ([store, items]) => {
-      for (let from = 0; from < items.length; from += callChangesMax) await this.#toStore(store, items.slice(from, from + callChangesMax))
+      for (let from = 0; from < items.length; from += callChangesMax)
+        await this.#sendToStore(store, items.slice(from, from + callChangesMax))
     })
   }
 
-  async #toStore(store: SafeStore, items: readonly Pending[]): Promise<void> {
+  async #sendToStore(store: GuardedStore, items: readonly PendingChange[]): Promise<void> {
     const changes = items.map(({ namespace, change }) => ({ ...change, name: `${namespace}:${change.name}` }))
     const done = await store.call(async (driver) => {
       await driver.change(changes, this.#core.limits.floorKeepMs)
@@ -185,11 +186,11 @@ export class Delivery {
     if (done === null) throw store.unavailable()
     for (const item of items) {
       item.stores = item.stores.filter((each) => each !== store)
-      if (item.change.name === everyTag) this.#eraEnded(item.namespace)
+      if (item.change.name === allKeysTag) this.#onEraEnded(item.namespace)
     }
   }
 
-  async #toBus(batch: readonly Pick<Pending, 'namespace' | 'change'>[]): Promise<void> {
+  async #sendToBus(batch: readonly Pick<PendingChange, 'namespace' | 'change'>[]): Promise<void> {
     const bus = this.#bus
     if (bus === null || batch.length === 0) return
     const byNamespace = new Map<string, Change[]>()
@@ -200,10 +201,10 @@ export class Delivery {
     }
     const messages = [...byNamespace].map(([namespace, changes]) => ({ namespace, changes }))
     const timeoutMs = bus.trustMs + busSlackMs
-    const unavailable = (why: string, cause?: unknown): HeadraceError =>
-      new HeadraceError('cache-unavailable', `The cache bus ${bus.name} does not answer: ${why}`, { cause })
+    const unavailable = (reason: string, cause?: unknown): HeadraceError =>
+      new HeadraceError('cache-unavailable', `The cache bus ${bus.name} does not answer: ${reason}`, { cause })
     try {
-      await within(bus.publish(messages), timeoutMs, () => {
+      await withTimeout(bus.publish(messages), timeoutMs, () => {
         throw unavailable(`it took longer than ${timeoutMs} ms.`)
       })
     } catch (error) {
@@ -213,33 +214,36 @@ export class Delivery {
   }
 
   /** True when it takes a place that was free. */
-  #remember(item: Pending): boolean {
+  #addPending(item: PendingChange): boolean {
     const id = idOf(item.namespace, item.change)
-    const known = this.#pending.get(id)
-    if (known === undefined || item.change.version === null || (known.change.version ?? 0) < item.change.version)
+    const existing = this.#pending.get(id)
+    if (existing === undefined || item.change.version === null || (existing.change.version ?? 0) < item.change.version)
       this.#pending.set(id, item)
-    return known === undefined
+    return existing === undefined
   }
 
   /** A cut is done only with the last one of its name; a raise with any that is as high. */
-  #forget(item: Pending): void {
+  #removePending(item: PendingChange): void {
     const id = idOf(item.namespace, item.change)
-    const known = this.#pending.get(id)
-    if (known === item || (known !== undefined && item.change.version !== null && (known.change.version ?? 0) <= item.change.version))
+    const existing = this.#pending.get(id)
+    if (
+      existing === item ||
+      (existing !== undefined && item.change.version !== null && (existing.change.version ?? 0) <= item.change.version)
+    )
       this.#pending.delete(id)
   }
 
   /** A retry that is planned stays as it is: failures that keep coming would put it off for ever. */
-  #schedule(ms: number): void {
+  #scheduleRetry(ms: number): void {
     if (!this.#retrying) this.#cancelRetry ??= this.#core.life.after(ms, 'idle', () => this.#retryPending())
   }
 
   async #retryPending(): Promise<void> {
     this.#cancelRetry = null
     this.#retrying = true
-    const due = [...this.#pending.values()].filter(({ held }) => !held)
+    const due = [...this.#pending.values()].filter(({ isDeferred }) => !isDeferred)
     let failed = false
-    for (let from = 0; from < due.length && !this.#core.life.isOver; from += retryChangesMax) {
+    for (let from = 0; from < due.length && !this.#core.life.isClosed; from += retryChangesMax) {
       try {
         await this.#attemptAll(due.slice(from, from + retryChangesMax))
       } catch {
@@ -249,7 +253,7 @@ export class Delivery {
     }
     this.#attempt = failed ? this.#attempt + 1 : 0
     this.#retrying = false
-    if (this.#pending.size > 0) this.#schedule(backoffMs(this.#attempt, retryPauseMs, retryPauseMsMax, this.#core.random))
+    if (this.#pending.size > 0) this.#scheduleRetry(backoffMs(this.#attempt, retryPauseMs, retryPauseMsMax, this.#core.random))
   }
 }
 

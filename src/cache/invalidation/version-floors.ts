@@ -10,7 +10,7 @@
  * themselves. What is left is a load that begins afterwards and reads from a
  * replica that lags by more than `max` raises.
  */
-export class Floors {
+export class VersionFloors {
   readonly #floors = new Map<string, number>()
   readonly #max: number
 

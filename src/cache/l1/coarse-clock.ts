@@ -6,33 +6,33 @@
  * A value may so be served for the rest of the turn in which its time ends. What
  * must be exact (trust in L1) does not go by this clock.
  */
-import { wholeMs } from './entry.ts'
+import { toIntegerMs } from './entry.ts'
 
 const readsMax = 32
 
-export class HitClock {
+export class CoarseClock {
   readonly #now: () => number
-  #at = 0
-  #reads = 0
-  #turn: NodeJS.Immediate | null = null
+  #cachedMs = 0
+  #readsLeft = 0
+  #resetImmediate: NodeJS.Immediate | null = null
 
   constructor(now: () => number) {
     this.#now = now
   }
 
   now(): number {
-    if (this.#reads > 0) {
-      this.#reads--
-      return this.#at
+    if (this.#readsLeft > 0) {
+      this.#readsLeft--
+      return this.#cachedMs
     }
-    this.#at = wholeMs(this.#now())
-    this.#reads = readsMax - 1
-    this.#turn ??= setImmediate(this.#endTurn)
-    return this.#at
+    this.#cachedMs = toIntegerMs(this.#now())
+    this.#readsLeft = readsMax - 1
+    this.#resetImmediate ??= setImmediate(this.#reset)
+    return this.#cachedMs
   }
 
-  readonly #endTurn = (): void => {
-    this.#turn = null
-    this.#reads = 0
+  readonly #reset = (): void => {
+    this.#resetImmediate = null
+    this.#readsLeft = 0
   }
 }

@@ -8,16 +8,16 @@
  * one slot cost the older its place, which the hit rate does not notice at two
  * slots per remembered key.
  */
-export class Ghost {
+export class GhostQueue {
   #hashes: Uint32Array
-  #numbers: Uint32Array
+  #evictionNumbers: Uint32Array
   #mask: number
   #evictions = 0
 
   constructor(slots = 1024) {
     const size = 2 ** Math.ceil(Math.log2(Math.max(slots, 16)))
     this.#hashes = new Uint32Array(size)
-    this.#numbers = new Uint32Array(size)
+    this.#evictionNumbers = new Uint32Array(size)
     this.#mask = size - 1
   }
 
@@ -28,36 +28,36 @@ export class Ghost {
     if (this.#evictions === 0xffff_ffff) this.clear()
     const slot = hash & this.#mask
     this.#hashes[slot] = hash
-    this.#numbers[slot] = this.#evictions
+    this.#evictionNumbers[slot] = this.#evictions
   }
 
   /** Whether the key is among the last `span` evicted; it is forgotten by the question. */
   take(hash: number, span: number): boolean {
     const slot = hash & this.#mask
-    const number = this.#numbers[slot] ?? 0
+    const number = this.#evictionNumbers[slot] ?? 0
     if (number === 0 || this.#hashes[slot] !== hash || this.#evictions - number >= span) return false
-    this.#numbers[slot] = 0
+    this.#evictionNumbers[slot] = 0
     return true
   }
 
   clear(): void {
-    this.#numbers.fill(0)
+    this.#evictionNumbers.fill(0)
     this.#evictions = 1
   }
 
   #grow(slots: number): void {
     const hashes = this.#hashes
-    const numbers = this.#numbers
+    const numbers = this.#evictionNumbers
     const size = Math.min(slotsMax, 2 ** Math.ceil(Math.log2(slots)))
     this.#hashes = new Uint32Array(size)
-    this.#numbers = new Uint32Array(size)
+    this.#evictionNumbers = new Uint32Array(size)
     this.#mask = size - 1
     for (let old = 0; old < hashes.length; old++) {
       const number = numbers[old] ?? 0
       if (number === 0) continue
       const hash = hashes[old] ?? 0
       this.#hashes[hash & this.#mask] = hash
-      this.#numbers[hash & this.#mask] = number
+      this.#evictionNumbers[hash & this.#mask] = number
     }
   }
 }

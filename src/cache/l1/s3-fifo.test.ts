@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { rounds } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/sample.ts'
 import { hash32 } from '../../std/hash.ts'
 import { frequencyMax, QueueNode, S3Fifo } from './s3-fifo.ts'
 import { shifting, zipf, zipfWithScans } from '../../testing/request-traces.ts'
@@ -34,14 +34,14 @@ function s3FifoHits(trace: Uint32Array, capacity: number): number {
 
 /** The same with the policy that most caches have: the least recently used goes. */
 function lruHits(trace: Uint32Array, capacity: number): number {
-  const kept = new Map<number, true>()
+  const cached = new Map<number, true>()
   // One iterator serves all evictions, because a new iterator must first skip every deleted entry.
-  const oldest = kept.keys()
+  const oldest = cached.keys()
   let hits = 0
   for (const key of trace) {
-    if (kept.delete(key)) hits++
-    else if (kept.size >= capacity) kept.delete(oldest.next().value as number)
-    kept.set(key, true)
+    if (cached.delete(key)) hits++
+    else if (cached.size >= capacity) cached.delete(oldest.next().value as number)
+    cached.set(key, true)
   }
   return hits
 }
@@ -144,17 +144,17 @@ describe('S3-FIFO', () => {
               index.set(key, made)
               cache.replace(node, made)
             }
-            const kept = [...cache.nodes()].map((one) => one.key)
-            expect(kept).toEqual([...model.main, ...model.small].map((one) => one.key))
-            expect(new Set(kept)).toEqual(new Set(index.keys()))
-            expect(cache.entries).toBe(kept.length)
+            const cachedKeys = [...cache.nodes()].map((one) => one.key)
+            expect(cachedKeys).toEqual([...model.main, ...model.small].map((one) => one.key))
+            expect(new Set(cachedKeys)).toEqual(new Set(index.keys()))
+            expect(cache.entries).toBe(cachedKeys.length)
             expect(cache.bytes).toBe(model.bytes())
             expect(cache.bytes).toBeLessThanOrEqual(bytesMax)
             expect(cache.entries).toBeLessThanOrEqual(entriesMax)
           }
         },
       ),
-      { numRuns: rounds({ some: 100, all: 300 }) },
+      { numRuns: repeatCount({ some: 100, all: 300 }) },
     )
   })
 

@@ -18,7 +18,7 @@
  * What must hold after every call: the sums of bytes and entries are those of
  * the nodes in the queues, and neither is above its bound.
  */
-import { Ghost } from './ghost-queue.ts'
+import { GhostQueue } from './ghost-queue.ts'
 
 /** What an entry carries for its place in a queue. Only S3Fifo writes these, but for `frequency`. */
 export abstract class QueueNode {
@@ -57,32 +57,32 @@ export interface Bounds {
 const smallShare = 0.1
 
 /** The share that moves to main, averaged over so many leaving the small queue: of late, and before. */
-const lateSpan = 1_000
-const usualSpan = 20_000
+const recentWindow = 1_000
+const baselineWindow = 20_000
 /** The hot keys have changed when the share of late is so much above the usual one, and by so many standard deviations. Not judged before there is a usual one. */
-const changeRise = 0.3
-const changeDeviations = 5
-const usualAfter = usualSpan / 10
+const shiftRiseMin = 0.3
+const shiftDeviationsMin = 5
+const baselineSamplesMin = baselineWindow / 10
 /** How it then goes on, for so many new entries as a part of all. */
-const changedShare = 0.2
-const changedGhosts = 4
-const changedFor = 0.3
+const shiftSmallShare = 0.2
+const shiftGhostFactor = 4
+const shiftDurationShare = 0.3
 
 export class S3Fifo<Node extends QueueNode> {
   readonly bounds: Bounds
   readonly #small: Queue = { newest: null, oldest: null, bytes: 0, entries: 0 }
   readonly #main: Queue = { newest: null, oldest: null, bytes: 0, entries: 0 }
-  readonly #ghost = new Ghost()
-  readonly #evicted: (node: Node) => void
-  #added = 0
-  #left = 0
-  #lateShare = 0
-  #usualShare = 0
-  #changedUntil = 0
+  readonly #ghost = new GhostQueue()
+  readonly #onEvict: (node: Node) => void
+  #addedCount = 0
+  #smallExitCount = 0
+  #recentPromotionRate = 0
+  #baselinePromotionRate = 0
+  #shiftUntil = 0
 
-  constructor(bounds: Bounds, evicted: (node: Node) => void) {
+  constructor(bounds: Bounds, onEvict: (node: Node) => void) {
     this.bounds = bounds
-    this.#evicted = evicted
+    this.#onEvict = onEvict
   }
 
   get bytes(): number {
@@ -102,7 +102,7 @@ export class S3Fifo<Node extends QueueNode> {
   add(node: Node): boolean {
     if (node.size > this.sizeMax) return false
     node.frequency = 0
-    this.#added++
+    this.#addedCount++
     push(this.#ghost.take(node.hash, this.#ghostSpan()) ? this.#main : this.#small, node)
     while (this.bytes > this.bounds.bytesMax || this.entries > this.bounds.entriesMax) this.#evict()
     return true
@@ -147,21 +147,22 @@ export class S3Fifo<Node extends QueueNode> {
 
   /** As many ghosts as there are entries in the main queue; at least what the small queue holds, while the main one fills. */
   #ghostSpan(): number {
-    return Math.max(this.#main.entries * (this.#changing ? changedGhosts : 1), this.#small.entries, 16)
+    return Math.max(this.#main.entries * (this.#isHotSetShifting ? shiftGhostFactor : 1), this.#small.entries, 16)
   }
 
   #evict(): void {
     const small = this.#small
-    const share = this.#changing ? changedShare : smallShare
-    const overShare = small.entries > 0 && (small.bytes >= this.bounds.bytesMax * share || small.entries >= this.bounds.entriesMax * share)
-    if (overShare || this.#main.entries === 0) this.#evictSmall()
+    const share = this.#isHotSetShifting ? shiftSmallShare : smallShare
+    const isOverShare =
+      small.entries > 0 && (small.bytes >= this.bounds.bytesMax * share || small.entries >= this.bounds.entriesMax * share)
+    if (isOverShare || this.#main.entries === 0) this.#evictSmall()
     else this.#evictMain()
   }
 
   #evictSmall(): void {
     const node = this.#small.oldest as QueueNode
     unlink(this.#small, node)
-    this.#noteLeaving(node.frequency > 0)
+    this.#recordSmallExit(node.frequency > 0)
     if (node.frequency > 0) {
       node.frequency = 0
       push(this.#main, node)
@@ -175,7 +176,7 @@ export class S3Fifo<Node extends QueueNode> {
     const node = this.#main.oldest as QueueNode
     unlink(this.#main, node)
     if (node.frequency > 0) {
-      node.frequency = this.#changing ? 0 : node.frequency - 1
+      node.frequency = this.#isHotSetShifting ? 0 : node.frequency - 1
       push(this.#main, node)
       return
     }
@@ -183,24 +184,24 @@ export class S3Fifo<Node extends QueueNode> {
   }
 
   /** Whether the hot keys have changed of late. */
-  get #changing(): boolean {
-    return this.#added <= this.#changedUntil
+  get #isHotSetShifting(): boolean {
+    return this.#addedCount <= this.#shiftUntil
   }
 
-  #noteLeaving(toMain: boolean): void {
-    this.#left++
-    const now = toMain ? 1 : 0
-    this.#lateShare += (now - this.#lateShare) / Math.min(this.#left, lateSpan)
-    this.#usualShare += (now - this.#usualShare) / Math.min(this.#left, usualSpan)
-    if (this.#left <= usualAfter) return
-    const above = this.#lateShare - this.#usualShare
-    const chance = Math.sqrt((this.#usualShare * (1 - this.#usualShare)) / (2 * lateSpan))
-    if (above > this.#usualShare * changeRise && above > chance * changeDeviations)
-      this.#changedUntil = this.#added + changedFor * this.entries
+  #recordSmallExit(toMain: boolean): void {
+    this.#smallExitCount++
+    const sample = toMain ? 1 : 0
+    this.#recentPromotionRate += (sample - this.#recentPromotionRate) / Math.min(this.#smallExitCount, recentWindow)
+    this.#baselinePromotionRate += (sample - this.#baselinePromotionRate) / Math.min(this.#smallExitCount, baselineWindow)
+    if (this.#smallExitCount <= baselineSamplesMin) return
+    const rise = this.#recentPromotionRate - this.#baselinePromotionRate
+    const standardDeviation = Math.sqrt((this.#baselinePromotionRate * (1 - this.#baselinePromotionRate)) / (2 * recentWindow))
+    if (rise > this.#baselinePromotionRate * shiftRiseMin && rise > standardDeviation * shiftDeviationsMin)
+      this.#shiftUntil = this.#addedCount + shiftDurationShare * this.entries
   }
 
   #drop(node: QueueNode): void {
-    this.#evicted(node as Node)
+    this.#onEvict(node as Node)
   }
 }
 

@@ -10,7 +10,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { isBytes, isPlain, itemsOf } from '../defensive-copies.ts'
 
 /** What an entry costs besides its key and value: the node, its place in the map, and the slack of both. */
-export const entryBytes = 240
+export const entryOverheadBytes = 240
 
 /** Past this many objects, a value is no value for a cache. */
 const objectsMax = 1_000_000
@@ -21,7 +21,7 @@ export function stringBytes(text: string): number {
   return 16 + (beyondLatin1.test(text) ? text.length * 2 : text.length)
 }
 
-interface Measured {
+interface Measurement {
   /** As V8 lays the value out on 64 bits, roughly. */
   readonly bytes: number
   /** Whether it has only what can be frozen. */
@@ -29,7 +29,7 @@ interface Measured {
 }
 
 /** Freezes the value when asked to. Throws 'cache-value-invalid' for functions, symbols and values without end. */
-export function measure(value: unknown, freeze: boolean): Measured {
+export function measure(value: unknown, freeze: boolean): Measurement {
   return typeof value === 'object' && value !== null ? measureObject(value, freeze) : { bytes: primitiveBytes(value), isPlain: true }
 }
 
@@ -50,7 +50,7 @@ function primitiveBytes(value: unknown): number {
 }
 
 /** Breadth first with a list of its own, so that a deep value does not end the stack. */
-function measureObject(root: object, freeze: boolean): Measured {
+function measureObject(root: object, freeze: boolean): Measurement {
   let bytes = 0
   let allPlain = true
   const seen = new Set<object>([root])
@@ -60,7 +60,7 @@ function measureObject(root: object, freeze: boolean): Measured {
     const plain = isPlain(object)
     allPlain &&= plain
     const items = plain && !Array.isArray(object) ? Object.values(object) : itemsOf(object)
-    bytes += plain ? (Array.isArray(object) ? 32 : 56) + items.length * 8 : ownBytes(object)
+    bytes += plain ? (Array.isArray(object) ? 32 : 56) + items.length * 8 : shallowBytes(object)
     if (freeze && plain) Object.freeze(object)
     for (const item of items) {
       if (typeof item === 'object' && item !== null) seen.add(item)
@@ -70,7 +70,7 @@ function measureObject(root: object, freeze: boolean): Measured {
   return { bytes, isPlain: allPlain }
 }
 
-function ownBytes(object: object): number {
+function shallowBytes(object: object): number {
   if (isBytes(object)) return 96 + object.byteLength
   if (types.isMap(object)) return 64 + object.size * 40
   if (types.isSet(object)) return 64 + object.size * 24

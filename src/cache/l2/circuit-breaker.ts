@@ -1,59 +1,59 @@
 /** One store behind its timeout and its breaker: a call answers in time, or says that the store is out. Never rejects. */
 import type { CacheStore } from '../contract.ts'
-import { tell } from '../../std/diagnostics.ts'
+import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
 import { detach } from '../../std/async/detach.ts'
-import type { GiveBack } from '../../std/async/timeout.ts'
-import type { Core } from '../shared-state.ts'
-import type { Wait } from '../loading/deadlines.ts'
+import type { Release } from '../../std/async/timeout.ts'
+import type { CacheCore } from '../shared-state.ts'
+import type { TimedWait } from '../loading/deadlines.ts'
 
-export class SafeStore {
+export class GuardedStore {
   readonly driver: CacheStore
-  readonly #core: Core
-  readonly #breaker: Breaker
-  readonly #recovered: () => void
+  readonly #core: CacheCore
+  readonly #breaker: CircuitBreaker
+  readonly #onRecovered: () => void
   readonly #timeoutMs: number
   /** Why the last call failed; null after one that went well. */
   lastError: unknown = null
   /** Later than the end of the cache, whose last calls give leases back. */
-  #isLeft = false
+  #isClosed = false
 
-  constructor(driver: CacheStore, core: Core, recovered: () => void) {
+  constructor(driver: CacheStore, core: CacheCore, onRecovered: () => void) {
     this.driver = driver
     this.#core = core
-    this.#recovered = recovered
+    this.#onRecovered = onRecovered
     this.#timeoutMs = core.limits.storeTimeoutMs
-    this.#breaker = new Breaker(core.limits.breakerFailures, core.limits.breakerPauseMs, core.now)
+    this.#breaker = new CircuitBreaker(core.limits.breakerFailures, core.limits.breakerPauseMs, core.now)
   }
 
-  /** What the call answered, or null when the store is out. An answer that comes too late goes to `giveBack`, which must not fail. */
-  call<T>(run: (driver: CacheStore) => Promise<T>, giveBack?: GiveBack<T>): Promise<T | null> {
-    if (this.#isLeft) return Promise.resolve(null)
-    if (!this.#breaker.allows()) {
+  /** What the call answered, or null when the store is out. An answer that comes too late goes to `releaseLate`, which must not fail. */
+  call<T>(run: (driver: CacheStore) => Promise<T>, releaseLate?: Release<T>): Promise<T | null> {
+    if (this.#isClosed) return Promise.resolve(null)
+    if (!this.#breaker.allowsCall()) {
       this.#core.stats.storeSkipped++
       return Promise.resolve(null)
     }
     return new Promise((resolve) => {
-      const call: Wait = {
+      const call: TimedWait = {
         over: false,
         late: () => {
-          this.#failed(new HeadraceError('cache-unavailable', `${this.driver.name} did not answer within ${this.#timeoutMs} ms.`))
+          this.#recordFailure(new HeadraceError('cache-unavailable', `${this.driver.name} did not answer within ${this.#timeoutMs} ms.`))
           resolve(null)
         },
       }
       this.#core.deadlines.after(this.#timeoutMs, call)
-      this.#begin(run).then(
-        (answer) => {
-          if (call.over) return detach(Promise.resolve(giveBack?.(answer)))
+      this.#invoke(run).then(
+        (result) => {
+          if (call.over) return detach(Promise.resolve(releaseLate?.(result)))
           call.over = true
-          this.#succeeded()
-          resolve(answer)
+          this.#recordSuccess()
+          resolve(result)
         },
         (error: unknown) => {
           if (call.over) return
           call.over = true
-          this.#failed(error)
+          this.#recordFailure(error)
           resolve(null)
         },
       )
@@ -62,10 +62,10 @@ export class SafeStore {
 
   /** Makes no more calls. */
   close(): void {
-    this.#isLeft = true
+    this.#isClosed = true
   }
 
-  #begin<T>(run: (driver: CacheStore) => Promise<T>): Promise<T> {
+  #invoke<T>(run: (driver: CacheStore) => Promise<T>): Promise<T> {
     try {
       return run(this.driver)
     } catch (error) {
@@ -75,7 +75,7 @@ export class SafeStore {
 
   /** The error for a caller who must know that the store was not reached. */
   unavailable(): HeadraceError {
-    if (this.#isLeft) return new HeadraceError('cache-unavailable', `The cache was closed before ${this.driver.name} had answered.`)
+    if (this.#isClosed) return new HeadraceError('cache-unavailable', `The cache was closed before ${this.driver.name} had answered.`)
     const { lastError } = this
     if (HeadraceError.is(lastError) && lastError.code === 'engine-refused') return lastError
     return new HeadraceError(
@@ -85,23 +85,23 @@ export class SafeStore {
     )
   }
 
-  #succeeded(): void {
+  #recordSuccess(): void {
     this.lastError = null
-    if (!this.#breaker.succeeded()) return
-    tell('headrace:notice', () => ({
+    if (!this.#breaker.recordSuccess()) return
+    publish('headrace:notice', () => ({
       app: this.#core.name,
       level: 'info',
       message: `The cache store ${this.driver.name} is available again.`,
     }))
-    this.#recovered()
+    this.#onRecovered()
   }
 
-  #failed(error: unknown): void {
-    if (this.#isLeft) return
+  #recordFailure(error: unknown): void {
+    if (this.#isClosed) return
     this.lastError = error
     this.#core.stats.storeErrors++
-    if (!this.#breaker.failed()) return
-    tell('headrace:notice', () => ({
+    if (!this.#breaker.recordFailure()) return
+    publish('headrace:notice', () => ({
       app: this.#core.name,
       level: 'warn',
       message: `The cache store ${this.driver.name} does not answer, so reads go to the database until the store is available again: ${errorMessage(error)}`,
@@ -116,7 +116,7 @@ export class SafeStore {
  * goes through for `pauseMs`. Then half open: one call is let through; its
  * success closes the breaker, its failure opens it again.
  */
-export class Breaker {
+export class CircuitBreaker {
   readonly #failuresMax: number
   readonly #pauseMs: number
   readonly #now: () => number
@@ -130,32 +130,32 @@ export class Breaker {
     this.#now = now
   }
 
-  get open(): boolean {
+  get isOpen(): boolean {
     return this.#failures >= this.#failuresMax
   }
 
-  /** Whether a call may be made. Each true is answered by one `succeeded` or `failed`. */
-  allows(): boolean {
-    if (!this.open) return true
+  /** Whether a call may be made. Each true is answered by one `recordSuccess` or `recordFailure`. */
+  allowsCall(): boolean {
+    if (!this.isOpen) return true
     if (this.#probing || this.#now() < this.#openUntil) return false
     this.#probing = true
     return true
   }
 
   /** Returns true when this closed the breaker. */
-  succeeded(): boolean {
-    const wasOpen = this.open
+  recordSuccess(): boolean {
+    const wasOpen = this.isOpen
     this.#failures = 0
     this.#probing = false
     return wasOpen
   }
 
   /** Returns true when this opened the breaker. */
-  failed(): boolean {
-    const wasOpen = this.open
+  recordFailure(): boolean {
+    const wasOpen = this.isOpen
     this.#failures++
     this.#probing = false
-    if (this.open) this.#openUntil = this.#now() + this.#pauseMs
-    return this.open && !wasOpen
+    if (this.isOpen) this.#openUntil = this.#now() + this.#pauseMs
+    return this.isOpen && !wasOpen
   }
 }

@@ -13,21 +13,21 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
 
 const format = 1
-const nameAt = 11
+const nameOffset = 11
 const kinds = { value: 0, null: 1, undefined: 2 } as const
 const compressedBit = 4
 
 /** A value that grows beyond this when it is unpacked is not ours. */
 const unpackedBytesMax = 1024 ** 3
 
-export interface Packed {
+export interface Envelope {
   readonly value: unknown
   readonly loadMs: number
   readonly tags: readonly { readonly tag: string; readonly stamp: string }[]
 }
 
 /** `name` is what a reader must give to read it. Throws 'cache-value-invalid' when the serializer cannot write the value. */
-export function pack({ value, loadMs, tags }: Packed, serializer: Serializer, name: string, compressOverBytes: number): Uint8Array {
+export function pack({ value, loadMs, tags }: Envelope, serializer: Serializer, name: string, compressOverBytes: number): Uint8Array {
   let kind: number = value === null ? kinds.null : value === undefined ? kinds.undefined : kinds.value
   let payload: Uint8Array = kind === kinds.value ? write(value, serializer) : new Uint8Array(0)
   if (payload.length > compressOverBytes) {
@@ -37,12 +37,12 @@ export function pack({ value, loadMs, tags }: Packed, serializer: Serializer, na
       kind |= compressedBit
     }
   }
-  const head = Buffer.alloc(nameAt)
-  head[0] = format
-  head[1] = kind
-  head.writeDoubleLE(loadMs, 2)
-  head[10] = name.length
-  const parts: Uint8Array[] = [head, Buffer.from(name, 'latin1'), Uint8Array.of(tags.length)]
+  const header = Buffer.alloc(nameOffset)
+  header[0] = format
+  header[1] = kind
+  header.writeDoubleLE(loadMs, 2)
+  header[10] = name.length
+  const parts: Uint8Array[] = [header, Buffer.from(name, 'latin1'), Uint8Array.of(tags.length)]
   for (const { tag, stamp } of tags) {
     const name = Buffer.from(tag)
     const mark = Buffer.from(stamp, 'latin1')
@@ -65,33 +65,33 @@ function write(value: unknown, serializer: Serializer): Uint8Array {
 }
 
 /** Null when the bytes were not written under this name, or are damaged. */
-export function unpack(bytes: Uint8Array, serializer: Serializer, name: string): Packed | null {
+export function unpack(bytes: Uint8Array, serializer: Serializer, name: string): Envelope | null {
   try {
     const body = asBuffer(bytes)
     const kind = body[1]
     const nameBytes = body[10]
-    if (body[0] !== format || kind === undefined || nameBytes === undefined || !isNamed(body, nameBytes, name)) return null
+    if (body[0] !== format || kind === undefined || nameBytes === undefined || !hasFormatName(body, nameBytes, name)) return null
     const loadMs = body.readDoubleLE(2)
-    let at = nameAt + nameBytes
-    let left = body.readUInt8(at++)
+    let offset = nameOffset + nameBytes
+    let tagsLeft = body.readUInt8(offset++)
     const tags: { tag: string; stamp: string }[] = []
-    for (; left > 0; left--) {
-      const tagEnd = at + 2 + body.readUInt16BE(at)
+    for (; tagsLeft > 0; tagsLeft--) {
+      const tagEnd = offset + 2 + body.readUInt16BE(offset)
       const stampEnd = tagEnd + 1 + body.readUInt8(tagEnd)
-      tags.push({ tag: body.toString('utf8', at + 2, tagEnd), stamp: body.toString('latin1', tagEnd + 1, stampEnd) })
-      at = stampEnd
+      tags.push({ tag: body.toString('utf8', offset + 2, tagEnd), stamp: body.toString('latin1', tagEnd + 1, stampEnd) })
+      offset = stampEnd
     }
-    return { value: read(kind, body.subarray(at), serializer), loadMs, tags }
+    return { value: read(kind, body.subarray(offset), serializer), loadMs, tags }
   } catch {
     return null
   }
 }
 
 /** Compared in place: this is part of every hit in the store. */
-function isNamed(body: Buffer, nameBytes: number, name: string): boolean {
+function hasFormatName(body: Buffer, nameBytes: number, name: string): boolean {
   if (nameBytes !== name.length) return false
-  for (let place = 0; place < nameBytes; place++) {
-    if (body[nameAt + place] !== name.charCodeAt(place)) return false
+  for (let index = 0; index < nameBytes; index++) {
+    if (body[nameOffset + index] !== name.charCodeAt(index)) return false
   }
   return true
 }

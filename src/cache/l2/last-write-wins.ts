@@ -8,84 +8,84 @@ import { type Deferred, deferred } from '../../std/async/deferred.ts'
 
 interface Write<Stored, End> {
   /** Whether it raises the floor; that holds also when a later write has taken its place. */
-  readonly raises: boolean
+  readonly raisesFloor: boolean
   /** Rejects when there is nothing that could be stored. */
   store(): Promise<Stored>
   /** Makes it known everywhere. With null, only that whatever was there is old. */
   finish(stored: Stored | null): Promise<End>
 }
 
-interface Waiting<Stored, End> extends Write<Stored, End> {
-  readonly end: Deferred<End | null>
-  refused: boolean
+interface QueuedWrite<Stored, End> extends Write<Stored, End> {
+  readonly result: Deferred<End | null>
+  hasFailed: boolean
 }
 
-interface Line<Stored, End> {
+interface KeyWrites<Stored, End> {
   /** Whether the write that is being stored raises the floor, and when it is over. */
-  raises: boolean
-  stored: Promise<void>
-  next: Waiting<Stored, End> | null
+  raisesFloor: boolean
+  whenStored: Promise<void>
+  next: QueuedWrite<Stored, End> | null
 }
 
-export class LastWins<Stored, End> {
+export class LastWriteWins<Stored, End> {
   /** By key, while one is being stored. */
-  readonly #lines = new Map<string, Line<Stored, End>>()
+  readonly #byKey = new Map<string, KeyWrites<Stored, End>>()
 
   /**
    * When what is being stored now cannot land any more, for a change that must not be
    * undone by it. Null when there is nothing to wait for: two that raise the floor
-   * (`raises`) may land in any order.
+   * (`raisesFloor`) may land in any order.
    */
-  stored(key: string, raises: boolean): Promise<void> | null {
-    const line = this.#lines.get(key)
-    if (line === undefined || (raises && line.raises && line.next?.raises !== false)) return null
-    return line.stored
+  whenStored(key: string, raisesFloor: boolean): Promise<void> | null {
+    const writes = this.#byKey.get(key)
+    if (writes === undefined || (raisesFloor && writes.raisesFloor && writes.next?.raisesFloor !== false)) return null
+    return writes.whenStored
   }
 
   /** Null when a later write has taken the place of this one, and is in force. */
   write(key: string, write: Write<Stored, End>): Promise<End | null> {
-    const waiting = { ...write, end: deferred<End | null>(), refused: false }
-    const line = this.#lines.get(key)
-    if (line === undefined) {
-      const own: Line<Stored, End> = { raises: write.raises, stored: Promise.resolve(), next: null }
-      this.#lines.set(key, own)
-      return this.#run(key, own, waiting)
+    const queued = { ...write, result: deferred<End | null>(), hasFailed: false }
+    const writes = this.#byKey.get(key)
+    if (writes === undefined) {
+      const created: KeyWrites<Stored, End> = { raisesFloor: write.raisesFloor, whenStored: Promise.resolve(), next: null }
+      this.#byKey.set(key, created)
+      return this.#run(key, created, queued)
     }
-    const before = line.next
-    line.next = waiting
-    before?.end.resolve(
-      waiting.end.promise.then(
-        (end) => {
+    const superseded = writes.next
+    writes.next = queued
+    superseded?.result.resolve(
+      queued.result.promise.then(
+        (result) => {
           // A floor is still to be raised; or the store has kept what it had, which the write without a version was to replace.
-          const isLeft = before.raises ? !waiting.raises : waiting.raises && end === null
-          return isLeft ? before.finish(null) : null
+          const mustFinish = superseded.raisesFloor ? !queued.raisesFloor : queued.raisesFloor && result === null
+          return mustFinish ? superseded.finish(null) : null
         },
         (error: unknown) => {
-          if (!waiting.refused) throw error
+          if (!queued.hasFailed) throw error
           // Nothing took its place. Its value may be gone, but nothing older may stay.
-          return before.finish(null)
+          return superseded.finish(null)
         },
       ),
     )
-    return waiting.end.promise
+    return queued.result.promise
   }
 
-  async #run(key: string, line: Line<Stored, End>, write: Waiting<Stored, End>): Promise<End | null> {
-    const over = deferred<void>()
-    line.raises = write.raises
-    line.stored = over.promise
+  async #run(key: string, writes: KeyWrites<Stored, End>, write: QueuedWrite<Stored, End>): Promise<End | null> {
+    const done = deferred<void>()
+    writes.raisesFloor = write.raisesFloor
+    writes.whenStored = done.promise
     let stored: Stored
     try {
       stored = await write.store()
     } catch (error) {
-      write.refused = true
+      write.hasFailed = true
       throw error
     } finally {
-      const { next } = line
-      line.next = null
-      if (next === null) this.#lines.delete(key)
-      else next.end.resolve(this.#run(key, line, next))
-      over.resolve()
+      const { next } = writes
+      writes.next = null
+      if (next === null) this.#byKey.delete(key)
+      else next.result.resolve(this.#run(key, writes, next))
+      done.resolve()
     }
     return write.finish(stored)
   }

@@ -16,10 +16,10 @@
  * clock that the store goes by. Redis reads and writes the same layout in Lua.
  */
 import { randomBytes } from 'node:crypto'
-import { nothingStored, type StoreRead } from '../contract.ts'
+import { emptyRead, type StoreRead } from '../contract.ts'
 
 export const recordFormat = 1
-export const headBytes = 66
+export const headerBytes = 66
 export const noToken = '-'.repeat(16)
 
 const magic = 0x48
@@ -41,7 +41,7 @@ export function emptyRecord(): CacheRecord {
 
 /** What is not of this layout reads as nothing. */
 export function decodeRecord(bytes: Buffer | null): CacheRecord | null {
-  if (bytes === null || bytes.length < headBytes || bytes[0] !== magic || bytes[1] !== recordFormat) return null
+  if (bytes === null || bytes.length < headerBytes || bytes[0] !== magic || bytes[1] !== recordFormat) return null
   return {
     floor: bytes.readDoubleBE(2),
     version: bytes.readDoubleBE(10),
@@ -50,12 +50,12 @@ export function decodeRecord(bytes: Buffer | null): CacheRecord | null {
     leaseUntil: bytes.readDoubleBE(34),
     token: bytes.toString('latin1', 42, 58),
     leaseFloor: bytes.readDoubleBE(58),
-    body: bytes.subarray(headBytes),
+    body: bytes.subarray(headerBytes),
   }
 }
 
 export function encodeRecord({ floor, version, freshUntil, belowSince, leaseUntil, token, leaseFloor, body }: CacheRecord): Buffer {
-  const bytes = Buffer.allocUnsafe(headBytes + body.length)
+  const bytes = Buffer.allocUnsafe(headerBytes + body.length)
   bytes[0] = magic
   bytes[1] = recordFormat
   bytes.writeDoubleBE(floor, 2)
@@ -65,18 +65,18 @@ export function encodeRecord({ floor, version, freshUntil, belowSince, leaseUnti
   bytes.writeDoubleBE(leaseUntil, 34)
   bytes.write(token, 42, 16, 'latin1')
   bytes.writeDoubleBE(leaseFloor, 58)
-  bytes.set(body, headBytes)
+  bytes.set(body, headerBytes)
   return bytes
 }
 
 /** The record as a reader sees it at this moment of the store's clock. What is not of this layout reads as nothing. */
 export function viewRecord(bytes: Buffer | null, now: number): StoreRead {
   // The few fields that a hit needs, without building the rest.
-  if (bytes === null || bytes.length < headBytes || bytes[0] !== magic || bytes[1] !== recordFormat) return nothingStored
+  if (bytes === null || bytes.length < headerBytes || bytes[0] !== magic || bytes[1] !== recordFormat) return emptyRead
   const version = bytes.readDoubleBE(10)
   const belowSince = bytes.readDoubleBE(26)
   return {
-    entry: version < 0 ? null : { version, freshMs: bytes.readDoubleBE(18) - now, body: bytes.subarray(headBytes) },
+    entry: version < 0 ? null : { version, freshMs: bytes.readDoubleBE(18) - now, body: bytes.subarray(headerBytes) },
     floor: bytes.readDoubleBE(2),
     belowMs: belowSince === 0 ? 0 : Math.max(now - belowSince, 1),
   }

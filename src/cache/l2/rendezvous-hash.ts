@@ -8,7 +8,7 @@
  */
 import { hash32 } from '../../std/hash.ts'
 
-export class Ring<Store> {
+export class RendezvousHash<Store> {
   readonly #stores: readonly { readonly store: Store; readonly seed: number }[]
 
   constructor(stores: readonly Store[], nameOf: (store: Store) => string) {

@@ -4,24 +4,24 @@
  */
 import type { CacheStore, Change, FillAnswer, FillRequest, LeaseAnswer, StoreRead } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { Core } from '../shared-state.ts'
-import type { Delivery } from '../invalidation/invalidator.ts'
-import type { Loaded } from '../loading/load-context.ts'
-import type { Local } from '../local-state.ts'
+import type { CacheCore } from '../shared-state.ts'
+import type { Invalidator } from '../invalidation/invalidator.ts'
+import type { LoadResult } from '../loading/load-context.ts'
+import type { LocalState } from '../local-state.ts'
 import type { Settings } from '../options.ts'
 import type { Flight } from '../loading/single-flight.ts'
-import { type Seal, sealsHold } from '../invalidation/tags.ts'
+import { type TagSnapshot, areTagsValid } from '../invalidation/tags.ts'
 import { pack, type Serializer, unpack } from './codec.ts'
-import type { Content } from '../l1/entry.ts'
-import { LastWins } from './last-write-wins.ts'
+import type { EntryContent } from '../l1/entry.ts'
+import { LastWriteWins } from './last-write-wins.ts'
 import { newToken } from './record.ts'
-import type { Ring } from './rendezvous-hash.ts'
-import type { SafeStore } from './circuit-breaker.ts'
-import { Standings } from './namespace-eras.ts'
+import type { RendezvousHash } from './rendezvous-hash.ts'
+import type { GuardedStore } from './circuit-breaker.ts'
+import { NamespaceEras } from './namespace-eras.ts'
 
 export interface SharedValue {
   /** Null when there is no value that this namespace can read. */
-  readonly content: Omit<Content, 'seals'> | null
+  readonly content: Omit<EntryContent, 'seals'> | null
   readonly tags: readonly { readonly tag: string; readonly stamp: string }[]
   readonly floor: number
   /** On the clock of this process; 0 while the value is not below its floor. */
@@ -42,76 +42,76 @@ export type SharedLease =
   | { readonly state: 'wait'; readonly read: SharedValue; readonly filled: (forMs: number, signal?: AbortSignal) => Promise<void> }
 
 /** What became of a value that the caller sets: the answer of the store, null without one, and the value as others read it. */
-interface Put {
-  readonly answer: FillAnswer | null
-  readonly loaded: Loaded
+interface PutResult {
+  readonly result: FillAnswer | null
+  readonly loaded: LoadResult
 }
 
 /** A `set` under way. */
-export interface Setting {
-  /** Of `Flights.watch`: told what falls meanwhile. */
+export interface PendingSet {
+  /** Of `InFlightLoads.watch`: told what falls meanwhile. */
   readonly flight: Flight
   readonly version: number | null
   /** What the others are told. */
   readonly changes: readonly Change[]
 }
 
-const none: readonly never[] = Object.freeze([])
+const emptyList: readonly never[] = Object.freeze([])
 
 /** How often marks are read again when a tag changes while they are read. */
 const markReadsMax = 3
 
-export class Shared {
-  readonly #core: Core
-  readonly #local: Local
-  readonly #ring: Ring<SafeStore>
-  readonly #delivery: Delivery
+export class SharedNamespace {
+  readonly #core: CacheCore
+  readonly #local: LocalState
+  readonly #shards: RendezvousHash<GuardedStore>
+  readonly #invalidator: Invalidator
   readonly #serializer: Serializer
-  readonly #sets = new LastWins<Put, Loaded | null>()
-  readonly standings: Standings
+  readonly #sets = new LastWriteWins<PutResult, LoadResult | null>()
+  readonly standings: NamespaceEras
 
-  constructor(core: Core, local: Local, ring: Ring<SafeStore>, delivery: Delivery, serializer: Serializer) {
+  constructor(core: CacheCore, local: LocalState, shards: RendezvousHash<GuardedStore>, invalidator: Invalidator, serializer: Serializer) {
     this.#core = core
     this.#local = local
-    this.#ring = ring
-    this.#delivery = delivery
+    this.#shards = shards
+    this.#invalidator = invalidator
     this.#serializer = serializer
-    this.standings = new Standings(core, local, serializer)
+    this.standings = new NamespaceEras(core, local, serializer)
   }
 
   read(key: string): Promise<StoreRead | null> {
-    const name = this.#name(key)
-    const store = this.#ring.of(name)
+    const name = this.#storeKey(key)
+    const store = this.#shards.of(name)
     const read = (driver: CacheStore): Promise<StoreRead> => driver.read(name)
-    const usable = this.#usable('key', key, store)
+    const usable = this.#isUsable('key', key, store)
     if (usable === true) return store.call(read)
-    return Promise.resolve(usable).then((is) => (is ? store.call(read) : null))
+    return Promise.resolve(usable).then((isUsable) => (isUsable ? store.call(read) : null))
   }
 
   async lease(key: string, floor: number, minVersion: number, refresh: boolean, settings: Settings): Promise<SharedLease | null> {
-    const name = this.#name(key)
-    const store = this.#ring.of(name)
-    if (!(await this.#usable('key', key, store))) return null
+    const name = this.#storeKey(key)
+    const store = this.#shards.of(name)
+    if (!(await this.#isUsable('key', key, store))) return null
     const { leaseMs, floorKeepMs } = this.#core.limits
     const format = this.standings.formatOf(store)
-    const answer: LeaseAnswer | null = await store.call(
+    const result: LeaseAnswer | null = await store.call(
       (driver) => driver.lease({ key: name, floor, minVersion, leaseMs, refresh, floorKeepMs, staleKeepMs: keepMsOf(0, settings) }),
       (late) => {
         if (late.state === 'wait') return late.filled(0)
         return late.state === 'leased' ? this.release(key, late.token) : undefined
       },
     )
-    if (answer === null) return null
-    const read = this.decode(key, answer.read)
-    return answer.state === 'leased' ? { ...answer, format, read } : { ...answer, read }
+    if (result === null) return null
+    const read = this.decode(key, result.read)
+    return result.state === 'leased' ? { ...result, format, read } : { ...result, read }
   }
 
   /** Keeps a lease while its load runs. Returns the way to stop. */
   extendWhileLoading(key: string, token: string): () => void {
-    const name = this.#name(key)
+    const name = this.#storeKey(key)
     const { leaseMs } = this.#core.limits
     const stop = this.#core.life.every(leaseMs / 2, 'idle', async () => {
-      if ((await this.#ring.of(name).call((driver) => driver.extend(name, token, leaseMs))) === false) stop()
+      if ((await this.#shards.of(name).call((driver) => driver.extend(name, token, leaseMs))) === false) stop()
     })
     return stop
   }
@@ -123,18 +123,18 @@ export class Shared {
   fill(
     key: string,
     { token, format }: LoadLease,
-    loaded: Loaded,
+    loaded: LoadResult,
     settings: Settings,
     replaces: boolean,
-  ): { readonly loaded: Loaded; readonly answer: Promise<FillAnswer | null> } {
-    const name = this.#name(key)
-    const store = this.#ring.of(name)
+  ): { readonly loaded: LoadResult; readonly answer: Promise<FillAnswer | null> } {
+    const name = this.#storeKey(key)
+    const store = this.#shards.of(name)
     const { freshMs, version } = loaded
     const body = this.#pack(loaded, format)
-    const same = this.#readBack(body, format, loaded)
+    const roundTripped = this.#readBack(body, format, loaded)
     if (freshMs === 0 || body.length > store.driver.bodyBytesMax) {
       if (freshMs > 0) this.#core.stats.tooLarge++
-      return { loaded: same, answer: this.#leaveUnfilled(key, token, version) }
+      return { loaded: roundTripped, answer: this.#releaseUnfilled(key, token, version) }
     }
     const { floorKeepMs } = this.#core.limits
     const request: FillRequest = {
@@ -148,14 +148,14 @@ export class Shared {
       keepMs: keepMsOf(freshMs, settings),
       floorKeepMs,
     }
-    return { loaded: same, answer: store.call((driver) => driver.fill(request)) }
+    return { loaded: roundTripped, answer: store.call((driver) => driver.fill(request)) }
   }
 
   /** Ends a lease without a value. Where no bus tells of invalidations, the answer does, as that of a fill would. */
-  #leaveUnfilled(key: string, token: string, version: number): Promise<FillAnswer | null> {
+  #releaseUnfilled(key: string, token: string, version: number): Promise<FillAnswer | null> {
     if (this.#core.busInTouch()) return this.release(key, token).then(() => 'too-large')
-    const name = this.#name(key)
-    return this.#ring.of(name).call(async (driver) => {
+    const name = this.#storeKey(key)
+    return this.#shards.of(name).call(async (driver) => {
       try {
         const [held, { floor }] = await Promise.all([driver.extend(name, token, this.#core.limits.leaseMs), driver.read(name)])
         if (!held) return 'superseded'
@@ -167,8 +167,8 @@ export class Shared {
   }
 
   async release(key: string, token: string): Promise<void> {
-    const name = this.#name(key)
-    await this.#ring.of(name).call((driver) => driver.release(name, token).then(() => true))
+    const name = this.#storeKey(key)
+    await this.#shards.of(name).call((driver) => driver.release(name, token).then(() => true))
   }
 
   /**
@@ -176,21 +176,21 @@ export class Shared {
    * floor goes up with its version. Null when the store has a newer one. Rejects when
    * it is not certain that no older one is served.
    */
-  set({ flight, version, changes }: Setting, value: unknown, freshMs: number, settings: Settings): Promise<Loaded | null> {
-    const store = (): Promise<Put> => this.#put(flight, version, value, freshMs, settings)
-    const finish = async (stored: Put | null): Promise<Loaded | null> => {
-      const below = stored?.answer === 'below-floor'
+  set({ flight, version, changes }: PendingSet, value: unknown, freshMs: number, settings: Settings): Promise<LoadResult | null> {
+    const store = (): Promise<PutResult> => this.#put(flight, version, value, freshMs, settings)
+    const finish = async (stored: PutResult | null): Promise<LoadResult | null> => {
+      const isBelowFloor = stored?.result === 'below-floor'
       // The store knows; should the other nodes not be reached, the change is delivered as any other, until it is done.
-      const told =
-        (below || stored?.answer === 'stored') &&
-        (await this.#delivery.tell(this.#local.namespace, changes).then(
+      const isPublished =
+        (isBelowFloor || stored?.result === 'stored') &&
+        (await this.#invalidator.tell(this.#local.namespace, changes).then(
           () => true,
           () => false,
         ))
-      if (!told) await this.#delivery.deliver(this.#local.namespace, changes)
-      return stored === null || below ? null : stored.loaded
+      if (!isPublished) await this.#invalidator.deliver(this.#local.namespace, changes)
+      return stored === null || isBelowFloor ? null : stored.loaded
     }
-    return this.#sets.write(flight.key, { raises: version !== null, store, finish })
+    return this.#sets.write(flight.key, { raisesFloor: version !== null, store, finish })
   }
 
   /**
@@ -199,22 +199,28 @@ export class Shared {
    * gets the floor that it finds, be it the new one: only a cut is sure to drop it.
    */
   afterSets(change: Change): { readonly changes: readonly Change[]; readonly stored: Promise<void> } | null {
-    const stored = change.kind === 'key' ? this.#sets.stored(change.name, change.version !== null) : null
+    const stored = change.kind === 'key' ? this.#sets.whenStored(change.name, change.version !== null) : null
     if (stored === null) return null
     return { changes: change.version === null ? [change] : [{ ...change, version: null }, change], stored }
   }
 
   /** Stores a value that the caller sets, if the store can take it and none of its tags has changed since. */
-  async #put(flight: Flight, version: number | null, value: unknown, freshMs: number, settings: Settings): Promise<Put> {
+  async #put(flight: Flight, version: number | null, value: unknown, freshMs: number, settings: Settings): Promise<PutResult> {
     const { key, tags } = flight
-    const name = this.#name(key)
-    const store = this.#ring.of(name)
-    const usable = await this.#usable('key', key, store)
+    const name = this.#storeKey(key)
+    const store = this.#shards.of(name)
+    const usable = await this.#isUsable('key', key, store)
     const format = this.standings.formatOf(store)
-    const given: Loaded = { value, version: version ?? this.#local.floors.get(key), freshMs, loadMs: 0, seals: await this.seals(tags) }
-    const body = this.#pack(given, format)
-    const loaded = this.#readBack(body, format, given)
-    if (freshMs === 0 || body.length > store.driver.bodyBytesMax || !usable || flight.overtaken) return { answer: null, loaded }
+    const original: LoadResult = {
+      value,
+      version: version ?? this.#local.floors.get(key),
+      freshMs,
+      loadMs: 0,
+      seals: await this.seals(tags),
+    }
+    const body = this.#pack(original, format)
+    const loaded = this.#readBack(body, format, original)
+    if (freshMs === 0 || body.length > store.driver.bodyBytesMax || !usable || flight.overtaken) return { result: null, loaded }
     const { floorKeepMs, storeTimeoutMs: withinMs } = this.#core.limits
     const request: FillRequest = {
       key: name,
@@ -227,7 +233,7 @@ export class Shared {
       floorKeepMs,
       withinMs,
     }
-    return { answer: await store.call((driver) => driver.fill(request)), loaded }
+    return { result: await store.call((driver) => driver.fill(request)), loaded }
   }
 
   /** The floor that the store has for a key; 0 when it is out. */
@@ -236,25 +242,25 @@ export class Shared {
   }
 
   /** The tags of a load that begins now, as they stand. */
-  async seals(tags: readonly string[]): Promise<readonly Seal[]> {
-    if (tags.length === 0) return none
+  async seals(tags: readonly string[]): Promise<readonly TagSnapshot[]> {
+    if (tags.length === 0) return emptyList
     const known = this.#core.busInTouch() ? this.#local.tags.known(tags) : null
     if (known !== null) return known
     // Without the store the seals are of this process only, and fall when the store is back.
-    return (await this.#learn(tags)) ?? this.#local.seal(tags)
+    return (await this.#fetchTagMarks(tags)) ?? this.#local.seal(tags)
   }
 
   /** The seals of a stored value, or null when one of its tags has fallen or is not to be had. */
-  async sealsOf({ content, tags }: SharedValue): Promise<readonly Seal[] | null> {
+  async sealsOf({ content, tags }: SharedValue): Promise<readonly TagSnapshot[] | null> {
     const names = tags.map(({ tag }) => tag)
-    const current = (this.#core.busInTouch() ? this.#local.tags.known(names) : null) ?? (await this.#learn(names))
+    const current = (this.#core.busInTouch() ? this.#local.tags.known(names) : null) ?? (await this.#fetchTagMarks(names))
     if (current === null || content === null) return null
-    const seals = current.map((seal, place) => ({ ...seal, stamp: tags[place]?.stamp ?? '' }))
-    return sealsHold(seals, Number.MAX_SAFE_INTEGER) ? seals : null
+    const snapshots = current.map((snapshot, index) => ({ ...snapshot, stamp: tags[index]?.stamp ?? '' }))
+    return areTagsValid(snapshots, Number.MAX_SAFE_INTEGER) ? snapshots : null
   }
 
   /** Without a bus a value must not stay long in L1: nobody tells when it falls. */
-  forL1(content: Content): Content {
+  forL1(content: EntryContent): EntryContent {
     const { bus, l1, limits, now } = this.#core
     if (bus !== null || !l1) return content
     return { ...content, freshUntil: Math.min(content.freshUntil, now() + limits.l1TtlMsWithoutBus) }
@@ -263,47 +269,48 @@ export class Shared {
   /** What a record means to this namespace, on the clock of this process. */
   decode(key: string, { entry, floor, belowMs }: StoreRead): SharedValue {
     const now = this.#core.now()
-    const packed = entry === null ? null : unpack(entry.body, this.#serializer, this.standings.formatOf(this.#ring.of(this.#name(key))))
+    const packed =
+      entry === null ? null : unpack(entry.body, this.#serializer, this.standings.formatOf(this.#shards.of(this.#storeKey(key))))
     return {
       content:
         packed === null || entry === null
           ? null
           : { value: packed.value, loadMs: packed.loadMs, version: entry.version, freshUntil: now + entry.freshMs },
-      tags: packed === null ? none : packed.tags,
+      tags: packed === null ? emptyList : packed.tags,
       floor,
       belowSince: belowMs === 0 ? 0 : now - belowMs,
     }
   }
 
   /** Whether the store may be asked about a name: not while it does not know that it fell, nor before the namespace is ours. */
-  #usable(kind: 'key' | 'tag', name: string, store: SafeStore): boolean | Promise<boolean> {
+  #isUsable(kind: 'key' | 'tag', name: string, store: GuardedStore): boolean | Promise<boolean> {
     const { namespace } = this.#local
-    if (this.standings.refused !== null || this.#delivery.isCut(namespace, kind, name) || this.#delivery.isCleared(namespace, store))
+    if (this.standings.refused !== null || this.#invalidator.isCut(namespace, kind, name) || this.#invalidator.isCleared(namespace, store))
       return false
     return this.standings.stands(store)
   }
 
-  async #learn(tags: readonly string[]): Promise<readonly Seal[] | null> {
+  async #fetchTagMarks(tags: readonly string[]): Promise<readonly TagSnapshot[] | null> {
     const { tags: local } = this.#local
     for (let read = 0; read < markReadsMax; read++) {
       // In this order: a cut either waits for the store already, or is counted after this.
       const before = local.changesOf(tags)
       for (const tag of tags) {
-        if (!(await this.#usable('tag', tag, this.#ring.of(this.#name(tag))))) return null
+        if (!(await this.#isUsable('tag', tag, this.#shards.of(this.#storeKey(tag))))) return null
       }
       const marks = await Promise.all(
         tags.map((tag) => {
-          const name = this.#name(tag)
-          return this.#ring.of(name).call((driver) => driver.mark(name, newToken()))
+          const name = this.#storeKey(tag)
+          return this.#shards.of(name).call((driver) => driver.mark(name, newToken()))
         }),
       )
       if (marks.includes(null)) return null
       // A tag that fell while its mark was read: the mark may be the old one.
       if (local.changesOf(tags) !== before) continue
-      for (const [place, tag] of tags.entries()) {
-        const mark = marks[place]
+      for (const [index, tag] of tags.entries()) {
+        const mark = marks[index]
         if (mark === null || mark === undefined) continue
-        local.learn(tag, { ...mark, floor: Math.max(mark.floor, this.#delivery.floorOf(this.#local.namespace, tag)) })
+        local.learn(tag, { ...mark, floor: Math.max(mark.floor, this.#invalidator.floorOf(this.#local.namespace, tag)) })
       }
       if (local.full) this.#local.flush()
       return local.known(tags)
@@ -311,18 +318,18 @@ export class Shared {
     return null
   }
 
-  #pack({ value, loadMs, seals }: Loaded, format: string): Uint8Array {
-    return pack({ value, loadMs, tags: seals }, this.#serializer, format, this.#core.limits.compressOverBytes)
+  #pack({ value, loadMs, seals: snapshots }: LoadResult, format: string): Uint8Array {
+    return pack({ value, loadMs, tags: snapshots }, this.#serializer, format, this.#core.limits.compressOverBytes)
   }
 
-  #readBack(body: Uint8Array, format: string, loaded: Loaded): Loaded {
+  #readBack(body: Uint8Array, format: string, loaded: LoadResult): LoadResult {
     const packed = unpack(body, this.#serializer, format)
     if (packed === null)
       throw new HeadraceError('cache-value-invalid', `The serializer '${this.#serializer.id}' cannot read its own output.`)
     return { ...loaded, value: packed.value }
   }
 
-  #name(key: string): string {
+  #storeKey(key: string): string {
     return `${this.#local.namespace}:${key}`
   }
 }

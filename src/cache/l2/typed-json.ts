@@ -13,54 +13,54 @@ import { types } from 'node:util'
 import { isBytes } from '../defensive-copies.ts'
 import { json, type Serializer } from './codec.ts'
 
-const mark = Buffer.from('!')
+const typedPrefix = Buffer.from('!')
 
 export const typedJson: Serializer = Object.freeze({
   id: json.id,
   write(value: unknown): Uint8Array {
-    const tagging = new Tagging()
-    const tagged = tagging.of(value, '')
-    return tagging.isNeeded ? Buffer.concat([mark, json.write(tagged)]) : json.write(value)
+    const tagger = new TypeTagger()
+    const tagged = tagger.encode(value, '')
+    return tagger.isNeeded ? Buffer.concat([typedPrefix, json.write(tagged)]) : json.write(value)
   },
-  read: (bytes: Uint8Array): unknown => (bytes[0] === mark[0] ? restored(json.read(bytes.subarray(1))) : json.read(bytes)),
+  read: (bytes: Uint8Array): unknown => (bytes[0] === typedPrefix[0] ? restore(json.read(bytes.subarray(1))) : json.read(bytes)),
 })
 
-class Tagging {
+class TypeTagger {
   /** Whether plain JSON would lose something of what was seen. */
   isNeeded = false
-  readonly #holders = new Set<object>()
+  readonly #ancestors = new Set<object>()
 
-  of(given: unknown, name: string | number): unknown {
-    const value = hasOwnForm(given) ? given.toJSON(String(name)) : given
+  encode(input: unknown, name: string | number): unknown {
+    const value = hasToJson(input) ? input.toJSON(String(name)) : input
     if (value === undefined) return this.#tag('undefined', [])
     if (typeof value === 'bigint') return this.#tag('bigint', [value.toString()])
     if (Object.is(value, -0)) return this.#tag('number', ['-0'])
     if (typeof value === 'number' && !Number.isFinite(value)) return this.#tag('number', [value.toString()])
     if (typeof value === 'function') return undefined
     if (typeof value !== 'object' || value === null) return value
-    if (this.#holders.has(value)) throw new TypeError('it contains itself')
-    this.#holders.add(value)
-    const tagged = this.#ofObject(value)
-    this.#holders.delete(value)
+    if (this.#ancestors.has(value)) throw new TypeError('it contains itself')
+    this.#ancestors.add(value)
+    const tagged = this.#encodeObject(value)
+    this.#ancestors.delete(value)
     return tagged
   }
 
-  #ofObject(value: object): unknown {
-    if (Array.isArray(value)) return ['Array', ...this.#ofEach(value)]
+  #encodeObject(value: object): unknown {
+    if (Array.isArray(value)) return ['Array', ...this.#encodeEach(value)]
     if (Object.getPrototypeOf(value) !== Object.prototype) {
       if (types.isDate(value)) return this.#tag('Date', [value.getTime()])
-      if (types.isMap(value)) return this.#tag('Map', this.#ofEach(value))
-      if (types.isSet(value)) return this.#tag('Set', this.#ofEach(value))
+      if (types.isMap(value)) return this.#tag('Map', this.#encodeEach(value))
+      if (types.isSet(value)) return this.#tag('Set', this.#encodeEach(value))
       if (isBytes(value)) return this.#tag(typeOfBytes(value), [bufferOf(value).toString('base64')])
       if (types.isBoxedPrimitive(value)) return value
     }
     const fields: Record<string, unknown> = { ...value }
-    for (const name of Object.keys(fields)) fields[name] = this.of(fields[name], name)
+    for (const name of Object.keys(fields)) fields[name] = this.encode(fields[name], name)
     return fields
   }
 
-  #ofEach(items: Iterable<unknown>): unknown[] {
-    return [...items].map((item, index) => this.of(item, index))
+  #encodeEach(items: Iterable<unknown>): unknown[] {
+    return [...items].map((item, index) => this.encode(item, index))
   }
 
   #tag(type: string, items: readonly unknown[]): unknown[] {
@@ -69,7 +69,7 @@ class Tagging {
   }
 }
 
-const hasOwnForm = (value: unknown): value is { toJSON(name: string): unknown } =>
+const hasToJson = (value: unknown): value is { toJSON(name: string): unknown } =>
   typeof value === 'object' &&
   value !== null &&
   'toJSON' in value &&
@@ -82,14 +82,14 @@ const typeOfBytes = (bytes: object): string => (Buffer.isBuffer(bytes) ? 'Buffer
 const bufferOf = (bytes: ArrayBufferView | ArrayBuffer): Buffer =>
   ArrayBuffer.isView(bytes) ? Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength) : Buffer.from(bytes)
 
-function restored(tagged: unknown): unknown {
+function restore(tagged: unknown): unknown {
   if (typeof tagged !== 'object' || tagged === null) return tagged
   if (!Array.isArray(tagged)) {
     const fields = tagged as Record<string, unknown>
-    for (const name of Object.keys(fields)) fields[name] = restored(fields[name])
+    for (const name of Object.keys(fields)) fields[name] = restore(fields[name])
     return fields
   }
-  const items = tagged.slice(1).map(restored)
+  const items = tagged.slice(1).map(restore)
   switch (tagged[0]) {
     case 'Array':
       return items
@@ -106,13 +106,13 @@ function restored(tagged: unknown): unknown {
     case 'Set':
       return new Set(items)
     default:
-      return restoredBytes(tagged[0], items[0] as string)
+      return restoreBytes(tagged[0], items[0] as string)
   }
 }
 
 const viewTypes = /^(DataView|(Int|Uint|Float|BigInt|BigUint)\d+(Clamped)?Array)$/
 
-function restoredBytes(type: string, base64: string): unknown {
+function restoreBytes(type: string, base64: string): unknown {
   // Memory of its own: a small Buffer lies in a pool, at any offset.
   const { buffer } = new Uint8Array(Buffer.from(base64, 'base64'))
   if (type === 'ArrayBuffer') return buffer

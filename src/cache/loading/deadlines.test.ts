@@ -1,22 +1,22 @@
 import { expect, it, vi } from 'vitest'
-import { answerInSocket, standStill } from '../../../test/support/process-pause.ts'
+import { bufferedResponse, blockEventLoop } from '../../../test/support/process-pause.ts'
 import { Deadlines } from './deadlines.ts'
 
 it('a wait is not late that ends with what came while the process stood still', async () => {
-  const answer = await answerInSocket()
+  const reply = await bufferedResponse()
   const deadlines = new Deadlines()
   const late = vi.fn()
   // More lengths than have a queue of their own.
   const waits = Array.from({ length: 40 }, () => ({ over: false, late }))
   for (const [place, wait] of waits.entries()) deadlines.after(10 + place, wait)
-  const answered = answer.read().then(() => {
+  const replied = reply.read().then(() => {
     for (const wait of waits) wait.over = true
   })
-  answer.send()
-  standStill(100)
-  await answered
+  reply.send()
+  blockEventLoop(100)
+  await replied
   await new Promise((resolve) => setTimeout(resolve, 10))
   expect(late).not.toHaveBeenCalled()
   deadlines.close()
-  answer.close()
+  reply.close()
 })

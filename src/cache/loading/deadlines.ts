@@ -3,52 +3,52 @@
  * over long before. Waits of the same length run out in the order they began, so
  * one timer does for all of them; it is left running when a wait ends early.
  */
-import { answerLimit } from '../../std/async/io-timeout.ts'
+import { ioTimeout } from '../../std/async/io-timeout.ts'
 import { Deque } from '../../std/collections/deque.ts'
 
 /** Something that waits. Whoever ends the wait sets `over`; `late` is called at most once, and not after that. */
-export interface Wait {
+export interface TimedWait {
   over: boolean
   late(): void
 }
 
-function runOut(wait: Wait): void {
+function expireWait(wait: TimedWait): void {
   if (wait.over) return
   wait.over = true
   wait.late()
 }
 
-class Queue {
+class DeadlineQueue {
   readonly #ms: number
-  readonly #waits = new Deque<{ readonly deadline: number; readonly wait: Wait }>()
-  #endLimit: (() => void) | undefined
+  readonly #waits = new Deque<{ readonly deadline: number; readonly wait: TimedWait }>()
+  #cancelTimeout: (() => void) | undefined
 
   constructor(ms: number) {
     this.#ms = ms
   }
 
-  push(wait: Wait): void {
+  push(wait: TimedWait): void {
     // What is over goes at once, so that the queue is as long as what really waits.
     while (this.#waits.peek()?.wait.over === true) this.#waits.shift()
     this.#waits.push({ deadline: performance.now() + this.#ms, wait })
-    this.#endLimit ??= answerLimit(this.#ms, this.#expire)
+    this.#cancelTimeout ??= ioTimeout(this.#ms, this.#expire)
   }
 
   clear(): void {
-    this.#endLimit?.()
-    this.#endLimit = undefined
-    for (let next = this.#waits.shift(); next !== undefined; next = this.#waits.shift()) runOut(next.wait)
+    this.#cancelTimeout?.()
+    this.#cancelTimeout = undefined
+    for (let next = this.#waits.shift(); next !== undefined; next = this.#waits.shift()) expireWait(next.wait)
   }
 
   readonly #expire = (readUntil: number): void => {
-    this.#endLimit = undefined
+    this.#cancelTimeout = undefined
     for (let first = this.#waits.peek(); first !== undefined; first = this.#waits.peek()) {
       if (!first.wait.over) {
         if (first.deadline > readUntil) {
-          this.#endLimit = answerLimit(Math.ceil(first.deadline - performance.now()), this.#expire)
+          this.#cancelTimeout = ioTimeout(Math.ceil(first.deadline - performance.now()), this.#expire)
           return
         }
-        runOut(first.wait)
+        expireWait(first.wait)
       }
       this.#waits.shift()
     }
@@ -59,16 +59,16 @@ class Queue {
 const queuesMax = 32
 
 export class Deadlines {
-  readonly #queues = new Map<number, Queue>()
+  readonly #queues = new Map<number, DeadlineQueue>()
 
-  after(ms: number, wait: Wait): void {
+  after(ms: number, wait: TimedWait): void {
     let queue = this.#queues.get(ms)
     if (queue === undefined) {
       if (this.#queues.size >= queuesMax) {
-        setTimeout(() => setImmediate(runOut, wait), ms).unref()
+        setTimeout(() => setImmediate(expireWait, wait), ms).unref()
         return
       }
-      queue = new Queue(ms)
+      queue = new DeadlineQueue(ms)
       this.#queues.set(ms, queue)
     }
     queue.push(wait)

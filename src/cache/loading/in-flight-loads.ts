@@ -5,8 +5,8 @@
  * ended. So a key that is written all the time is loaded at most twice at once,
  * and nobody waits longer than two loads.
  */
-import { Flight, type FlightCore } from './single-flight.ts'
-import { everyTag } from '../invalidation/tags.ts'
+import { Flight, type FlightDependencies } from './single-flight.ts'
+import { allKeysTag } from '../invalidation/tags.ts'
 
 const flightsPerKeyMax = 2
 
@@ -15,12 +15,12 @@ interface KeyFlights {
   waiting: { readonly flight: Flight; readonly start: () => void } | null
 }
 
-export class Flights {
+export class InFlightLoads {
   readonly #keys = new Map<string, KeyFlights>()
-  readonly #watches = new Set<Flight>()
+  readonly #pendingSets = new Set<Flight>()
 
   /** The flight that a waiter may join, or null. Unless `trusted`, anything may have fallen unheard: only one that has not begun will do. */
-  joinable(key: string, minVersion: number, trusted: boolean): Flight | null {
+  findJoinable(key: string, minVersion: number, trusted: boolean): Flight | null {
     const flights = this.#keys.get(key)
     if (flights === undefined) return null
     const open = trusted ? flights.loading.find((flight) => flight.takes(minVersion)) : undefined
@@ -33,12 +33,12 @@ export class Flights {
   }
 
   /** Whether a load is under way whose result can still be stored, or one waits to begin. */
-  underWay(key: string): boolean {
+  isLoading(key: string): boolean {
     const flights = this.#keys.get(key)
     return flights !== undefined && (flights.waiting !== null || flights.loading.some((flight) => flight.takes(0)))
   }
 
-  /** Starts the flight, now (true) or when there is room. Only while none waits: after `joinable` has answered null, or `underWay` false. */
+  /** Starts the flight, now (true) or when there is room. Only while none waits: after `findJoinable` has answered null, or `isLoading` false. */
   start(flight: Flight, start: () => void): boolean {
     let flights = this.#keys.get(flight.key)
     if (flights === undefined) {
@@ -55,27 +55,27 @@ export class Flights {
   }
 
   /** The flight of a `set`, which nobody joins: it is only told what falls meanwhile. */
-  watch(key: string, tags: readonly string[], core: FlightCore): Flight {
+  trackSet(key: string, tags: readonly string[], core: FlightDependencies): Flight {
     const flight = new Flight(key, 0, core)
     flight.open = false
     flight.tags = tags
-    this.#watches.add(flight)
+    this.#pendingSets.add(flight)
     const flights = this.#keys.get(key)
     if (flights === undefined) this.#keys.set(key, { loading: [flight], waiting: null })
     else flights.loading.push(flight)
     return flight
   }
 
-  ended(flight: Flight): void {
-    this.#watches.delete(flight)
+  remove(flight: Flight): void {
+    this.#pendingSets.delete(flight)
     const flights = this.#keys.get(flight.key)
     if (flights === undefined) return
-    const place = flights.loading.indexOf(flight)
-    if (place >= 0) flights.loading.splice(place, 1)
+    const index = flights.loading.indexOf(flight)
+    if (index >= 0) flights.loading.splice(index, 1)
     const next = flights.waiting
     if (next !== null) {
       // The end of a `set` makes no room for a load.
-      if (flights.loading.filter((each) => !this.#watches.has(each)).length >= flightsPerKeyMax) return
+      if (flights.loading.filter((each) => !this.#pendingSets.has(each)).length >= flightsPerKeyMax) return
       flights.waiting = null
       flights.loading.push(next.flight)
       next.start()
@@ -107,9 +107,9 @@ export class Flights {
   }
 
   /** A tag was changed: the values under it that are being set are from before. */
-  overtake(tag: string): void {
-    for (const flight of this.#watches) {
-      if (tag === everyTag || flight.tags.includes(tag)) flight.overtaken = true
+  overtakeSets(tag: string): void {
+    for (const flight of this.#pendingSets) {
+      if (tag === allKeysTag || flight.tags.includes(tag)) flight.overtaken = true
     }
   }
 

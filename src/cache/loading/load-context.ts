@@ -1,10 +1,10 @@
 /** What the code of the user sees of a load, and the loads of many keys in one call. */
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
-import { unless } from '../../std/async/timeout.ts'
-import type { Core } from '../shared-state.ts'
-import { type About, checkAbout } from '../options.ts'
-import type { Seal } from '../invalidation/tags.ts'
+import { withAbort } from '../../std/async/timeout.ts'
+import type { CacheCore } from '../shared-state.ts'
+import { type About, checkLoadMetadata } from '../options.ts'
+import type { TagSnapshot } from '../invalidation/tags.ts'
 
 export interface LoadContext {
   readonly key: string
@@ -31,7 +31,7 @@ export class Cached<T> {
  * Throws 'option-invalid', 'option-unknown' and 'cache-key-invalid'.
  */
 export function cached<T>(value: T, about: About): Cached<T> {
-  return new Cached(value, checkAbout(about))
+  return new Cached(value, checkLoadMetadata(about))
 }
 
 export type Load<T> = (context: LoadContext) => Promise<T | Cached<T>> | T | Cached<T>
@@ -50,12 +50,12 @@ export type LoadMany<T> = (
 ) => Promise<ReadonlyMap<string, T | Cached<T>>> | ReadonlyMap<string, T | Cached<T>>
 
 /** What a load has brought, as the tiers keep it. */
-export interface Loaded {
+export interface LoadResult {
   readonly value: unknown
   readonly version: number
   readonly freshMs: number
   readonly loadMs: number
-  readonly seals: readonly Seal[]
+  readonly seals: readonly TagSnapshot[]
 }
 
 export interface Loader {
@@ -63,7 +63,7 @@ export interface Loader {
   /** True for a key that is loaded with others in one call: the call is counted, not the key. */
   readonly batched?: boolean
   /** Called once it is certain that this flight does not load now: others need not wait for it. */
-  readonly passes?: () => void
+  readonly onSkip?: () => void
 }
 
 /**
@@ -72,14 +72,14 @@ export interface Loader {
  * that do. A key that has passed and needs a load all the same, since what it found
  * was too old, is loaded with all that find so in the same turn.
  */
-export class BatchLoad {
-  readonly #core: Core
+export class BatchLoader {
+  readonly #core: CacheCore
   readonly #load: LoadMany<unknown>
   #undecided = 0
-  #gathering = false
-  #wanted = new Map<string, { readonly floor: number; readonly signal: AbortSignal; readonly answer: Deferred<unknown> }>()
+  #isRunScheduled = false
+  #requests = new Map<string, { readonly floor: number; readonly signal: AbortSignal; readonly result: Deferred<unknown> }>()
 
-  constructor(core: Core, load: LoadMany<unknown>) {
+  constructor(core: CacheCore, load: LoadMany<unknown>) {
     this.#core = core
     this.#load = load
   }
@@ -95,55 +95,55 @@ export class BatchLoad {
     }
     return {
       batched: true,
-      passes: decide,
+      onSkip: decide,
       load: ({ floor, signal }) => {
-        const answer = deferred<unknown>()
-        this.#wanted.set(key, { floor, signal, answer })
-        if (decided) this.#gather()
+        const result = deferred<unknown>()
+        this.#requests.set(key, { floor, signal, result })
+        if (decided) this.#scheduleRun()
         else decide()
-        return answer.promise
+        return result.promise
       },
     }
   }
 
-  #gather(): void {
-    if (this.#gathering) return
-    this.#gathering = true
+  #scheduleRun(): void {
+    if (this.#isRunScheduled) return
+    this.#isRunScheduled = true
     setImmediate(() => {
-      this.#gathering = false
+      this.#isRunScheduled = false
       this.#runIfDecided()
     })
   }
 
   #runIfDecided(): void {
-    if (this.#undecided === 0 && !this.#gathering && this.#wanted.size > 0) detach(this.#run())
+    if (this.#undecided === 0 && !this.#isRunScheduled && this.#requests.size > 0) detach(this.#run())
   }
 
   async #run(): Promise<void> {
-    const wanted = this.#wanted
-    this.#wanted = new Map()
+    const requests = this.#requests
+    this.#requests = new Map()
     // A key whose load has ended while it waited for the others would abort theirs.
-    for (const [key, { signal }] of wanted) if (signal.aborted) wanted.delete(key)
-    if (wanted.size === 0) return
+    for (const [key, { signal }] of requests) if (signal.aborted) requests.delete(key)
+    if (requests.size === 0) return
     const floors = new Map<string, number>()
-    for (const [key, { floor }] of wanted) floors.set(key, floor)
-    const signal = AbortSignal.any([...wanted.values()].map((one) => one.signal))
+    for (const [key, { floor }] of requests) floors.set(key, floor)
+    const signal = AbortSignal.any([...requests.values()].map((one) => one.signal))
     try {
-      const values = await this.#counted([...wanted.keys()], { floors, signal })
-      for (const [key, { answer }] of wanted) answer.resolve(values.get(key))
+      const values = await this.#loadWithinLimit([...requests.keys()], { floors, signal })
+      for (const [key, { result }] of requests) result.resolve(values.get(key))
     } catch (error) {
-      for (const { answer } of wanted.values()) answer.reject(error)
+      for (const { result } of requests.values()) result.reject(error)
     }
   }
 
   /** One of `loadsMax`, until it ends or is told to. */
-  async #counted(keys: readonly string[], context: LoadManyContext): Promise<ReadonlyMap<string, unknown>> {
-    const refused = this.#core.admitLoad()
-    if (refused !== null) throw refused
+  async #loadWithinLimit(keys: readonly string[], context: LoadManyContext): Promise<ReadonlyMap<string, unknown>> {
+    const refusal = this.#core.admitLoad()
+    if (refusal !== null) throw refusal
     const { signal } = context
     this.#core.stats.loading++
     try {
-      return await unless(Promise.resolve(this.#load(keys, context)), signal, () => {
+      return await withAbort(Promise.resolve(this.#load(keys, context)), signal, () => {
         throw signal.reason
       })
     } finally {

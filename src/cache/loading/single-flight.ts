@@ -13,37 +13,37 @@
  * of theirs: what the first caller's load reads from may be closed once he has his answer.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { handedOut } from '../defensive-copies.ts'
-import type { Deadlines, Wait } from './deadlines.ts'
+import { valueForReader } from '../defensive-copies.ts'
+import type { Deadlines, TimedWait } from './deadlines.ts'
 import type { Settings } from '../options.ts'
 import type { CacheStats } from '../stats.ts'
-import { type Seal, sealsHold, sealsUntouched } from '../invalidation/tags.ts'
+import { type TagSnapshot, areTagsValid, areTagsUnchanged } from '../invalidation/tags.ts'
 
 const noTags: readonly string[] = Object.freeze([])
 
 /** A value that is over its time or below its floor, and may be better than none. */
-export interface Stale {
+export interface StaleValue {
   readonly value: unknown
   readonly version: number
   readonly freshUntil: number
   /** When the floor went above it; 0 while it is not. */
   readonly belowSince: number
-  readonly seals: readonly Seal[] | null
+  readonly seals: readonly TagSnapshot[] | null
   /** Whether it comes from L1, and so is ready for many readers. */
   readonly isKept?: boolean
 }
 
 /** Whether a waiter takes a stale value now, by staleMs or staleIfErrorMs, or by staleAfterRaiseMs when it is below its floor. */
-export function takesStale(stale: Stale, settings: Settings, withinMs: number, now: number): boolean {
+export function acceptsStale(stale: StaleValue, settings: Settings, withinMs: number, now: number): boolean {
   if (stale.version < settings.minVersion) return false
   // One of its tags may have fallen since it was found. Being below the floor of a tag is in `belowSince`, if it was so then.
-  if (stale.seals !== null && !sealsHold(stale.seals, stale.belowSince > 0 ? Number.MAX_SAFE_INTEGER : stale.version)) return false
+  if (stale.seals !== null && !areTagsValid(stale.seals, stale.belowSince > 0 ? Number.MAX_SAFE_INTEGER : stale.version)) return false
   if (stale.belowSince > 0 && now - stale.belowSince >= settings.staleAfterRaiseMs) return false
   return now < stale.freshUntil || now - stale.freshUntil < withinMs
 }
 
 /** A caller that waits for a flight. `late` is its hard timeout. */
-class Waiter implements Wait {
+class Waiter implements TimedWait {
   over = false
   /** How many loads of the flight had begun when it joined. */
   joinedAfter = 0
@@ -51,16 +51,16 @@ class Waiter implements Wait {
   readonly resolve: (value: unknown) => void
   readonly reject: (error: unknown) => void
   /** Finds another flight for it. */
-  readonly goOn: GoOn
+  readonly goOn: Rejoin
   flight: Flight
   softTimer: NodeJS.Timeout | undefined = undefined
   onAbort: (() => void) | undefined = undefined
 
-  constructor(settings: Settings, resolve: (value: unknown) => void, reject: (error: unknown) => void, goOn: GoOn, flight: Flight) {
+  constructor(settings: Settings, resolve: (value: unknown) => void, reject: (error: unknown) => void, rejoin: Rejoin, flight: Flight) {
     this.settings = settings
     this.resolve = resolve
     this.reject = reject
-    this.goOn = goOn
+    this.goOn = rejoin
     this.flight = flight
   }
 
@@ -70,10 +70,10 @@ class Waiter implements Wait {
 }
 
 /** The flight that a caller joins next, or why there is none. */
-type GoOn = () => Flight | HeadraceError
+type Rejoin = () => Flight | HeadraceError
 
 /** What a flight needs of its cache. */
-export interface FlightCore {
+export interface FlightDependencies {
   readonly stats: CacheStats
   readonly deadlines: Deadlines
   readonly now: () => number
@@ -86,10 +86,10 @@ export class Flight {
   open = true
   cut = false
   /** The tags as they stood when it last began to read; null before. */
-  seals: readonly Seal[] | null = null
+  seals: readonly TagSnapshot[] | null = null
   /** The highest floor that was raised while it loads. */
   raisedTo = 0
-  stale: Stale | null = null
+  stale: StaleValue | null = null
   /** How many loads it has begun. */
   loads = 0
   overtaken = false
@@ -99,12 +99,12 @@ export class Flight {
   answering = false
   #controller: AbortController | null = null
   readonly #waiters = new Set<Waiter>()
-  readonly #core: FlightCore
-  readonly #forMany: (value: unknown) => unknown
+  readonly #core: FlightDependencies
+  readonly #toShareable: (value: unknown) => unknown
 
-  /** `forMany` makes of a value what `handedOut` takes. */
-  constructor(key: string, minVersion: number, core: FlightCore, forMany = (value: unknown): unknown => value) {
-    this.#forMany = forMany
+  /** `toShareable` makes of a value what `valueForReader` takes. */
+  constructor(key: string, minVersion: number, core: FlightDependencies, toShareable = (value: unknown): unknown => value) {
+    this.#toShareable = toShareable
     this.key = key
     this.minVersion = minVersion
     this.#core = core
@@ -112,7 +112,7 @@ export class Flight {
 
   /** Whether its result is good enough for one who asks now. */
   takes(minVersion: number): boolean {
-    return this.open && !this.answering && this.minVersion >= minVersion && (this.seals === null || sealsUntouched(this.seals))
+    return this.open && !this.answering && this.minVersion >= minVersion && (this.seals === null || areTagsUnchanged(this.seals))
   }
 
   /** Aborts when the load has run out of time or the cache is closed. Made only when somebody asks: a hit in the shared store needs none. */
@@ -138,78 +138,78 @@ export class Flight {
   }
 
   /** Waits for the result as these settings say. `goOn` is asked when the result is too old for this caller. */
-  wait(settings: Settings, goOn: GoOn): Promise<unknown> {
+  wait(settings: Settings, rejoin: Rejoin): Promise<unknown> {
     return new Promise((resolve, reject) => {
       const { signal, hardTimeoutMs } = settings
-      if (signal?.aborted === true) return reject(aborted(this.key))
-      const waiter = new Waiter(settings, resolve, reject, goOn, this)
+      if (signal?.aborted === true) return reject(abortedError(this.key))
+      const waiter = new Waiter(settings, resolve, reject, rejoin, this)
       this.#core.deadlines.after(hardTimeoutMs, waiter)
       if (signal !== undefined) {
         waiter.onAbort = () => {
-          waiter.flight.#leave(waiter)
-          reject(aborted(this.key))
+          waiter.flight.#removeWaiter(waiter)
+          reject(abortedError(this.key))
         }
         signal.addEventListener('abort', waiter.onAbort, { once: true })
       }
       this.#core.stats.waiting++
-      this.#add(waiter)
+      this.#addWaiter(waiter)
     })
   }
 
-  #add(waiter: Waiter): void {
+  #addWaiter(waiter: Waiter): void {
     waiter.flight = this
     waiter.joinedAfter = this.loads
     this.#waiters.add(waiter)
-    if (this.stale !== null) this.#offerTo(waiter, this.stale)
+    if (this.stale !== null) this.#offerStaleTo(waiter, this.stale)
   }
 
   /** A stale value was found on the way: waiters who take one get it, at once or after their soft timeout. */
-  offer(found: Stale): void {
-    const stale = found.isKept === true ? found : { ...found, value: this.#forMany(found.value) }
+  offer(found: StaleValue): void {
+    const stale = found.isKept === true ? found : { ...found, value: this.#toShareable(found.value) }
     this.stale = stale
-    for (const waiter of [...this.#waiters]) this.#offerTo(waiter, stale)
+    for (const waiter of [...this.#waiters]) this.#offerStaleTo(waiter, stale)
   }
 
   /** Answers all for whom the value is new enough; the others go on. Only when it has ended, so that nobody can join it again. */
   resolve(loaded: unknown): void {
-    const value = this.#waiters.size > 1 ? this.#forMany(loaded) : loaded
+    const value = this.#waiters.size > 1 ? this.#toShareable(loaded) : loaded
     for (const waiter of [...this.#waiters]) {
       const inTime = !this.overtaken || waiter.joinedAfter < this.loads
-      if (inTime && waiter.settings.minVersion <= this.minVersion) this.#answer(waiter, value)
-      else this.#sendOn(waiter)
+      if (inTime && waiter.settings.minVersion <= this.minVersion) this.#resolveWaiter(waiter, value)
+      else this.#moveToNextFlight(waiter)
     }
   }
 
-  #sendOn(waiter: Waiter): void {
+  #moveToNextFlight(waiter: Waiter): void {
     const next = waiter.goOn()
     if (next instanceof Flight) {
       this.#waiters.delete(waiter)
-      next.#add(waiter)
-    } else if (!this.#takesInNeed(waiter)) {
-      this.#leave(waiter)
+      next.#addWaiter(waiter)
+    } else if (!this.#tryStaleFallback(waiter)) {
+      this.#removeWaiter(waiter)
       waiter.reject(next)
     }
   }
 
   reject(error: unknown): void {
     for (const waiter of [...this.#waiters]) {
-      if (this.#takesInNeed(waiter)) continue
-      this.#leave(waiter)
+      if (this.#tryStaleFallback(waiter)) continue
+      this.#removeWaiter(waiter)
       waiter.reject(error)
     }
   }
 
-  #offerTo(waiter: Waiter, stale: Stale): void {
+  #offerStaleTo(waiter: Waiter, stale: StaleValue): void {
     const { settings } = waiter
-    if (waiter.softTimer !== undefined || !takesStale(stale, settings, settings.staleMs, this.#core.now())) return
-    if (settings.softTimeoutMs === 0) return this.#answerStale(waiter, stale)
-    waiter.softTimer = setTimeout(() => this.#answerStale(waiter, stale), settings.softTimeoutMs)
+    if (waiter.softTimer !== undefined || !acceptsStale(stale, settings, settings.staleMs, this.#core.now())) return
+    if (settings.softTimeoutMs === 0) return this.#resolveWithStale(waiter, stale)
+    waiter.softTimer = setTimeout(() => this.#resolveWithStale(waiter, stale), settings.softTimeoutMs)
   }
 
   /** The hard timeout of an waiter. */
   late(waiter: Waiter): void {
-    if (this.#takesInNeed(waiter)) return
-    this.#leave(waiter)
+    if (this.#tryStaleFallback(waiter)) return
+    this.#removeWaiter(waiter)
     waiter.reject(
       new HeadraceError(
         'cache-load-timeout',
@@ -218,25 +218,25 @@ export class Flight {
     )
   }
 
-  #takesInNeed(waiter: Waiter): boolean {
+  #tryStaleFallback(waiter: Waiter): boolean {
     const { settings } = waiter
-    if (this.stale === null || !takesStale(this.stale, settings, Math.max(settings.staleMs, settings.staleIfErrorMs), this.#core.now()))
+    if (this.stale === null || !acceptsStale(this.stale, settings, Math.max(settings.staleMs, settings.staleIfErrorMs), this.#core.now()))
       return false
-    this.#answerStale(waiter, this.stale)
+    this.#resolveWithStale(waiter, this.stale)
     return true
   }
 
-  #answerStale(waiter: Waiter, stale: Stale): void {
+  #resolveWithStale(waiter: Waiter, stale: StaleValue): void {
     this.#core.stats.stale++
-    this.#answer(waiter, stale.value)
+    this.#resolveWaiter(waiter, stale.value)
   }
 
-  #answer(waiter: Waiter, value: unknown): void {
-    this.#leave(waiter)
-    waiter.resolve(handedOut(value))
+  #resolveWaiter(waiter: Waiter, value: unknown): void {
+    this.#removeWaiter(waiter)
+    waiter.resolve(valueForReader(value))
   }
 
-  #leave(waiter: Waiter): void {
+  #removeWaiter(waiter: Waiter): void {
     if (!this.#waiters.delete(waiter)) return
     this.#core.stats.waiting--
     waiter.over = true
@@ -245,6 +245,6 @@ export class Flight {
   }
 }
 
-function aborted(key: string): HeadraceError {
+function abortedError(key: string): HeadraceError {
   return new HeadraceError('wait-aborted', `The caller stopped waiting for cache key ${JSON.stringify(key)}.`)
 }

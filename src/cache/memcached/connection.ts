@@ -11,9 +11,9 @@
 import { createHash } from 'node:crypto'
 import { MemcacheClient } from 'memcache-client'
 import { serverName, tlsOptions, tlsFailure } from '../../connections/tls.ts'
-import { readUrl } from '../../connections/url.ts'
+import { parseServerUrl } from '../../connections/url.ts'
 import { type OldMemcachedOptions, withoutServer } from '../../deprecated/cache/memcached.ts'
-import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
 
@@ -40,7 +40,7 @@ export interface Item {
   readonly cas: string
 }
 
-export type Stored = 'stored' | 'conflict' | 'too-large'
+export type WriteResult = 'stored' | 'conflict' | 'too-large'
 
 export class MemcachedConnection {
   readonly address: string
@@ -49,39 +49,39 @@ export class MemcachedConnection {
   readonly #timeoutMs: number
   #closed = false
 
-  constructor(given: MemcachedOptions) {
-    const options = withoutServer(given)
+  constructor(rawOptions: MemcachedOptions) {
+    const options = withoutServer(rawOptions)
     checkNames('memcachedCache', options, ['url', 'prefix', 'timeoutMs', 'connectionsMax', 'itemBytesMax'])
     const { url = 'memcached://127.0.0.1:11211', prefix = 'headrace:', timeoutMs = 1_000, connectionsMax = 2 } = options
     const server = /^memcached:\/\/([A-Za-z0-9._-]+:\d{1,5})(\?|$)/.exec(url)?.[1]
     if (server === undefined) throw new HeadraceError('option-invalid', 'The url of Memcached must be memcached://host:port.')
-    const { tls } = readUrl('Memcached', url, { parameters: [] })
+    const { tls } = parseServerUrl('Memcached', url, { parameters: [] })
     if (!/^[A-Za-z0-9:_.-]{1,32}$/.test(prefix))
       throw new HeadraceError('option-invalid', 'prefix must be 1 to 32 letters, digits, colons, dots, dashes or underscores.')
-    checkWhole('timeoutMs', timeoutMs, 10, 60_000)
-    checkWhole('connectionsMax', connectionsMax, 1, 1_000)
+    checkInteger('timeoutMs', timeoutMs, 10, 60_000)
+    checkInteger('connectionsMax', connectionsMax, 1, 1_000)
     this.address = server
     this.#prefix = prefix
     this.#timeoutMs = timeoutMs
-    const silent = (): void => {}
+    const noop = (): void => {}
     this.#client = new MemcacheClient({
       server: { server, maxConnections: connectionsMax },
       ...(tls ? { tls: tlsOptions('Memcached', tls, serverName(server.replace(/:\d+$/, ''))) } : {}),
       cmdTimeout: timeoutMs,
       connectTimeout: timeoutMs,
       noDelay: true,
-      logger: { debug: silent, info: silent, warn: silent, error: silent },
+      logger: { debug: noop, info: noop, warn: noop, error: noop },
     })
   }
 
   async get(key: string): Promise<Buffer | null> {
-    const found = await this.#call('reading the cache', () => this.#client.get<Buffer>(this.#name(key)))
+    const found = await this.#call('reading the cache', () => this.#client.get<Buffer>(this.#serverKey(key)))
     return bufferOf(found)
   }
 
   /** With the mark that `cas` asks for. */
   async gets(key: string): Promise<Item | null> {
-    const found = (await this.#call('reading the cache', () => this.#client.gets<Buffer>(this.#name(key)))) as
+    const found = (await this.#call('reading the cache', () => this.#client.gets<Buffer>(this.#serverKey(key)))) as
       | { casUniq?: string | number }
       | undefined
     const value = bufferOf(found)
@@ -89,17 +89,17 @@ export class MemcachedConnection {
   }
 
   /** Writes unless somebody else has written since `gets`. */
-  cas(key: string, { cas }: Item, value: Buffer, keepMs: number): Promise<Stored> {
-    return this.#store(() => this.#client.cas(this.#name(key), value, { casUniq: cas, lifetime: lifetimeOf(keepMs) }))
+  cas(key: string, { cas }: Item, value: Buffer, keepMs: number): Promise<WriteResult> {
+    return this.#store(() => this.#client.cas(this.#serverKey(key), value, { casUniq: cas, lifetime: expirationOf(keepMs) }))
   }
 
   /** Writes unless there is something. */
-  add(key: string, value: Buffer, keepMs: number): Promise<Stored> {
-    return this.#store(() => this.#client.add(this.#name(key), value, { lifetime: lifetimeOf(keepMs) }))
+  add(key: string, value: Buffer, keepMs: number): Promise<WriteResult> {
+    return this.#store(() => this.#client.add(this.#serverKey(key), value, { lifetime: expirationOf(keepMs) }))
   }
 
-  set(key: string, value: Buffer, keepMs: number): Promise<Stored> {
-    return this.#store(() => this.#client.set(this.#name(key), value, { lifetime: lifetimeOf(keepMs) }))
+  set(key: string, value: Buffer, keepMs: number): Promise<WriteResult> {
+    return this.#store(() => this.#client.set(this.#serverKey(key), value, { lifetime: expirationOf(keepMs) }))
   }
 
   close(): Promise<void> {
@@ -108,10 +108,10 @@ export class MemcachedConnection {
     return Promise.resolve()
   }
 
-  async #store(run: () => Promise<unknown>): Promise<Stored> {
+  async #store(run: () => Promise<unknown>): Promise<WriteResult> {
     try {
-      const answer = await this.#call('writing to the cache', run)
-      return String(answer) === 'STORED' ? 'stored' : 'conflict'
+      const reply = await this.#call('writing to the cache', run)
+      return String(reply) === 'STORED' ? 'stored' : 'conflict'
     } catch (error) {
       const reason = HeadraceError.is(error) ? error.details?.['answer'] : undefined
       if (reason === 'NOT_STORED' || reason === 'EXISTS' || reason === 'NOT_FOUND') return 'conflict'
@@ -120,35 +120,35 @@ export class MemcachedConnection {
     }
   }
 
-  async #call<T>(what: string, run: () => Promise<T>): Promise<T> {
+  async #call<T>(operation: string, run: () => Promise<T>): Promise<T> {
     if (this.#closed) throw new HeadraceError('engine-unavailable', `The connection to Memcached at ${this.address} is closed.`)
     try {
       return await run()
     } catch (error) {
-      throw this.#explain(what, errorMessage(error))
+      throw this.#translateError(operation, errorMessage(error))
     }
   }
 
-  #explain(what: string, message: string): HeadraceError {
+  #translateError(operation: string, message: string): HeadraceError {
     const where = `Memcached at ${this.address}`
     const details = { details: { answer: message } }
     const failure = tlsFailure(where, message, details.details)
     if (failure !== null) return failure
     if (/timeout/i.test(message))
-      return new HeadraceError('engine-timeout', `${where} did not answer within ${this.#timeoutMs} ms while ${what}.`, details)
+      return new HeadraceError('engine-timeout', `${where} did not answer within ${this.#timeoutMs} ms while ${operation}.`, details)
     if (/^(NOT_STORED|EXISTS|NOT_FOUND)/.test(message))
-      return new HeadraceError('engine-failed', `${where} returned ${message} while ${what}.`, {
+      return new HeadraceError('engine-failed', `${where} returned ${message} while ${operation}.`, {
         details: { answer: message.split(' ')[0] },
       })
     if (/out of memory/.test(message))
       return new HeadraceError('engine-refused', `${where} has no memory left for this write. Raise its memory limit (-m).`, details)
     if (/^(SERVER_ERROR|CLIENT_ERROR|ERROR)/.test(message))
-      return new HeadraceError('engine-failed', `${where} returned an error while ${what}: ${message.slice(0, 200)}.`, details)
-    return new HeadraceError('engine-unavailable', `${where} cannot be reached while ${what}: ${message.slice(0, 200)}.`, details)
+      return new HeadraceError('engine-failed', `${where} returned an error while ${operation}: ${message.slice(0, 200)}.`, details)
+    return new HeadraceError('engine-unavailable', `${where} cannot be reached while ${operation}: ${message.slice(0, 200)}.`, details)
   }
 
   /** Memcached takes 250 bytes without blanks and control characters; other keys go by their digest. */
-  #name(key: string): string {
+  #serverKey(key: string): string {
     const plain = this.#prefix + key
     if (plain.length <= keyBytesMax && /^[\x21-\x7e]+$/.test(plain)) return plain
     return `${this.#prefix}#${createHash('sha256').update(key).digest('base64url')}`
@@ -160,7 +160,7 @@ function bufferOf(found: unknown): Buffer | null {
   return Buffer.isBuffer(value) ? value : null
 }
 
-function lifetimeOf(keepMs: number): number {
+function expirationOf(keepMs: number): number {
   const seconds = Math.max(1, Math.ceil(keepMs / 1_000))
   return seconds <= relativeSecondsMax ? seconds : Math.floor(Date.now() / 1_000) + seconds
 }

@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { cached, createCache } from '../index.ts'
-import { nothingStored } from '../contract.ts'
+import { emptyRead } from '../contract.ts'
 import { floorKeepMs } from '../test-support/conformance-client.ts'
 import { cacheConformance } from '../test-support/conformance.ts'
 import { type Server, serverMissing, startMemcached } from '../../dev-servers/test-support/servers.ts'
@@ -18,21 +18,22 @@ describe.skipIf(missing !== null)(`the cache on Memcached${missing === null ? ''
   afterAll(() => server.stop())
 
   /** What the server answers to a line of its protocol. */
-  const say = async (line: string): Promise<string> => {
+  const sendCommand = async (line: string): Promise<string> => {
     const socket = connect(server.port, '127.0.0.1')
     socket.write(`${line}\r\n`)
-    const [answer] = await once(socket, 'data')
+    const [reply] = await once(socket, 'data')
     socket.destroy()
-    return String(answer)
+    return String(reply)
   }
-  const keptMs = async (key: string): Promise<number> => 1_000 * Number(/^HD t(\d+)/.exec(await say(`mg headrace:k:${key} t`))?.[1])
+  const remainingTtlMs = async (key: string): Promise<number> =>
+    1_000 * Number(/^HD t(\d+)/.exec(await sendCommand(`mg headrace:k:${key} t`))?.[1])
   const store = (options = {}) => memcachedCache({ url: server.url, timeoutMs: 20_000, ...options })
 
   cacheConformance({ describe, it }, 'memcached', {
     open: async (port = server.port) => memcachedCache({ url: `memcached://127.0.0.1:${port}`, timeoutMs: 20_000 }),
     port: () => server.port,
-    keptMs,
-    evict: async (key) => void (await say(`delete headrace:k:${key}`)),
+    remainingTtlMs,
+    evict: async (key) => void (await sendCommand(`delete headrace:k:${key}`)),
   })
 
   it('keeps a stale value for staleIfErrorMs, also after a load has failed', async () => {
@@ -42,7 +43,7 @@ describe.skipIf(missing !== null)(`the cache on Memcached${missing === null ? ''
     const fails = vi.fn(() => Promise.reject(new Error('away')))
     await expect.poll(() => other.get('stale', fails).then(() => fails.mock.calls.length), { interval: 2 }).toBeGreaterThan(0)
     for (const cache of [one, other]) await cache.close()
-    expect(await keptMs('main:stale')).toBeGreaterThan(3_000_000)
+    expect(await remainingTtlMs('main:stale')).toBeGreaterThan(3_000_000)
   })
 
   it('lets a value with a lower version take the place of one that was cleared', async () => {
@@ -62,25 +63,25 @@ describe.skipIf(missing !== null)(`the cache on Memcached${missing === null ? ''
       await new Promise((resolve) => setTimeout(resolve, 30))
       return 7
     }
-    const answers = await Promise.all(caches.flatMap((cache) => Array.from({ length: 100 }, () => cache.get('once', load))))
-    expect(new Set(answers)).toEqual(new Set([7]))
+    const values = await Promise.all(caches.flatMap((cache) => Array.from({ length: 100 }, () => cache.get('once', load))))
+    expect(new Set(values)).toEqual(new Set([7]))
     expect(loads).toBe(1)
     for (const cache of caches) await cache.close()
   })
 
   it('answers in time when the server is stopped or gone, and is back by itself', async () => {
     const one = store({ timeoutMs: 200 })
-    await expect.poll(() => one.read('a')).toBe(nothingStored)
+    await expect.poll(() => one.read('a')).toBe(emptyRead)
     server.pause()
     const began = performance.now()
     await expect(one.read('a')).rejects.toMatchObject({ code: 'engine-timeout' })
     expect(performance.now() - began).toBeLessThan(10_000)
     server.resume()
-    await expect.poll(() => one.read('a')).toBe(nothingStored)
+    await expect.poll(() => one.read('a')).toBe(emptyRead)
     await server.kill()
     await expect.poll(() => one.read('a').catch((error: { code: string }) => error.code)).toBe('engine-unavailable')
     await server.restart()
-    await expect.poll(() => one.read('a')).toBe(nothingStored)
+    await expect.poll(() => one.read('a')).toBe(emptyRead)
     await one.close()
   })
 
@@ -143,7 +144,7 @@ describe.skipIf(missing !== null)(`the cache on Memcached${missing === null ? ''
       keepMs: 100,
       floorKeepMs,
     })
-    expect(await say('mg headrace:k:short t')).toMatch(/^(HD t[01]|EN)\r\n$/)
+    expect(await sendCommand('mg headrace:k:short t')).toMatch(/^(HD t[01]|EN)\r\n$/)
     await one.close()
   })
 
@@ -153,15 +154,15 @@ describe.skipIf(missing !== null)(`the cache on Memcached${missing === null ? ''
     const lease = await one.lease({ ...request, floorKeepMs: 900_000 })
     await one.lease({ ...request, key: 'other', floorKeepMs: 1_000 })
     if (lease.state === 'leased') await one.release('floored', lease.token)
-    expect(await keptMs('floored')).toBeGreaterThan(800_000)
+    expect(await remainingTtlMs('floored')).toBeGreaterThan(800_000)
     await one.close()
   })
 
   it('reads what is not a record of its own as nothing', async () => {
     const one = store({ prefix: 'odd:' })
     for (const odd of ['', 'x', '{"json":true}', 'H'.repeat(80)]) {
-      await say(`set odd:k:a 0 60 ${odd.length}\r\n${odd}`)
-      expect(await one.read('a')).toBe(nothingStored)
+      await sendCommand(`set odd:k:a 0 60 ${odd.length}\r\n${odd}`)
+      expect(await one.read('a')).toBe(emptyRead)
     }
     await one.close()
   })

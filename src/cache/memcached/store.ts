@@ -23,30 +23,30 @@ import {
   type StoreRead,
   type TagMark,
 } from '../contract.ts'
-import { type CacheRecord, decodeRecord, emptyRecord, encodeRecord, headBytes, newToken, noToken, viewRecord } from '../l2/record.ts'
+import { type CacheRecord, decodeRecord, emptyRecord, encodeRecord, headerBytes, newToken, noToken, viewRecord } from '../l2/record.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { MemcachedConnection, type MemcachedOptions, type Stored } from './connection.ts'
+import { MemcachedConnection, type MemcachedOptions, type WriteResult } from './connection.ts'
 
 const emptyKeepMs = 60_000
 const tagKeepMs = 7 * 86_400_000
 const claimKeepMs = 30 * 86_400_000
 
 /** Tries of one step while others write the same key. */
-const triesMax = 100
-const tryPauseMsMax = 4
+const attemptsMax = 100
+const retryPauseMsMax = 4
 
 /** A waiter looks again after 4 ms, then twice as long each time, up to 64. */
-const lookPauseMs = 4
-const lookPauseMsMax = 64
+const pollIntervalMs = 4
+const pollIntervalMsMax = 64
 
 /** What Memcached needs of an item besides its value: key, flags, links. */
 const itemOverheadBytes = 512
 
-interface Next<T> {
+interface RecordUpdate<T> {
   /** Null leaves the record as it is. */
   readonly record: CacheRecord | null
   readonly keepMs: number
-  readonly answer: T
+  readonly result: T
 }
 
 interface LeaseStep {
@@ -76,7 +76,7 @@ class MemcachedCacheStore implements CacheStore {
   constructor(options: MemcachedOptions) {
     this.#connection = new MemcachedConnection(options)
     this.name = `Memcached at ${this.#connection.address}`
-    this.bodyBytesMax = (options.itemBytesMax ?? 1024 ** 2) - headBytes - itemOverheadBytes
+    this.bodyBytesMax = (options.itemBytesMax ?? 1024 ** 2) - headerBytes - itemOverheadBytes
   }
 
   async read(key: string): Promise<StoreRead> {
@@ -93,29 +93,29 @@ class MemcachedCacheStore implements CacheStore {
       const raised = floor > record.floor
       if (raised) raise(record, floor, now)
       const hit = record.version >= Math.max(0, record.floor, minVersion) && record.freshUntil > now
-      const keep = { record: raised ? record : null, keepMs: this.#keepOf(record, now) }
-      if (hit && !refresh) return { ...keep, answer: { record, state: 'hit', leftMs: 0, holder: '' } }
+      const keep = { record: raised ? record : null, keepMs: this.#ttlMsOf(record, now) }
+      if (hit && !refresh) return { ...keep, result: { record, state: 'hit', leftMs: 0, holder: '' } }
       if (record.leaseUntil > now && record.leaseFloor >= record.floor) {
-        return { ...keep, answer: { record, state: 'wait', leftMs: record.leaseUntil - now, holder: record.token } }
+        return { ...keep, result: { record, state: 'wait', leftMs: record.leaseUntil - now, holder: record.token } }
       }
       const leased = { ...record, leaseUntil: now + leaseMs, token, leaseFloor: record.floor }
       return {
         record: leased,
-        keepMs: Math.max(this.#keepOf(leased, now), 2 * leaseMs),
-        answer: { record: leased, state: 'leased', leftMs: 0, holder: token },
+        keepMs: Math.max(this.#ttlMsOf(leased, now), 2 * leaseMs),
+        result: { record: leased, state: 'leased', leftMs: 0, holder: token },
       }
     })
     const read = viewRecord(encodeRecord(record), Date.now())
     if (state === 'leased') return { state, token, read }
     if (state === 'hit') return { state, read }
-    return { state, read, filled: (forMs, signal) => this.#look(key, holder, Math.min(forMs, leftMs), signal) }
+    return { state, read, filled: (forMs, signal) => this.#pollLease(key, holder, Math.min(forMs, leftMs), signal) }
   }
 
   extend(key: string, token: string, leaseMs: number): Promise<boolean> {
     return this.#update(key, (record) => {
-      if (record.token !== token) return { record: null, keepMs: 0, answer: false }
+      if (record.token !== token) return { record: null, keepMs: 0, result: false }
       const now = Date.now()
-      return { record: { ...record, leaseUntil: now + leaseMs }, keepMs: Math.max(this.#keepOf(record, now), 2 * leaseMs), answer: true }
+      return { record: { ...record, leaseUntil: now + leaseMs }, keepMs: Math.max(this.#ttlMsOf(record, now), 2 * leaseMs), result: true }
     })
   }
 
@@ -123,7 +123,7 @@ class MemcachedCacheStore implements CacheStore {
     key,
     token,
     version,
-    raise: raises,
+    raise: raisesFloor,
     replaces = false,
     body,
     freshMs,
@@ -138,14 +138,14 @@ class MemcachedCacheStore implements CacheStore {
       (record) => {
         const now = Date.now()
         if ((token !== null && token !== record.token) || performance.now() > until)
-          return { record: null, keepMs: 0, answer: 'superseded' }
-        const own = version ?? record.floor
-        if (raises && own > record.floor) raise(record, own, now)
+          return { record: null, keepMs: 0, result: 'superseded' }
+        const fillVersion = version ?? record.floor
+        if (raisesFloor && fillVersion > record.floor) raise(record, fillVersion, now)
         const ended = { ...record, leaseUntil: 0, token: noToken }
-        if (own < record.floor || (version !== null && !replaces && own < record.version && record.freshUntil > now))
-          return { record: ended, keepMs: this.#keepOf(record, now), answer: 'below-floor' }
-        const filled = { ...ended, version: own, freshUntil: now + freshMs, belowSince: 0, body }
-        return { record: filled, keepMs: record.floor > 0 ? Math.max(keepMs, this.#floorKeepMs) : keepMs, answer: 'stored' }
+        if (fillVersion < record.floor || (version !== null && !replaces && fillVersion < record.version && record.freshUntil > now))
+          return { record: ended, keepMs: this.#ttlMsOf(record, now), result: 'below-floor' }
+        const filled = { ...ended, version: fillVersion, freshUntil: now + freshMs, belowSince: 0, body }
+        return { record: filled, keepMs: record.floor > 0 ? Math.max(keepMs, this.#floorKeepMs) : keepMs, result: 'stored' }
       },
       'too-large',
     )
@@ -153,8 +153,8 @@ class MemcachedCacheStore implements CacheStore {
 
   async release(key: string, token: string): Promise<void> {
     await this.#update(key, (record) => {
-      if (record.token !== token) return { record: null, keepMs: 0, answer: undefined }
-      return { record: { ...record, leaseUntil: 0, token: noToken }, keepMs: this.#keepOf(record, Date.now()), answer: undefined }
+      if (record.token !== token) return { record: null, keepMs: 0, result: undefined }
+      return { record: { ...record, leaseUntil: 0, token: noToken }, keepMs: this.#ttlMsOf(record, Date.now()), result: undefined }
     })
   }
 
@@ -166,12 +166,12 @@ class MemcachedCacheStore implements CacheStore {
         return this.#update(name, (record, found) => {
           const now = Date.now()
           if (version !== null) {
-            if (version <= record.floor) return { record: null, keepMs: 0, answer: undefined }
+            if (version <= record.floor) return { record: null, keepMs: 0, result: undefined }
             raise(record, version, now)
-            return { record, keepMs: this.#keepOf(record, now), answer: undefined }
+            return { record, keepMs: this.#ttlMsOf(record, now), result: undefined }
           }
           // Without a record there is no lease, but there may be a `set` on its way that has found none, too.
-          return { record: { ...emptyRecord(), floor: record.floor }, keepMs: found ? this.#floorKeepMs : emptyKeepMs, answer: undefined }
+          return { record: { ...emptyRecord(), floor: record.floor }, keepMs: found ? this.#floorKeepMs : emptyKeepMs, result: undefined }
         })
       }),
     )
@@ -182,12 +182,12 @@ class MemcachedCacheStore implements CacheStore {
   }
 
   async claim(name: string, text: string): Promise<string> {
-    for (let tries = 0; tries < triesMax; tries++) {
+    for (let attempts = 0; attempts < attemptsMax; attempts++) {
       const found = await this.#connection.get(`c:${name}`)
       if (found !== null) return found.toString()
       if ((await this.#connection.add(`c:${name}`, Buffer.from(text), claimKeepMs)) === 'stored') return text
     }
-    throw this.#crowded(name)
+    throw this.#contentionError(name)
   }
 
   close(): Promise<void> {
@@ -195,50 +195,50 @@ class MemcachedCacheStore implements CacheStore {
   }
 
   /** One step on a record. `step` may change the record it is given. */
-  async #update<T>(key: string, step: (record: CacheRecord, found: boolean) => Next<T>, tooLarge?: T): Promise<T> {
+  async #update<T>(key: string, step: (record: CacheRecord, found: boolean) => RecordUpdate<T>, tooLarge?: T): Promise<T> {
     const name = `k:${key}`
-    for (let tries = 0; tries < triesMax; tries++) {
-      const held = await this.#connection.gets(name)
-      const old = decodeRecord(held?.value ?? null)
-      const { record, keepMs, answer } = step(old ?? emptyRecord(), old !== null)
-      if (record === null) return answer
+    for (let attempts = 0; attempts < attemptsMax; attempts++) {
+      const item = await this.#connection.gets(name)
+      const old = decodeRecord(item?.value ?? null)
+      const { record, keepMs, result } = step(old ?? emptyRecord(), old !== null)
+      if (record === null) return result
       const bytes = encodeRecord(record)
-      const stored: Stored =
-        held === null ? await this.#connection.add(name, bytes, keepMs) : await this.#connection.cas(name, held, bytes, keepMs)
-      if (stored === 'stored') return answer
+      const stored: WriteResult =
+        item === null ? await this.#connection.add(name, bytes, keepMs) : await this.#connection.cas(name, item, bytes, keepMs)
+      if (stored === 'stored') return result
       if (stored === 'too-large') {
         if (tooLarge === undefined)
           throw new HeadraceError(
             'engine-failed',
             `${this.name} does not accept a record of ${bytes.length} bytes: raise its -I, or lower itemBytesMax.`,
           )
-        await this.#giveUp(key)
+        await this.#resetRecord(key)
         return tooLarge
       }
-      if (tries > 2) await pause(Math.random() * tryPauseMsMax)
+      if (attempts > 2) await pause(Math.random() * retryPauseMsMax)
     }
-    throw this.#crowded(key)
+    throw this.#contentionError(key)
   }
 
   /** The value does not fit: those who wait for it need not. */
-  async #giveUp(key: string): Promise<void> {
+  async #resetRecord(key: string): Promise<void> {
     await this.#update(key, ({ floor }) => {
       const record = { ...emptyRecord(), floor }
-      return { record, keepMs: this.#keepOf(record, Date.now()), answer: undefined }
+      return { record, keepMs: this.#ttlMsOf(record, Date.now()), result: undefined }
     })
   }
 
   /** How long a record that is written again is kept: Memcached does not tell what was left of its time. */
-  #keepOf({ freshUntil, floor }: CacheRecord, now: number): number {
+  #ttlMsOf({ freshUntil, floor }: CacheRecord, now: number): number {
     return Math.max(freshUntil - now + this.#staleKeepMs, emptyKeepMs, floor > 0 ? this.#floorKeepMs : 0)
   }
 
   /** The mark of a tag is "stamp floor changed-at". */
   async #mark(tag: string, proposed: string, to: number | 'look' | 'cut'): Promise<TagMark> {
     const name = `t:${tag}`
-    for (let tries = 0; tries < triesMax; tries++) {
-      const held = await this.#connection.gets(name)
-      const [oldStamp, oldFloor = '0', oldChangedAt = '0'] = held === null ? [] : held.value.toString('latin1').split(' ')
+    for (let attempts = 0; attempts < attemptsMax; attempts++) {
+      const item = await this.#connection.gets(name)
+      const [oldStamp, oldFloor = '0', oldChangedAt = '0'] = item === null ? [] : item.value.toString('latin1').split(' ')
       const stamp = oldStamp === undefined || to === 'cut' ? proposed : oldStamp
       const floor = typeof to === 'number' ? Math.max(to, Number(oldFloor)) : Number(oldFloor)
       const now = Date.now()
@@ -247,17 +247,17 @@ class MemcachedCacheStore implements CacheStore {
       if (to === 'look' && stamp === oldStamp) return mark
       const bytes = Buffer.from(`${stamp} ${floor} ${changedAt}`, 'latin1')
       const stored =
-        held === null ? await this.#connection.add(name, bytes, tagKeepMs) : await this.#connection.cas(name, held, bytes, tagKeepMs)
+        item === null ? await this.#connection.add(name, bytes, tagKeepMs) : await this.#connection.cas(name, item, bytes, tagKeepMs)
       if (stored === 'stored') return mark
-      if (tries > 2) await pause(Math.random() * tryPauseMsMax)
+      if (attempts > 2) await pause(Math.random() * retryPauseMsMax)
     }
-    throw this.#crowded(tag)
+    throw this.#contentionError(tag)
   }
 
   /** Waits until the lease is no longer that of `holder`. */
-  async #look(key: string, holder: string, forMs: number, signal?: AbortSignal): Promise<void> {
+  async #pollLease(key: string, holder: string, forMs: number, signal?: AbortSignal): Promise<void> {
     const until = performance.now() + forMs
-    for (let pauseMs = lookPauseMs; ; pauseMs = Math.min(2 * pauseMs, lookPauseMsMax)) {
+    for (let pauseMs = pollIntervalMs; ; pauseMs = Math.min(2 * pauseMs, pollIntervalMsMax)) {
       const leftMs = until - performance.now()
       if (leftMs <= 0 || signal?.aborted === true) return
       await pause(Math.min(pauseMs * (0.75 + Math.random() / 2), leftMs))
@@ -271,7 +271,7 @@ class MemcachedCacheStore implements CacheStore {
     }
   }
 
-  #crowded(key: string): HeadraceError {
+  #contentionError(key: string): HeadraceError {
     return new HeadraceError(
       'engine-unavailable',
       `${this.name}: too many concurrent writes to the key ${JSON.stringify(key.slice(0, 80))}.`,

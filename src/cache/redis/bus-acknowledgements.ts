@@ -11,25 +11,25 @@ import type { Lifetime } from '../../std/async/lifetime.ts'
 
 const sweepMs = 10
 
-interface Wait {
+interface PendingAck {
   readonly epoch: string
   readonly number: number
   /** Node → the moment its trust is over. */
   readonly nodes: Map<string, number>
   /** Answers still needed from nodes whether or not they are in the list, until `unlistedUntil`. */
-  readonly unlisted: { readonly needed: number; readonly until: number; readonly heard: Set<string> }
+  readonly unlisted: { readonly needed: number; readonly until: number; readonly acknowledged: Set<string> }
   readonly done: Deferred<void>
 }
 
-export class BusWaits {
-  readonly #waits = new Set<Wait>()
+export class BusAcknowledgements {
+  readonly #waits = new Set<PendingAck>()
   /** The last message that each node has applied: an answer may overtake that of the server. Numbers begin anew with an epoch. */
   readonly #applied = new Map<string, { readonly epoch: string; readonly number: number }>()
-  readonly #life: Lifetime
+  readonly #lifetime: Lifetime
   #stopSweeping: (() => void) | null = null
 
-  constructor(life: Lifetime) {
-    this.#life = life
+  constructor(lifetime: Lifetime) {
+    this.#lifetime = lifetime
   }
 
   /** Resolves when the wait is over. Rejects when the bus is closed before: other nodes may still serve the old value. */
@@ -39,28 +39,28 @@ export class BusWaits {
     nodes: ReadonlyMap<string, number>,
     unlisted: { readonly needed: number; readonly until: number },
   ): Promise<void> {
-    const heard = new Set<string>()
+    const acknowledged = new Set<string>()
     for (const [node, applied] of this.#applied) {
-      if (applied.epoch === epoch && applied.number >= number) heard.add(node)
+      if (applied.epoch === epoch && applied.number >= number) acknowledged.add(node)
       // Of no use to later messages either, and its node may be gone for good.
       else this.#applied.delete(node)
     }
-    const open = new Map([...nodes].filter(([node]) => !heard.has(node)))
-    const wait: Wait = { epoch, number, nodes: open, unlisted: { ...unlisted, heard }, done: deferred() }
-    if (isOver(wait, performance.now())) return Promise.resolve()
+    const pendingNodes = new Map([...nodes].filter(([node]) => !acknowledged.has(node)))
+    const wait: PendingAck = { epoch, number, nodes: pendingNodes, unlisted: { ...unlisted, acknowledged }, done: deferred() }
+    if (isComplete(wait, performance.now())) return Promise.resolve()
     this.#waits.add(wait)
-    this.#stopSweeping ??= this.#life.every(sweepMs, 'busy', () => this.#sweep())
-    return this.#life.during(wait.done.promise)
+    this.#stopSweeping ??= this.#lifetime.every(sweepMs, 'busy', () => this.#sweep())
+    return this.#lifetime.untilClosed(wait.done.promise)
   }
 
-  applied(epoch: string, node: string, number: number): void {
+  recordAck(epoch: string, node: string, number: number): void {
     const last = this.#applied.get(node)
     if (last?.epoch === epoch && last.number >= number) return
     this.#applied.set(node, { epoch, number })
     for (const wait of this.#waits) {
       if (wait.epoch !== epoch || wait.number > number) continue
       wait.nodes.delete(node)
-      wait.unlisted.heard.add(node)
+      wait.unlisted.acknowledged.add(node)
     }
     this.#sweep()
   }
@@ -71,7 +71,7 @@ export class BusWaits {
       for (const [node, trustUntil] of wait.nodes) {
         if (trustUntil <= now) wait.nodes.delete(node)
       }
-      if (!isOver(wait, now)) continue
+      if (!isComplete(wait, now)) continue
       this.#waits.delete(wait)
       wait.done.resolve()
     }
@@ -81,6 +81,6 @@ export class BusWaits {
   }
 }
 
-function isOver({ nodes, unlisted }: Wait, now: number): boolean {
-  return nodes.size === 0 && (unlisted.heard.size >= unlisted.needed || unlisted.until <= now)
+function isComplete({ nodes, unlisted }: PendingAck, now: number): boolean {
+  return nodes.size === 0 && (unlisted.acknowledged.size >= unlisted.needed || unlisted.until <= now)
 }

@@ -1,15 +1,15 @@
 import { Redis } from 'ioredis'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { rounds } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/sample.ts'
 import type { BusListener, BusMessage, CacheBus } from '../contract.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { type Server, serverMissing, startRedis } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import type { Cache } from '../cache.ts'
-import { keepsNothingOld } from '../test-support/coherence-harness.ts'
+import { assertNoStaleReads } from '../test-support/coherence-harness.ts'
 import { createCache } from '../index.ts'
 import { redisCacheBus } from './bus.ts'
-import { BusWaits } from './bus-acknowledgements.ts'
+import { BusAcknowledgements } from './bus-acknowledgements.ts'
 import { redisCache } from './store.ts'
 
 const missing = serverMissing('redis')
@@ -41,21 +41,21 @@ const message = (...names: string[]): BusMessage[] => [
 ]
 
 it('a publisher is not let go by an answer about an older epoch, and keeps those about its own', async () => {
-  const life = new Lifetime()
-  const waits = new BusWaits(life)
-  onTestFinished(() => life.close())
+  const lifetime = new Lifetime()
+  const waits = new BusAcknowledgements(lifetime)
+  onTestFinished(() => lifetime.close())
   const trusting = (...nodes: string[]) => new Map(nodes.map((name) => [name, performance.now() + 60_000]))
   const listed = { needed: 0, until: 0 }
   let over = false
   const wait = waits.until('new', 1, trusting('a'), listed).then(() => {
     over = true
   })
-  waits.applied('old', 'a', 6)
+  waits.recordAck('old', 'a', 6)
   await new Promise(setImmediate)
   expect(over).toBe(false)
-  waits.applied('new', 'a', 1)
+  waits.recordAck('new', 'a', 1)
   await wait
-  waits.applied('old', 'b', 6)
+  waits.recordAck('old', 'b', 6)
   await waits.until('new', 1, trusting('a'), listed)
 })
 
@@ -114,7 +114,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
 
   it('lets a publisher go on only when every other node has applied the message', async () => {
     const [writer, ...readers] = [await node(), await node(), await node(), await node()]
-    for (let round = 0; round < rounds({ some: 40, all: 200 }); round++) {
+    for (let round = 0; round < repeatCount({ some: 40, all: 200 }); round++) {
       await writer.bus.publish(message(`k${round}`))
       for (const reader of readers) expect(reader.names.at(-1)).toBe(`k${round}`)
     }
@@ -140,7 +140,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
         bus: redisCacheBus({ url, prefix: `caches${shared}:`, trustMs: longTrustMs, timeoutMs: 20_000 }),
         storeTimeoutMs: 20_000,
       })
-    for (const shared of [true, false]) await keepsNothingOld([open(shared), open(shared)], true)
+    for (const shared of [true, false]) await assertNoStaleReads([open(shared), open(shared)], true)
   })
 
   it('leaves alone what is no message of the bus, and starts empty when it cannot read one that is', async () => {
@@ -320,10 +320,10 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
   it('does not take what a node applied before Redis lost its data for what came after', async () => {
     const [writer, reader] = [await node(), await node({ through: proxy, trust: trustMs, timeoutMs: 1_000 })]
     for (let n = 0; n < 5; n++) await writer.bus.publish(message(`before${n}`))
-    const said: string[] = []
+    const acks: string[] = []
     const listener = new Redis(server.url)
     onTestFinished(() => listener.disconnect())
-    listener.on('pmessage', (_pattern, _channel, text: string) => said.push(text))
+    listener.on('pmessage', (_pattern, _channel, text: string) => acks.push(text))
     await listener.psubscribe(`bus${prefix}:applied:*`)
     // The last message and the answer with the new epoch arrive in one turn.
     proxy.hold('down')
@@ -332,8 +332,8 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     await admin.del(`bus${prefix}:{nodes}`)
     await expect.poll(() => admin.hlen(`bus${prefix}:{nodes}`), { interval: 5 }).toBeGreaterThan(0)
     proxy.heal()
-    await expect.poll(() => said).toHaveLength(1)
-    expect(said[0]).toMatch(`${epoch} 6 `)
+    await expect.poll(() => acks).toHaveLength(1)
+    expect(acks[0]).toMatch(`${epoch} 6 `)
     await last
     expect(reader.names.at(-1)).toBe('last')
   })
@@ -357,12 +357,12 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     await expect.poll(() => reader.trusts()).toBe(false)
     server.resume()
     await expect.poll(() => reader.trusts()).toBe(true)
-    const heard = () =>
+    const publishAndReceive = () =>
       writer.bus.publish(message('b')).then(
         () => reader.names.at(-1),
         () => 'not yet',
       )
-    await expect.poll(heard).toBe('b')
+    await expect.poll(publishAndReceive).toBe('b')
   })
 
   it('is back after Redis was killed and started again', async () => {

@@ -20,7 +20,7 @@
  * alone. A name without one is of any scope.
  */
 import { randomBytes } from 'node:crypto'
-import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { hash32 } from '../../std/hash.ts'
@@ -29,7 +29,7 @@ import type { BusListener, BusMessage, CacheBus } from '../contract.ts'
 import { clientName } from '../../std/os/client-name.ts'
 import { checkPrefix } from './store.ts'
 import { busScripts } from './bus-scripts.ts'
-import { BusWaits } from './bus-acknowledgements.ts'
+import { BusAcknowledgements } from './bus-acknowledgements.ts'
 import {
   RedisConnection,
   redisConnectionOptions,
@@ -67,36 +67,36 @@ class RedisCacheBus implements CacheBus {
   readonly #connection: RedisConnection
   readonly #key: string
   readonly #channel: string
-  readonly #acks: string
+  readonly #ackChannelPrefix: string
   readonly #scope: string
   readonly #client: string
   readonly #scripts: { readonly [K in keyof ReturnType<typeof busScripts>]: RedisScript }
-  readonly #life = new Lifetime(() => new HeadraceError('engine-unavailable', `The cache bus on ${this.name} is closed.`))
-  readonly #waits = new BusWaits(this.#life)
+  readonly #lifetime = new Lifetime(() => new HeadraceError('engine-unavailable', `The cache bus on ${this.name} is closed.`))
+  readonly #acknowledgements = new BusAcknowledgements(this.#lifetime)
   #listener: BusListener | null = null
   #subscription: RedisSubscription | null = null
   /** One stretch of listening without a break; null while apart. */
-  #stretch: { renewal: Promise<void> | null } | null = null
+  #session: { renewal: Promise<void> | null } | null = null
   /** Null from the start of a stretch until the server has named it. */
   #epoch: string | null = null
-  /** The epoch of `#seen`. */
+  /** The epoch of `#lastSeenNumber`. */
   #lastEpoch = ''
   /** Any other epoch has taken the place of one in which nodes may still hold trust. */
   #firstEpoch: string | null = null
-  #seen = 0
+  #lastSeenNumber = 0
   #trust: Trust | null = null
-  #inTouch = false
-  #missed = true
+  #isConnected = false
+  #hasMissedMessages = true
   /** A renewal that waits for messages on their way. */
-  #promised: { readonly number: number; readonly trust: Trust; readonly madeAt: number } | null = null
+  #pendingTrust: { readonly number: number; readonly trust: Trust; readonly requestedAt: number } | null = null
   /** Answers to publishers, gathered for one turn: epoch and number of the last message. */
-  readonly #owed = new Map<string, string>()
+  readonly #pendingAcks = new Map<string, string>()
 
   constructor(options: RedisCacheBusOptions) {
     checkNames('redisCacheBus', options, [...redisConnectionOptions, 'prefix', 'trustMs'])
     const { prefix = 'headrace:bus:', trustMs = 2_000, ...connection } = options
     checkPrefix(prefix)
-    checkWhole('trustMs', trustMs, 100, 60_000)
+    checkInteger('trustMs', trustMs, 100, 60_000)
     this.trustMs = trustMs
     this.#connection = new RedisConnection(connection)
     this.name = `Redis at ${this.#connection.address}`
@@ -104,24 +104,29 @@ class RedisCacheBus implements CacheBus {
     this.#client = `${clientName()}@${this.#scope}`
     this.#key = `${prefix}{nodes}`
     this.#channel = `${prefix}changes`
-    this.#acks = `${prefix}applied:`
+    this.#ackChannelPrefix = `${prefix}applied:`
     const texts = busScripts(this.#channel)
     this.#scripts = { renew: script(texts.renew), publish: script(texts.publish) }
   }
 
   async join(listener: BusListener): Promise<void> {
-    this.#life.check()
+    this.#lifetime.throwIfClosed()
     this.#listener = listener
-    this.#subscription = new RedisSubscription(this.#connection, 'joining the cache bus', [this.#channel, this.#acks + this.#client], {
-      message: (channel, text) => this.#hear(channel, text),
-      listening: () => {
-        this.#stretch = { renewal: null }
-        this.#epoch = null
-        this.#tick()
+    this.#subscription = new RedisSubscription(
+      this.#connection,
+      'joining the cache bus',
+      [this.#channel, this.#ackChannelPrefix + this.#client],
+      {
+        message: (channel, text) => this.#onMessage(channel, text),
+        onListening: () => {
+          this.#session = { renewal: null }
+          this.#epoch = null
+          this.#tick()
+        },
+        onLost: () => this.#endSession('its connection was lost'),
       },
-      deaf: () => this.#apart('its connection was lost'),
-    })
-    this.#life.every(this.trustMs / 3, 'idle', () => this.#tick())
+    )
+    this.#lifetime.every(this.trustMs / 3, 'idle', () => this.#tick())
     await this.#subscription.ready()
     await this.#renew()
   }
@@ -132,59 +137,59 @@ class RedisCacheBus implements CacheBus {
   }
 
   async publish(messages: readonly BusMessage[]): Promise<void> {
-    for (const message of split(messages)) await this.#publishOne(JSON.stringify(message))
+    for (const message of splitMessages(messages)) await this.#publishOne(JSON.stringify(message))
   }
 
   close(): Promise<void> {
-    return this.#life.close(async () => {
-      const isListed = this.#stretch !== null
-      this.#stretch = null
-      this.#promised = null
+    return this.#lifetime.close(async () => {
+      const isRegistered = this.#session !== null
+      this.#session = null
+      this.#pendingTrust = null
       this.#trust = null
-      if (isListed) await this.#leave()
+      if (isRegistered) await this.#deregister()
       await this.#connection.close()
     })
   }
 
   async #publishOne(text: string): Promise<void> {
-    this.#life.check()
+    this.#lifetime.throwIfClosed()
     const reply = (await this.#run('publishing invalidations', this.#scripts.publish, text)) as [string, ...(string | number)[]]
-    const [epoch, number, youngMs, heardBy, ...trusted] = reply
+    const [epoch, number, previousEpochTrustMs, receiverCount, ...trusted] = reply
     const now = performance.now()
     const nodes = new Map<string, number>()
-    for (let place = 0; place + 1 < trusted.length; place += 2) nodes.set(String(trusted[place]), now + Number(trusted[place + 1]))
+    for (let index = 0; index + 1 < trusted.length; index += 2) nodes.set(String(trusted[index]), now + Number(trusted[index + 1]))
     // The server counts neither those who listen on another node of a cluster, nor those who still trust the server before it.
     const uncounted = this.#connection.cluster || (this.#listener?.strict === true && epoch !== (this.#firstEpoch ?? epoch))
-    const needed = uncounted ? Number.POSITIVE_INFINITY : Number(heardBy) - (this.#stretch === null ? 0 : 1)
-    await this.#waits.until(epoch, Number(number), nodes, { needed, until: now + Number(youngMs) })
+    const needed = uncounted ? Number.POSITIVE_INFINITY : Number(receiverCount) - (this.#session === null ? 0 : 1)
+    await this.#acknowledgements.until(epoch, Number(number), nodes, { needed, until: now + Number(previousEpochTrustMs) })
   }
 
-  #hear(channel: string, text: string): void {
+  #onMessage(channel: string, text: string): void {
     if (channel !== this.#channel) {
       const [, epoch, digits, node] = /^(\S+) (\d+) (\S+)$/.exec(text) ?? []
-      if (epoch !== undefined && node !== undefined) this.#waits.applied(epoch, node, Number(digits))
+      if (epoch !== undefined && node !== undefined) this.#acknowledgements.recordAck(epoch, node, Number(digits))
       return
     }
     const [head, epoch, digits, from] = /^(\S+) (\d+) (\S+)\n/.exec(text) ?? []
     if (head === undefined || epoch === undefined || from === undefined) return
     if (epoch !== this.#epoch && (/@(\d+)$/.exec(from)?.[1] ?? this.#scope) !== this.#scope) return
     const number = Number(digits)
-    if (epoch === this.#epoch && number <= this.#seen) return
-    const next = epoch === this.#epoch && number === this.#seen + 1
-    if (epoch !== this.#epoch) this.#promised = null
-    this.#see(epoch, number)
+    if (epoch === this.#epoch && number <= this.#lastSeenNumber) return
+    const next = epoch === this.#epoch && number === this.#lastSeenNumber + 1
+    if (epoch !== this.#epoch) this.#pendingTrust = null
+    this.#advanceTo(epoch, number)
     const applied = from === this.#client || this.#apply(text.slice(head.length))
-    if (!next || !applied) this.#missed = true
-    if (this.#missed && this.#inTouch) this.#miss()
-    if (from !== this.#client) this.#owe(from)
-    this.#keepPromise()
+    if (!next || !applied) this.#hasMissedMessages = true
+    if (this.#hasMissedMessages && this.#isConnected) this.#reportMissedMessages()
+    if (from !== this.#client) this.#queueAck(from)
+    this.#activatePendingTrust()
   }
 
-  #see(epoch: string, number: number): void {
+  #advanceTo(epoch: string, number: number): void {
     this.#epoch = epoch
     this.#lastEpoch = epoch
     this.#firstEpoch ??= epoch
-    this.#seen = number
+    this.#lastSeenNumber = number
   }
 
   /** False when nobody can tell what the message lets fall. */
@@ -198,112 +203,123 @@ class RedisCacheBus implements CacheBus {
   }
 
   /** One answer for all messages of a turn: whoever has applied the last one has applied all. */
-  #owe(publisher: string): void {
-    if (this.#owed.size === 0) setImmediate(() => this.#answer())
-    this.#owed.set(publisher, `${this.#epoch} ${this.#seen}`)
+  #queueAck(publisher: string): void {
+    if (this.#pendingAcks.size === 0) setImmediate(() => this.#sendAcks())
+    this.#pendingAcks.set(publisher, `${this.#epoch} ${this.#lastSeenNumber}`)
   }
 
-  #answer(): void {
-    for (const [publisher, applied] of this.#owed) {
+  #sendAcks(): void {
+    for (const [publisher, applied] of this.#pendingAcks) {
       // Lost answers cost the publisher our trust's time, no more.
       this.#connection
-        .call('acknowledging an invalidation', (client) => client.publish(this.#acks + publisher, `${applied} ${this.#client}`))
+        .call('acknowledging an invalidation', (client) => client.publish(this.#ackChannelPrefix + publisher, `${applied} ${this.#client}`))
         .catch(() => {})
     }
-    this.#owed.clear()
+    this.#pendingAcks.clear()
   }
 
   #tick(): void {
-    if (this.#inTouch && performance.now() >= this.trustedUntil()) this.#out('Redis did not answer')
+    if (this.#isConnected && performance.now() >= this.trustedUntil()) this.#markDisconnected('Redis did not answer')
     detach(this.#renew()?.catch(() => {}))
   }
 
   /** One at a time. An answer counts only for the stretch in which it was asked: at its end this node left the list of the server. */
   #renew(): Promise<void> | undefined {
-    const stretch = this.#stretch
-    if (stretch === null || this.#life.isOver) return undefined
+    const session = this.#session
+    if (session === null || this.#lifetime.isClosed) return undefined
     const sentAt = performance.now()
     const trust = { until: sentAt + this.trustMs, untilDate: Date.now() + this.trustMs }
-    stretch.renewal ??= this.#run('renewing trust in L1', this.#scripts.renew)
+    session.renewal ??= this.#run('renewing trust in L1', this.#scripts.renew)
       .then((reply) => {
         const [epoch, number] = reply as [string, number | string]
-        if (this.#stretch === stretch) this.#renewed(epoch, Number(number), sentAt, trust)
+        if (this.#session === session) this.#onRenewed(epoch, Number(number), sentAt, trust)
       })
       .finally(() => {
-        stretch.renewal = null
+        session.renewal = null
       })
-    return stretch.renewal
+    return session.renewal
   }
 
-  #renewed(epoch: string, number: number, sentAt: number, trust: Trust): void {
+  #onRenewed(epoch: string, number: number, sentAt: number, trust: Trust): void {
     if (epoch !== this.#epoch) {
-      this.#see(epoch, number)
-      this.#promised = null
-      this.#missed = true
-      if (this.#inTouch) this.#miss()
+      this.#advanceTo(epoch, number)
+      this.#pendingTrust = null
+      this.#hasMissedMessages = true
+      if (this.#isConnected) this.#reportMissedMessages()
     }
-    const overdue = this.#promised !== null && this.#promised.number > this.#seen && sentAt - this.#promised.madeAt >= this.trustMs / 4
-    if (overdue) return this.#listenAnew()
-    if (this.#promised === null || this.#seen >= this.#promised.number) this.#promised = { number, trust, madeAt: sentAt }
-    this.#keepPromise()
+    const overdue =
+      this.#pendingTrust !== null &&
+      this.#pendingTrust.number > this.#lastSeenNumber &&
+      sentAt - this.#pendingTrust.requestedAt >= this.trustMs / 4
+    if (overdue) return this.#resubscribe()
+    if (this.#pendingTrust === null || this.#lastSeenNumber >= this.#pendingTrust.number)
+      this.#pendingTrust = { number, trust, requestedAt: sentAt }
+    this.#activatePendingTrust()
   }
 
-  #keepPromise(): void {
-    const promised = this.#promised
-    if (promised === null || this.#seen < promised.number) return
-    this.#promised = null
-    if (this.#inTouch && performance.now() >= this.trustedUntil()) this.#out('Redis did not answer')
-    this.#trust = promised.trust
-    if (this.#inTouch) return
-    this.#inTouch = true
-    const missed = this.#missed
-    this.#missed = false
+  #activatePendingTrust(): void {
+    const pending = this.#pendingTrust
+    if (pending === null || this.#lastSeenNumber < pending.number) return
+    this.#pendingTrust = null
+    if (this.#isConnected && performance.now() >= this.trustedUntil()) this.#markDisconnected('Redis did not answer')
+    this.#trust = pending.trust
+    if (this.#isConnected) return
+    this.#isConnected = true
+    const missed = this.#hasMissedMessages
+    this.#hasMissedMessages = false
     this.#listener?.regained(missed)
   }
 
   /** The server has numbered messages that do not arrive: the subscription is dead, though nobody said so. */
-  #listenAnew(): void {
-    this.#apart('messages do not arrive')
-    this.#subscription?.renew()
+  #resubscribe(): void {
+    this.#endSession('messages do not arrive')
+    this.#subscription?.reconnect()
   }
 
   /** Something was missed while in touch: L1 starts empty, and everything before is made up for. */
-  #miss(): void {
-    this.#missed = false
+  #reportMissedMessages(): void {
+    this.#hasMissedMessages = false
     this.#listener?.regained(true)
   }
 
-  #apart(reason: string): void {
-    if (this.#stretch === null) return
-    this.#stretch = null
-    this.#missed = true
-    this.#promised = null
+  #endSession(reason: string): void {
+    if (this.#session === null) return
+    this.#session = null
+    this.#hasMissedMessages = true
+    this.#pendingTrust = null
     this.#trust = null
-    this.#out(reason)
-    detach(this.#leave())
+    this.#markDisconnected(reason)
+    detach(this.#deregister())
   }
 
   /** Spares publishers the wait for this node. When it fails they wait until its trust is over. */
-  async #leave(): Promise<void> {
+  async #deregister(): Promise<void> {
     // No script: one that the server does not know is sent again, behind the next renewal.
     await this.#connection
       .call('leaving the cache bus', (client) => unpipelined(client, 'hdel').text(this.#key, `n${this.#client}`))
       .catch(() => {})
   }
 
-  #out(reason: string): void {
-    if (!this.#inTouch) return
-    this.#inTouch = false
+  #markDisconnected(reason: string): void {
+    if (!this.#isConnected) return
+    this.#isConnected = false
     this.#listener?.lost(reason)
   }
 
-  #run(what: string, script: RedisScript, ...more: string[]): Promise<unknown> {
-    return this.#connection.script(what, script, this.#key, [this.#client, newEpoch(), this.trustMs, this.#lastEpoch, this.#seen, ...more])
+  #run(operation: string, script: RedisScript, ...extraArgs: string[]): Promise<unknown> {
+    return this.#connection.script(operation, script, this.#key, [
+      this.#client,
+      newEpoch(),
+      this.trustMs,
+      this.#lastEpoch,
+      this.#lastSeenNumber,
+      ...extraArgs,
+    ])
   }
 }
 
 /** Messages of at most so many changes each. */
-function* split(messages: readonly BusMessage[]): Generator<BusMessage[]> {
+function* splitMessages(messages: readonly BusMessage[]): Generator<BusMessage[]> {
   let batch: BusMessage[] = []
   let count = 0
   for (const { namespace, changes } of messages) {

@@ -32,7 +32,7 @@ describe.skipIf(missing !== null)(`the cache on a Redis Cluster${missing === nul
 
   cacheConformance({ describe, it }, 'redis cluster', {
     open,
-    keptMs: (key) => admin.pttl(`headrace:cache:{${key}}`),
+    remainingTtlMs: (key) => admin.pttl(`headrace:cache:{${key}}`),
     evict: async (key) => void (await admin.del(`headrace:cache:{${key}}`)),
   })
 

@@ -7,21 +7,21 @@ import { RedisSubscription } from '../../connections/redis/subscription.ts'
 import { Wakeup } from '../../std/async/wakeup.ts'
 
 /** How long to wait before looking again while nothing can be heard. */
-const deafPauseMs = 50
+const pollIntervalMs = 50
 
 /** Announced before the store is asked, so that a push which overtakes the answer is not lost. */
 export interface Waiter {
   /** Resolves at the push, or after `forMs`; never rejects. */
   wait(forMs: number, signal?: AbortSignal): Promise<void>
-  leave(): void
+  unregister(): void
 }
 
-export class CachePushes {
+export class FillNotifications {
   readonly #connection: RedisConnection
   readonly #channel: string
   readonly #waiters = new Map<string, Set<Wakeup>>()
   #subscription: RedisSubscription | null = null
-  #firstTry: Promise<void> | null = null
+  #firstAttempt: Promise<void> | null = null
 
   constructor(connection: RedisConnection, channel: string) {
     this.#connection = connection
@@ -31,34 +31,34 @@ export class CachePushes {
   /** Waits for the first try to listen, however that ends: a client that cannot listen looks again instead. */
   ready(): Promise<void> {
     this.#subscription ??= new RedisSubscription(this.#connection, 'listening for cache fills', [this.#channel], {
-      message: (_channel, key) => this.#push(key),
-      deaf: () => {
-        for (const key of this.#waiters.keys()) this.#push(key)
+      message: (_channel, key) => this.#wakeWaiters(key),
+      onLost: () => {
+        for (const key of this.#waiters.keys()) this.#wakeWaiters(key)
       },
     })
-    this.#firstTry ??= this.#subscription.ready().catch(() => {})
-    return this.#firstTry
+    this.#firstAttempt ??= this.#subscription.ready().catch(() => {})
+    return this.#firstAttempt
   }
 
-  announce(key: string): Waiter {
-    const push = new Wakeup()
-    const isHeard = this.#subscription?.isListening === true
+  register(key: string): Waiter {
+    const wakeup = new Wakeup()
+    const isListening = this.#subscription?.isListening === true
     const waiters = this.#waiters.get(key) ?? new Set()
     this.#waiters.set(key, waiters)
-    waiters.add(push)
-    const leave = (): void => {
-      waiters.delete(push)
+    waiters.add(wakeup)
+    const unregister = (): void => {
+      waiters.delete(wakeup)
       if (waiters.size === 0 && this.#waiters.get(key) === waiters) this.#waiters.delete(key)
     }
     const wait = async (forMs: number, signal?: AbortSignal): Promise<void> => {
       // Each early refresh that meets another one comes here with 0: that needs no timer.
-      if (forMs > 0) await push.wait({ signal, ms: isHeard ? forMs : Math.min(forMs, deafPauseMs) })
-      leave()
+      if (forMs > 0) await wakeup.wait({ signal, ms: isListening ? forMs : Math.min(forMs, pollIntervalMs) })
+      unregister()
     }
-    return { leave, wait }
+    return { unregister, wait }
   }
 
-  #push(key: string): void {
-    for (const push of this.#waiters.get(key) ?? []) push.wake()
+  #wakeWaiters(key: string): void {
+    for (const wakeup of this.#waiters.get(key) ?? []) wakeup.wake()
   }
 }

@@ -5,7 +5,7 @@
  * and is off by at most half of it. One that it cannot explain says that the clock
  * was set, or that another server has taken the place.
  */
-const sampleKeepMs = 60_000
+const sampleTtlMs = 60_000
 /** What two clocks drift apart in that time, and what is lost where whole milliseconds are told. */
 const driftMs = 10
 
@@ -18,8 +18,8 @@ export class ServerClock {
   sample(serverMs: number, sentAt: number, receivedAt: number): void {
     const roundTripMs = receivedAt - sentAt
     const offset = serverMs - (sentAt + receivedAt) / 2
-    const same = this.#offset !== null && Math.abs(offset - this.#offset) <= (roundTripMs + this.#roundTripMs) / 2 + driftMs
-    if (same && roundTripMs > this.#roundTripMs && receivedAt - this.#sampledAt < sampleKeepMs) return
+    const isConsistent = this.#offset !== null && Math.abs(offset - this.#offset) <= (roundTripMs + this.#roundTripMs) / 2 + driftMs
+    if (isConsistent && roundTripMs > this.#roundTripMs && receivedAt - this.#sampledAt < sampleTtlMs) return
     this.#offset = offset
     this.#roundTripMs = roundTripMs
     this.#sampledAt = receivedAt
@@ -33,6 +33,6 @@ export class ServerClock {
   /** Null before the first sample, and when the last one is too old. */
   now(): number | null {
     const now = performance.now()
-    return this.#offset === null || now - this.#sampledAt > 10 * sampleKeepMs ? null : now + this.#offset
+    return this.#offset === null || now - this.#sampledAt > 10 * sampleTtlMs ? null : now + this.#offset
   }
 }

@@ -1,7 +1,7 @@
 import { inspect } from 'node:util'
 import { Redis } from 'ioredis'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import { type CacheStore, nothingStored } from '../contract.ts'
+import { type CacheStore, emptyRead } from '../contract.ts'
 import { floorKeepMs, StoreClient } from '../test-support/conformance-client.ts'
 import { cacheConformance } from '../test-support/conformance.ts'
 import { type Server, serverMissing, startRedis } from '../../dev-servers/test-support/servers.ts'
@@ -24,7 +24,7 @@ describe.skipIf(missing !== null)(`the cache on Redis${missing === null ? '' : `
   cacheConformance({ describe, it }, 'redis', {
     open: async (port = server.port) => redisCache({ url: `redis://127.0.0.1:${port}`, timeoutMs: 20_000 }),
     port: () => server.port,
-    keptMs: (key) => admin.pttl(`headrace:cache:{${key}}`),
+    remainingTtlMs: (key) => admin.pttl(`headrace:cache:{${key}}`),
     evict: async (key) => void (await admin.del(`headrace:cache:{${key}}`)),
   })
 
@@ -37,10 +37,10 @@ describe.skipIf(missing !== null)(`the cache on Redis${missing === null ? '' : `
     const lease = await one.lease(request)
     const waits: Promise<number>[] = []
     for (let i = 0; i < 20; i++) {
-      const answer = await other.lease({ ...request, key: `pushed` })
-      if (answer.state !== 'wait' || lease.state !== 'leased') throw new Error('the lease is not where it should be')
+      const result = await other.lease({ ...request, key: `pushed` })
+      if (result.state !== 'wait' || lease.state !== 'leased') throw new Error('the lease is not where it should be')
       const began = performance.now()
-      waits.push(answer.filled(60_000).then(() => performance.now() - began))
+      waits.push(result.filled(60_000).then(() => performance.now() - began))
     }
     if (lease.state === 'leased')
       await one.fill({
@@ -63,7 +63,7 @@ describe.skipIf(missing !== null)(`the cache on Redis${missing === null ? '' : `
     onTestFinished(() => store.close().then(() => client.disconnect()))
     const one = new StoreClient(store)
     const token = await one.lease('a', { leaseMs: 600_000 })
-    const other = await one.ask('a')
+    const other = await one.requestLease('a')
     if (other.state !== 'wait') throw new Error('the lease is not where it should be')
     expect(await store.extend('a', token, 600_000)).toBe(true)
     expect(await one.fill('a', token, 1, 'x')).toBe('stored')
@@ -106,7 +106,7 @@ describe.skipIf(missing !== null)(`the cache on Redis${missing === null ? '' : `
     const admin = new Redis(server.url)
     for (const odd of ['', 'x', 'H', 'H\u0001', '{"json": true}'.repeat(20)]) {
       await admin.set('odd:{a}', odd)
-      expect(await store.read('a')).toBe(nothingStored)
+      expect(await store.read('a')).toBe(emptyRead)
       expect((await store.lease({ key: 'a', floor: 0, minVersion: 0, leaseMs: 60_000, refresh: false, floorKeepMs })).state).toBe('leased')
       await admin.del('odd:{a}')
     }

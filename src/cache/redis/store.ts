@@ -22,7 +22,7 @@ import {
 } from '../contract.ts'
 import { clientName } from '../../std/os/client-name.ts'
 import { ServerClock } from './server-clock.ts'
-import { CachePushes } from './fill-notifications.ts'
+import { FillNotifications } from './fill-notifications.ts'
 import { newToken, viewRecord } from '../l2/record.ts'
 import { cacheScripts } from './scripts.ts'
 import {
@@ -47,7 +47,7 @@ const bodyBytesMax = 64 * 1024 ** 2
 /** With `scaleReads` a plain GET goes to a replica, which may still have a value that was invalidated. */
 const getFromMaster = script("return redis.call('GET', KEYS[1])")
 
-const fillAnswers: readonly FillAnswer[] = ['stored', 'below-floor', 'superseded']
+const fillResults: readonly FillAnswer[] = ['stored', 'below-floor', 'superseded']
 
 /** The first places of an answer: a client with `stringNumbers` gives them as text. */
 const numbersOf = (reply: unknown, count: number): number[] => (reply as unknown[]).slice(0, count).map(Number)
@@ -72,7 +72,7 @@ class RedisCacheStore implements CacheStore {
   readonly #prefix: string
   readonly #readsReplicas: boolean
   readonly #client = clientName()
-  readonly #pushes: CachePushes
+  readonly #notifications: FillNotifications
   readonly #clock = new ServerClock()
   readonly #scripts: { readonly [K in keyof ReturnType<typeof cacheScripts>]: RedisScript }
 
@@ -85,7 +85,7 @@ class RedisCacheStore implements CacheStore {
     const settings = this.#connection.client.options
     this.#readsReplicas = 'scaleReads' in settings && settings.scaleReads !== 'master'
     const channel = `${this.#prefix}filled:`
-    this.#pushes = new CachePushes(this.#connection, channel + this.#client)
+    this.#notifications = new FillNotifications(this.#connection, channel + this.#client)
     const texts = cacheScripts(channel)
     this.#scripts = {
       lease: script(texts.lease),
@@ -99,7 +99,7 @@ class RedisCacheStore implements CacheStore {
   }
 
   async read(key: string): Promise<StoreRead> {
-    const now = this.#clock.now() ?? (await this.#askTime())
+    const now = this.#clock.now() ?? (await this.#fetchServerTime())
     const record = this.#readsReplicas
       ? ((await this.#run('reading the cache', getFromMaster, this.#key(key), [])) as Buffer | null)
       : await this.#connection.call('reading the cache', (client) => client.getBuffer(this.#key(key)))
@@ -108,8 +108,8 @@ class RedisCacheStore implements CacheStore {
 
   async lease({ key, floor, minVersion, leaseMs, refresh, floorKeepMs = floorKeepMsDefault }: LeaseRequest): Promise<LeaseAnswer> {
     const name = this.#key(key)
-    await this.#pushes.ready()
-    const waiter = this.#pushes.announce(this.#connection.keyPrefix + name)
+    await this.#notifications.ready()
+    const waiter = this.#notifications.register(this.#connection.keyPrefix + name)
     const token = newToken()
     try {
       const sentAt = performance.now()
@@ -128,10 +128,10 @@ class RedisCacheStore implements CacheStore {
       this.#clock.sample(now, sentAt, performance.now())
       const read = viewRecord(record, now)
       if (state === 2) return { state: 'wait', read, filled: (forMs, signal) => waiter.wait(Math.min(forMs, leftMs), signal) }
-      waiter.leave()
+      waiter.unregister()
       return state === 1 ? { state: 'leased', token, read } : { state: 'hit', read }
     } catch (error) {
-      waiter.leave()
+      waiter.unregister()
       throw error
     }
   }
@@ -165,9 +165,12 @@ class RedisCacheStore implements CacheStore {
       until,
       replaces ? 1 : 0,
     ]
-    const [answer, now] = numbersOf(await this.#run('filling the cache', this.#scripts.fill, this.#key(key), args), 2) as [number, number]
+    const [resultCode, now] = numbersOf(await this.#run('filling the cache', this.#scripts.fill, this.#key(key), args), 2) as [
+      number,
+      number,
+    ]
     this.#clock.sample(now, sentAt, performance.now())
-    return fillAnswers[answer - 1] ?? 'superseded'
+    return fillResults[resultCode - 1] ?? 'superseded'
   }
 
   async release(key: string, token: string): Promise<void> {
@@ -205,11 +208,11 @@ class RedisCacheStore implements CacheStore {
 
   /** Rather too early than too late: a value that is refused is loaded, one that lands late is wrong. */
   async #serverTimeAt(at: number): Promise<number> {
-    if (this.#clock.now() === null) await this.#askTime()
+    if (this.#clock.now() === null) await this.#fetchServerTime()
     return this.#clock.earliestAt(at) ?? 0
   }
 
-  async #askTime(): Promise<number> {
+  async #fetchServerTime(): Promise<number> {
     const sentAt = performance.now()
     const [seconds, micros] = (await this.#connection.call('reading the clock', (client) => client.time())) as unknown as [
       string | number,
@@ -228,7 +231,7 @@ class RedisCacheStore implements CacheStore {
     return `${this.#prefix}{tag ${tag}}`
   }
 
-  #run(what: string, script: RedisScript, key: string, args: readonly (string | number | Buffer)[]): Promise<unknown> {
-    return this.#connection.script(what, script, key, args, 'bytes')
+  #run(operation: string, script: RedisScript, key: string, args: readonly (string | number | Buffer)[]): Promise<unknown> {
+    return this.#connection.script(operation, script, key, args, 'bytes')
   }
 }

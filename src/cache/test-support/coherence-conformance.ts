@@ -4,28 +4,37 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { createRandom } from '../../std/random.ts'
 import { testSeed } from '../../testing/seed.ts'
 import { createCache } from '../cache.ts'
-import { keepsNothingOld } from './coherence-harness.ts'
-import { type CacheHarness, floorKeepMs, longMs, newKey, pairOf, type StoreClient, type TestRunner, textOf } from './conformance-client.ts'
+import { assertNoStaleReads } from './coherence-harness.ts'
+import {
+  type CacheHarness,
+  floorKeepMs,
+  longMs,
+  newKey,
+  clientPairFixture,
+  type StoreClient,
+  type TestRunner,
+  textOf,
+} from './conformance-client.ts'
 
 export function coherenceConformance({ describe, it }: TestRunner, engine: string, harness: CacheHarness): void {
-  const withTwo = pairOf(harness)
+  const withTwoClients = clientPairFixture(harness)
 
   describe(`the cache store ${engine}: tags and names`, () => {
     it(
       'gives all the same mark of a tag, a new stamp after a cut, and a higher floor after a raise',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const tag = newKey()
-        const look = async ({ store }: StoreClient): Promise<readonly [string, number]> => {
+        const readMark = async ({ store }: StoreClient): Promise<readonly [string, number]> => {
           const { stamp, floor } = await store.mark(tag, newKey())
           return [stamp, floor]
         }
-        const [stamp] = await look(one)
-        assert.deepEqual(await look(other), [stamp, 0])
+        const [stamp] = await readMark(one)
+        assert.deepEqual(await readMark(other), [stamp, 0])
         await other.store.change([{ kind: 'tag', name: tag, version: 5 }], floorKeepMs)
         await other.store.change([{ kind: 'tag', name: tag, version: 4 }], floorKeepMs)
-        assert.deepEqual(await look(one), [stamp, 5])
+        assert.deepEqual(await readMark(one), [stamp, 5])
         await one.store.change([{ kind: 'tag', name: tag, version: null }], floorKeepMs)
-        const [cut, floor] = await look(other)
+        const [cut, floor] = await readMark(other)
         assert.notEqual(cut, stamp)
         assert.equal(floor, 5)
       }),
@@ -33,27 +42,27 @@ export function coherenceConformance({ describe, it }: TestRunner, engine: strin
 
     it(
       'tells how long ago a tag was changed, and gives a new one the stamp that is proposed',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const tag = newKey()
-        const made = await one.store.mark(tag, 'proposed')
-        assert.equal(made.stamp, 'proposed')
-        assert.ok(made.changedMs > longMs)
-        const began = performance.now()
+        const created = await one.store.mark(tag, 'proposed')
+        assert.equal(created.stamp, 'proposed')
+        assert.ok(created.changedMs > longMs)
+        const startedAt = performance.now()
         await other.store.change([{ kind: 'tag', name: tag, version: 1 }], floorKeepMs)
         const { changedMs } = await one.store.mark(tag, 'other')
-        assert.ok(changedMs >= 0 && changedMs <= performance.now() - began + 1, String(changedMs))
+        assert.ok(changedMs >= 0 && changedMs <= performance.now() - startedAt + 1, String(changedMs))
       }),
     )
 
     it(
       'loses no change of a tag, however many look at it and change it at once',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const tag = newKey()
-        const marks = await Promise.all([one, other, one, other].map(({ store }, place) => store.mark(tag, `stamp${place}`)))
+        const marks = await Promise.all([one, other, one, other].map(({ store }, index) => store.mark(tag, `stamp${index}`)))
         assert.equal(new Set(marks.map(({ stamp }) => stamp)).size, 1)
         const versions = [3, 8, 1, 6, 2, 7, 5, 4]
-        const change = (version: number, place: number): Promise<void> =>
-          (place % 2 === 0 ? one : other).store.change([{ kind: 'tag', name: tag, version }], floorKeepMs)
+        const change = (version: number, index: number): Promise<void> =>
+          (index % 2 === 0 ? one : other).store.change([{ kind: 'tag', name: tag, version }], floorKeepMs)
         await Promise.all(versions.map(change))
         assert.equal((await one.store.mark(tag, 'late')).floor, 8)
       }),
@@ -61,7 +70,7 @@ export function coherenceConformance({ describe, it }: TestRunner, engine: strin
 
     it(
       'keeps keys, tags and names apart',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const name = newKey()
         await one.fill(name, null, 1, 'value')
         await one.store.mark(name, 'stamp')
@@ -73,9 +82,9 @@ export function coherenceConformance({ describe, it }: TestRunner, engine: strin
 
     it(
       'gives a name to one of all who claim it at once, and tells the others',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const name = newKey()
-        const claimed = await Promise.all([one, other, one, other].map(({ store }, place) => store.claim(name, `text ${place}`)))
+        const claimed = await Promise.all([one, other, one, other].map(({ store }, index) => store.claim(name, `text ${index}`)))
         assert.deepEqual([...new Set(claimed)], [await one.store.claim(name, 'late')])
       }),
     )
@@ -84,7 +93,7 @@ export function coherenceConformance({ describe, it }: TestRunner, engine: strin
   describe(`the cache store ${engine}: under way at once`, () => {
     it('lets no value from before a write outlive its acknowledgement', async () => {
       const stores = [await harness.open(), await harness.open()]
-      await keepsNothingOld(
+      await assertNoStaleReads(
         stores.map((store) => createCache({ l1: false, store, storeTimeoutMs: 20_000 })),
         false,
       )
@@ -92,25 +101,25 @@ export function coherenceConformance({ describe, it }: TestRunner, engine: strin
 
     it(
       'never holds a value below its floor, whoever loads, raises and cuts at the same time',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const random = createRandom(testSeed)
         const key = newKey()
         const context = `seed ${random.seed}`
-        let truth = 0
+        let latestVersion = 0
         const reader = async (client: StoreClient): Promise<void> => {
           for (let round = 0; round < 60; round++) {
-            const answer = await client.ask(key, { leaseMs: 200 })
-            if (answer.state === 'hit') assert.ok(Number(textOf(answer.read)) >= answer.read.floor, context)
-            if (answer.state === 'wait') await answer.filled(50)
-            if (answer.state !== 'leased') continue
-            const read = truth
+            const result = await client.requestLease(key, { leaseMs: 200 })
+            if (result.state === 'hit') assert.ok(Number(textOf(result.read)) >= result.read.floor, context)
+            if (result.state === 'wait') await result.filled(50)
+            if (result.state !== 'leased') continue
+            const read = latestVersion
             if (random.chance(0.5)) await wait(random.int(3))
-            await client.fill(key, answer.token, read, String(read))
+            await client.fill(key, result.token, read, String(read))
           }
         }
         const writer = async (client: StoreClient): Promise<void> => {
           for (let round = 0; round < 60; round++) {
-            const version = ++truth
+            const version = ++latestVersion
             await (random.chance(0.9) ? client.raise(key, version) : client.cut(key).then(() => client.raise(key, version)))
             const read = await client.store.read(key)
             // What the writer reads after its own raise is at least as new, or is said to be below.

@@ -21,7 +21,7 @@ export class StoreClient {
     this.store = store
   }
 
-  ask(
+  requestLease(
     key: string,
     options: {
       readonly floor?: number
@@ -35,10 +35,10 @@ export class StoreClient {
   }
 
   /** Takes a lease that must be free. */
-  async lease(key: string, options: Parameters<StoreClient['ask']>[1] = {}): Promise<string> {
-    const answer = await this.ask(key, options)
-    assert.equal(answer.state, 'leased')
-    return (answer as { token: string }).token
+  async lease(key: string, options: Parameters<StoreClient['requestLease']>[1] = {}): Promise<string> {
+    const result = await this.requestLease(key, options)
+    assert.equal(result.state, 'leased')
+    return (result as { token: string }).token
   }
 
   fill(
@@ -82,7 +82,7 @@ export interface CacheHarness {
   /** Where the server listens; left out for a cluster, which no proxy can stand before. */
   readonly port?: () => number
   /** How long the server will keep what it has of a key, in milliseconds. */
-  keptMs(key: string): Promise<number>
+  remainingTtlMs(key: string): Promise<number>
   /** Makes the server forget a key, as it does when it needs the memory. */
   evict(key: string): Promise<void>
 }
@@ -93,7 +93,7 @@ export interface TestRunner {
 }
 
 /** Gives a test two clients, as of two processes. */
-export function pairOf(harness: CacheHarness) {
+export function clientPairFixture(harness: CacheHarness) {
   return (run: (one: StoreClient, other: StoreClient) => Promise<void>) => async (): Promise<void> => {
     const stores = [await harness.open(), await harness.open()] as const
     try {

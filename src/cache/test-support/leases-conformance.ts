@@ -1,77 +1,77 @@
 /** What every shared store of the cache promises of leases, the right to load a key: see `conformance.ts`. */
 import assert from 'node:assert/strict'
 import { setTimeout as wait } from 'node:timers/promises'
-import { type CacheHarness, longMs, newKey, pairOf, type TestRunner, textOf } from './conformance-client.ts'
+import { type CacheHarness, longMs, newKey, clientPairFixture, type TestRunner, textOf } from './conformance-client.ts'
 
 export function leaseConformance({ describe, it }: TestRunner, engine: string, harness: CacheHarness): void {
-  const withTwo = pairOf(harness)
+  const withTwoClients = clientPairFixture(harness)
 
   describe(`the cache store ${engine}: leases`, () => {
     it(
       'gives one of many callers the lease, and the others the value when it is there',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
-        const answers = await Promise.all(Array.from({ length: 20 }, (_, place) => (place % 2 === 0 ? one : other).ask(key)))
-        const leased = answers.filter((answer) => answer.state === 'leased')
+        const results = await Promise.all(Array.from({ length: 20 }, (_, index) => (index % 2 === 0 ? one : other).requestLease(key)))
+        const leased = results.filter((result) => result.state === 'leased')
         assert.equal(leased.length, 1)
-        const waiting = answers.flatMap((answer) => (answer.state === 'wait' ? [answer.filled(longMs)] : []))
+        const waiting = results.flatMap((result) => (result.state === 'wait' ? [result.filled(longMs)] : []))
         assert.equal(waiting.length, 19)
         assert.equal(await one.fill(key, leased[0]?.token ?? '', 1, 'value'), 'stored')
-        const began = performance.now()
+        const startedAt = performance.now()
         // Stores without push wake their waiters to look again.
         for (;;) {
           await Promise.all(waiting)
           if (textOf(await other.store.read(key)) === 'value') break
         }
-        assert.ok(performance.now() - began < longMs / 2)
+        assert.ok(performance.now() - startedAt < longMs / 2)
       }),
     )
 
     it(
       'hands the lease on when its holder gives up',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
         const token = await one.lease(key)
-        const answer = await other.ask(key)
-        assert.equal(answer.state, 'wait')
-        const filled = answer.state === 'wait' ? answer.filled(longMs) : Promise.resolve()
+        const result = await other.requestLease(key)
+        assert.equal(result.state, 'wait')
+        const filled = result.state === 'wait' ? result.filled(longMs) : Promise.resolve()
         await one.store.release(key, token)
         await filled
-        assert.equal((await other.ask(key)).state, 'leased')
+        assert.equal((await other.requestLease(key)).state, 'leased')
         assert.equal(await one.fill(key, token, 1, 'late'), 'superseded')
       }),
     )
 
     it(
       'lets nobody wait for a load longer than asked, or past a signal',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
         await one.lease(key)
-        const answer = await other.ask(key)
-        assert.equal(answer.state, 'wait')
-        const { filled } = answer as Extract<typeof answer, { state: 'wait' }>
+        const result = await other.requestLease(key)
+        assert.equal(result.state, 'wait')
+        const { filled } = result as Extract<typeof result, { state: 'wait' }>
         const stop = new AbortController()
-        const began = performance.now()
+        const startedAt = performance.now()
         const waits = [filled(20), filled(longMs, stop.signal)]
         stop.abort()
         await Promise.all(waits)
-        assert.ok(performance.now() - began < longMs / 3)
+        assert.ok(performance.now() - startedAt < longMs / 3)
       }),
     )
 
     it(
       'ends a lease that nobody extends, and lets the late holder store nothing once another has it',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
         const first = await one.lease(key, { leaseMs: 300 })
-        const began = performance.now()
-        let second = await other.ask(key)
+        const startedAt = performance.now()
+        let second = await other.requestLease(key)
         while (second.state === 'wait') {
           await second.filled(longMs)
-          second = await other.ask(key)
+          second = await other.requestLease(key)
         }
         assert.equal(second.state, 'leased')
-        assert.ok(performance.now() - began < longMs / 2)
+        assert.ok(performance.now() - startedAt < longMs / 2)
         assert.equal(await one.store.extend(key, first, longMs), false)
         assert.equal(await one.fill(key, first, 1, 'late'), 'superseded')
         assert.equal(await other.fill(key, (second as { token: string }).token, 1, 'in time'), 'stored')
@@ -81,27 +81,27 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
 
     it(
       'keeps a lease that is extended',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const leaseMs = 500
         let [key, token, inTime] = ['', '', false]
         // A lease that the machine let run out says nothing.
-        for (let tries = 0; !inTime && tries < 20; tries++) {
+        for (let attempts = 0; !inTime && attempts < 20; attempts++) {
           key = newKey()
-          const began = performance.now()
+          const startedAt = performance.now()
           token = await one.lease(key, { leaseMs })
           const held = await one.store.extend(key, token, longMs)
-          inTime = performance.now() - began < leaseMs
+          inTime = performance.now() - startedAt < leaseMs
           if (inTime) assert.equal(held, true)
         }
         await wait(leaseMs)
-        assert.equal((await other.ask(key)).state, 'wait')
+        assert.equal((await other.requestLease(key)).state, 'wait')
         assert.equal(await one.store.extend(key, 'not-the-token---', longMs), false)
       }),
     )
 
     it(
       'gives a new lease after a raise, since the load under way may have read before it',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
         const first = await one.lease(key)
         await other.raise(key, 3)
@@ -113,20 +113,20 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
 
     it(
       'leaves the lease of the next one alone when an earlier one is given back late',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
         const first = await one.lease(key)
         await other.raise(key, 3)
         const second = await other.lease(key)
         await one.store.release(key, first)
-        assert.equal((await one.ask(key)).state, 'wait')
+        assert.equal((await one.requestLease(key)).state, 'wait')
         assert.equal(await other.fill(key, second, 3, 'second'), 'stored')
       }),
     )
 
     it(
       'takes no value of a load whose lease the server has forgotten',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
         const token = await one.lease(key)
         await harness.evict(key)
@@ -137,20 +137,20 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
 
     it(
       'cuts the lease and the value with an invalidation that has no version',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
         await one.fill(key, await one.lease(key), 3, 'three')
         const token = await one.lease(key, { refresh: true })
         await other.cut(key)
         assert.equal(await one.fill(key, token, 3, 'three again'), 'superseded')
         assert.equal(textOf(await one.store.read(key)), null)
-        assert.equal((await one.ask(key)).state, 'leased')
+        assert.equal((await one.requestLease(key)).state, 'leased')
       }),
     )
 
     it(
       'cuts the lease of a key that has a floor, and keeps the floor',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
         await one.raise(key, 3)
         const token = await one.lease(key)
@@ -162,12 +162,12 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
 
     it(
       'leases a fresh value for an early refresh, once, and keeps serving it',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
         await one.fill(key, await one.lease(key), 3, 'three')
         const token = await one.lease(key, { refresh: true })
-        assert.equal((await other.ask(key, { refresh: true })).state, 'wait')
-        assert.equal((await other.ask(key)).state, 'hit')
+        assert.equal((await other.requestLease(key, { refresh: true })).state, 'wait')
+        assert.equal((await other.requestLease(key)).state, 'hit')
         assert.equal(await one.fill(key, token, 4, 'four'), 'stored')
         assert.equal(textOf(await other.store.read(key)), 'four')
       }),
@@ -175,7 +175,7 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
 
     it(
       'lets any load at the floor replace a value whose time is over',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
         await one.fill(key, await one.lease(key), 8, 'eight', { freshMs: 1 })
         await new Promise((resolve) => setTimeout(resolve, 5))
@@ -185,7 +185,7 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
 
     it(
       'does not let an older load replace a newer value',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
         await one.fill(key, await one.lease(key), 8, 'eight')
         const token = await other.lease(key, { refresh: true })

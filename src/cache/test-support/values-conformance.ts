@@ -1,27 +1,36 @@
 /** What every shared store of the cache promises of values and their versions: see `conformance.ts`. */
 import assert from 'node:assert/strict'
 import { setTimeout as wait } from 'node:timers/promises'
-import { nothingStored } from '../contract.ts'
+import { emptyRead } from '../contract.ts'
 import { createRandom } from '../../std/random.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
-import { type CacheHarness, floorKeepMs, longMs, newKey, pairOf, StoreClient, type TestRunner, textOf } from './conformance-client.ts'
+import {
+  type CacheHarness,
+  floorKeepMs,
+  longMs,
+  newKey,
+  clientPairFixture,
+  StoreClient,
+  type TestRunner,
+  textOf,
+} from './conformance-client.ts'
 
 export function valueConformance({ describe, it }: TestRunner, engine: string, harness: CacheHarness): void {
-  const withTwo = pairOf(harness)
+  const withTwoClients = clientPairFixture(harness)
 
   describe(`the cache store ${engine}: values`, () => {
     it(
       'knows nothing of a key that nobody filled',
-      withTwo(async (one) => {
-        assert.deepEqual(await one.store.read(newKey()), nothingStored)
+      withTwoClients(async (one) => {
+        assert.deepEqual(await one.store.read(newKey()), emptyRead)
       }),
     )
 
     it(
       'gives what one filled to all others, byte for byte, with its version and time',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
-        const body = Buffer.from(Array.from({ length: 512 }, (_, place) => place % 256))
+        const body = Buffer.from(Array.from({ length: 512 }, (_, index) => index % 256))
         const token = await one.lease(key)
         assert.equal(
           await one.store.fill({ key, token, version: 7, raise: false, body, freshMs: 10_000, keepMs: 20_000, floorKeepMs }),
@@ -32,13 +41,13 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
         assert.equal(read.entry?.version, 7)
         assert.ok((read.entry?.freshMs ?? 0) > 5_000 && (read.entry?.freshMs ?? 0) <= 10_050, `fresh for ${read.entry?.freshMs} ms`)
         assert.equal(read.belowMs, 0)
-        assert.equal((await other.ask(key)).state, 'hit')
+        assert.equal((await other.requestLease(key)).state, 'hit')
       }),
     )
 
     it(
       'takes keys of any text, and does not mix them up',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const start = newKey()
         const odd = ['a b', 'a\nb', 'a\0b', 'a}b{c', '{a}', 'ü', '日本語', '😀', 'a'.repeat(400), `${'a'.repeat(400)}b`, '%7d', '%257d']
         for (const text of odd) assert.equal(await one.fill(`${start}${text}`, null, null, text), 'stored')
@@ -48,18 +57,18 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
 
     it(
       'calls a value over when its time is, and keeps it to be served stale',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
         await one.fill(key, await one.lease(key), 1, 'old', { freshMs: 30, keepMs: longMs })
         await wait(60)
         let read = await other.store.read(key)
         // A client that has asked a busy server once does not know its time well yet.
-        for (const began = performance.now(); (read.entry?.freshMs ?? 1) > 0; read = await other.store.read(key))
-          assert.ok(performance.now() - began < longMs / 2)
+        for (const startedAt = performance.now(); (read.entry?.freshMs ?? 1) > 0; read = await other.store.read(key))
+          assert.ok(performance.now() - startedAt < longMs / 2)
         assert.equal(textOf(read), 'old')
-        const answer = await other.ask(key)
-        assert.equal(answer.state, 'leased')
-        assert.equal(textOf(answer.read), 'old')
+        const result = await other.requestLease(key)
+        assert.equal(result.state, 'leased')
+        assert.equal(textOf(result.read), 'old')
       }),
     )
   })
@@ -67,13 +76,13 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
   describe(`the cache store ${engine}: floors`, () => {
     it(
       'refuses a fill below the floor, and takes one at it',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
         const token = await one.lease(key)
         await other.raise(key, 5)
         assert.equal(await one.fill(key, token, 4, 'old'), 'below-floor')
         assert.equal(textOf(await one.store.read(key)), null)
-        const again = await one.ask(key)
+        const again = await one.requestLease(key)
         assert.equal(again.read.floor, 5)
         assert.equal(again.state, 'leased')
         assert.equal(await one.fill(key, (again as { token: string }).token, 5, 'new'), 'stored')
@@ -83,33 +92,33 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
 
     it(
       'does not call a value below the floor a hit, says since when it is below, and keeps it to be served stale',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
         await one.fill(key, await one.lease(key), 3, 'three')
         await other.raise(key, 4)
         assert.ok((await one.store.read(key)).belowMs > 0)
-        const began = performance.now()
+        const startedAt = performance.now()
         await wait(30)
         await one.raise(key, 5)
         await other.raise(key, 6)
-        const sinceMs = performance.now() - began
-        const answer = await one.ask(key)
-        assert.equal(answer.state, 'leased')
-        assert.equal(answer.read.floor, 6)
-        assert.ok(answer.read.belowMs > sinceMs - 5, `below for ${answer.read.belowMs} ms of ${sinceMs}`)
-        assert.equal(textOf(answer.read), 'three')
-        assert.equal(await one.fill(key, (answer as { token: string }).token, 6, 'six'), 'stored')
+        const sinceMs = performance.now() - startedAt
+        const result = await one.requestLease(key)
+        assert.equal(result.state, 'leased')
+        assert.equal(result.read.floor, 6)
+        assert.ok(result.read.belowMs > sinceMs - 5, `below for ${result.read.belowMs} ms of ${sinceMs}`)
+        assert.equal(textOf(result.read), 'three')
+        assert.equal(await one.fill(key, (result as { token: string }).token, 6, 'six'), 'stored')
         assert.equal((await other.store.read(key)).belowMs, 0)
       }),
     )
 
     it(
       'lets a floor only grow, however often and in whatever order it is raised',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
         const random = createRandom(5)
         const versions = random.shuffle([1, 2, 3, 4, 5, 6, 7, 8, 8, 7])
-        await Promise.all(versions.map((version, place) => (place % 2 === 0 ? one : other).raise(key, version)))
+        await Promise.all(versions.map((version, index) => (index % 2 === 0 ? one : other).raise(key, version)))
         assert.equal((await one.store.read(key)).floor, 8)
         await one.raise(key, 2)
         assert.equal((await other.store.read(key)).floor, 8)
@@ -118,71 +127,72 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
 
     it(
       'keeps a value that is at or above a floor raised late',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
         await one.fill(key, await one.lease(key), 9, 'nine')
         await other.raise(key, 9)
         assert.equal((await one.store.read(key)).belowMs, 0)
-        assert.equal((await other.ask(key)).state, 'hit')
+        assert.equal((await other.requestLease(key)).state, 'hit')
       }),
     )
 
     it(
       'takes over the floor that a caller knows',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
         await one.fill(key, await one.lease(key), 3, 'three')
-        const answer = await other.ask(key, { floor: 6 })
-        assert.equal(answer.state, 'leased')
-        assert.equal(answer.read.floor, 6)
+        const result = await other.requestLease(key, { floor: 6 })
+        assert.equal(result.state, 'leased')
+        assert.equal(result.read.floor, 6)
         assert.equal((await one.store.read(key)).floor, 6)
         await one.fill(key, null, 9, 'nine')
-        assert.equal((await other.ask(key, { floor: 8 })).state, 'hit')
+        assert.equal((await other.requestLease(key, { floor: 8 })).state, 'hit')
         assert.equal((await one.store.read(key)).floor, 8)
       }),
     )
 
     it(
       'does not take a claim of a reader for a floor',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
         await one.fill(key, await one.lease(key), 3, 'three')
-        assert.equal((await other.ask(key, { minVersion: 6 })).state, 'leased')
+        assert.equal((await other.requestLease(key, { minVersion: 6 })).state, 'leased')
         assert.equal((await one.store.read(key)).floor, 0)
       }),
     )
 
     it(
       'keeps a floor for its time, whoever raises it and whatever is done with its key',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const keepMs = 3_600_000
-        const kept = { floorKeepMs: keepMs }
-        const lease = (key: string, options = {}): Promise<string> => other.lease(key, { ...kept, ...options })
+        const retention = { floorKeepMs: keepMs }
+        const lease = (key: string, options = {}): Promise<string> => other.lease(key, { ...retention, ...options })
         const steps: Record<string, (key: string) => Promise<unknown>> = {
           'a lease': (key) => lease(key, { leaseMs: 100 }),
           'an extension': async (key) => other.store.extend(key, await lease(key), 100),
           'a lease given back': async (key) => other.store.release(key, await lease(key)),
-          'a value that ends sooner': async (key) => other.fill(key, await lease(key), 5, 'five', { ...kept, freshMs: 100, keepMs: 100 }),
-          'a value below it': async (key) => other.fill(key, await lease(key), 4, 'four', kept),
+          'a value that ends sooner': async (key) =>
+            other.fill(key, await lease(key), 5, 'five', { ...retention, freshMs: 100, keepMs: 100 }),
+          'a value below it': async (key) => other.fill(key, await lease(key), 4, 'four', retention),
           'an invalidation without a version': (key) => other.cut(key, keepMs),
         }
         const raises: Record<string, (key: string) => Promise<unknown>> = {
           'an invalidation': (key) => one.raise(key, 5, keepMs),
-          'a lease that knows it': (key) => one.lease(key, { ...kept, floor: 5, leaseMs: 1 }),
-          'a value that is set': (key) => one.fill(key, null, 5, 'five', { ...kept, raise: true, freshMs: 1, keepMs: 1 }),
+          'a lease that knows it': (key) => one.lease(key, { ...retention, floor: 5, leaseMs: 1 }),
+          'a value that is set': (key) => one.fill(key, null, 5, 'five', { ...retention, raise: true, freshMs: 1, keepMs: 1 }),
         }
         for (const [what, raise] of Object.entries(raises)) {
           const key = newKey()
           await raise(key)
-          const keptMs = await harness.keptMs(key)
-          assert.ok(keptMs > 0.9 * keepMs, `${what} keeps it for ${keptMs} ms`)
+          const remainingTtlMs = await harness.remainingTtlMs(key)
+          assert.ok(remainingTtlMs > 0.9 * keepMs, `${what} keeps it for ${remainingTtlMs} ms`)
         }
         for (const [what, step] of Object.entries(steps)) {
           const key = newKey()
           await one.raise(key, 5, keepMs)
           await step(key)
-          const keptMs = await harness.keptMs(key)
-          assert.ok(keptMs > 0.9 * keepMs, `after ${what} it is kept for ${keptMs} ms`)
+          const remainingTtlMs = await harness.remainingTtlMs(key)
+          assert.ok(remainingTtlMs > 0.9 * keepMs, `after ${what} it is kept for ${remainingTtlMs} ms`)
           assert.equal((await one.store.read(key)).floor, 5)
         }
       }),
@@ -190,7 +200,7 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
 
     it(
       'keeps a value for its time, whatever is done with its key',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const steps: Record<string, (key: string) => Promise<unknown>> = {
           'a raise': (key) => other.raise(key, 6),
           'a lease': (key) => other.lease(key, { refresh: true, leaseMs: 100 }),
@@ -201,8 +211,8 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
           const key = newKey()
           await one.fill(key, null, 5, 'five', { freshMs: 10 * floorKeepMs, keepMs: 10 * floorKeepMs })
           await step(key)
-          const keptMs = await harness.keptMs(key)
-          assert.ok(keptMs > 9 * floorKeepMs, `after ${what} it is kept for ${keptMs} ms`)
+          const remainingTtlMs = await harness.remainingTtlMs(key)
+          assert.ok(remainingTtlMs > 9 * floorKeepMs, `after ${what} it is kept for ${remainingTtlMs} ms`)
           assert.equal(textOf(await one.store.read(key)), 'five')
         }
       }),
@@ -210,25 +220,25 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
 
     it(
       'keeps a value for two months',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const [key, keepMs] = [newKey(), 60 * 86_400_000]
         await one.fill(key, null, null, 'value', { freshMs: keepMs, keepMs })
         assert.equal(textOf(await other.store.read(key)), 'value')
-        assert.ok((await harness.keptMs(key)) > keepMs - longMs)
+        assert.ok((await harness.remainingTtlMs(key)) > keepMs - longMs)
       }),
     )
 
     it(
       'raises many keys and tags in one call',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const names = Array.from({ length: 300 }, newKey)
         await one.store.change(
-          names.map((name, place) => ({ kind: 'key', name, version: place + 1 })),
+          names.map((name, index) => ({ kind: 'key', name, version: index + 1 })),
           floorKeepMs,
         )
         assert.deepEqual(
           await Promise.all(names.map(async (name) => (await other.store.read(name)).floor)),
-          names.map((_, place) => place + 1),
+          names.map((_, index) => index + 1),
         )
       }),
     )
@@ -237,7 +247,7 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
   describe(`the cache store ${engine}: set`, () => {
     it(
       'raises the floor with its version, and ends the lease under way',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
         const token = await one.lease(key)
         assert.equal(await other.fill(key, null, 6, 'six', { raise: true }), 'stored')
@@ -250,7 +260,7 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
 
     it(
       'without a version stores at the floor, whatever it is',
-      withTwo(async (one, other) => {
+      withTwoClients(async (one, other) => {
         const key = newKey()
         await one.raise(key, 4)
         assert.equal(await other.fill(key, null, null, 'set'), 'stored')
@@ -266,7 +276,7 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
       for (const known of [true, false]) {
         it(
           `stores nothing over what was stored meanwhile, ${known ? 'after others' : 'as the first of its process'}`,
-          withTwo(async (_, other) => {
+          withTwoClients(async (_, other) => {
             const proxy = await TcpProxy.to(port())
             const slow = new StoreClient(await harness.open(proxy.port))
             try {

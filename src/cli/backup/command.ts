@@ -3,12 +3,12 @@ import { existsSync, readdirSync } from 'node:fs'
 import { constants, getPriority, setPriority } from 'node:os'
 import type { Command } from 'commander'
 import { formatBytes, pluralize } from '../../std/text/format.ts'
-import { act } from '../shell/action.ts'
+import { wrapAction } from '../shell/action.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
 import { dataOption } from '../shell/flags.ts'
-import { homeFile } from '../shell/home-reader.ts'
+import { findHomeFile } from '../shell/home-reader.ts'
 import { withCopyProgress } from '../shell/progress.ts'
-import { table, type Terminal } from '../shell/terminal.ts'
+import { formatTable, type Terminal } from '../shell/terminal.ts'
 import { shellOperand } from '../../std/text/shell-quoting.ts'
 
 const help = `
@@ -34,15 +34,17 @@ export function addBackup(program: Command): void {
     .addOption(dataOption("the app's data directory, or its home file"))
     .option('--json', 'print a summary of the backup as one JSON object')
     .addHelpText('after', help)
-    .action(act<{ readonly data: string }>(async ({ terminal, options, words: [folder = ''] }) => backUp(terminal, options.data, folder)))
+    .action(
+      wrapAction<{ readonly data: string }>(async ({ terminal, options, args: [folder = ''] }) => backUp(terminal, options.data, folder)),
+    )
 }
 
 async function backUp(terminal: Terminal, dataDir: string, folder: string): Promise<number> {
   if (existsSync(folder) && readdirSync(folder).length > 0)
     throw new CliError(exitCodes.usage, 'folder-taken', `The folder ${folder} is not empty.`, 'Give each backup a folder of its own.')
-  const home = await homeFile(dataDir)
-  const { copyApp, placesOf } = await import('../../home/sqlite/backup/backup.ts')
-  const servers = placesOf(home).flatMap(({ name, file }) => (file === null ? [name] : []))
+  const home = await findHomeFile(dataDir)
+  const { copyApp, locationsOf } = await import('../../home/sqlite/backup/backup.ts')
+  const servers = locationsOf(home).flatMap(({ name, file }) => (file === null ? [name] : []))
   if (servers.length > 0)
     throw new CliError(
       exitCodes.failed,
@@ -52,13 +54,13 @@ async function backUp(terminal: Terminal, dataDir: string, folder: string): Prom
     )
   const { files, counts, queue } = await withCopyProgress(terminal, (onProgress) =>
     copyApp(home, folder, (progress) => {
-      if (progress.phase === 'completing') giveWay()
+      if (progress.phase === 'completing') lowerProcessPriority()
       onProgress(progress)
     }),
   )
   const { outcomes, waiting, dead } = counts
-  terminal.document({ folder, files, outcomes, waiting, dead, queue })
-  for (const line of table(files.map(({ name, bytes: size }) => [name, formatBytes(size)]))) terminal.print(line)
+  terminal.printJson({ folder, files, outcomes, waiting, dead, queue })
+  for (const line of formatTable(files.map(({ name, bytes: size }) => [name, formatBytes(size)]))) terminal.print(line)
   terminal.print()
   terminal.print(
     `${terminal.style('green', 'Copied and checked')}: ${pluralize(outcomes, 'outcome')}, ${pluralize(waiting, 'waiting command')}, ${pluralize(dead, 'dead letter')}.`,
@@ -69,7 +71,7 @@ async function backUp(terminal: Terminal, dataDir: string, folder: string): Prom
 }
 
 /** Sums and checks would take two processors from the app. Not before: copying mostly waits for the disk, and the logs grow until it is done. */
-function giveWay(): void {
+function lowerProcessPriority(): void {
   try {
     setPriority(Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL))
   } catch {

@@ -2,11 +2,11 @@
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import type { Algorithm } from '../../balance/contract.ts'
 import type { BalanceOptions } from '../../balance/start.ts'
-import { aborted, late, unless, within } from '../../std/async/timeout.ts'
-import { act } from '../shell/action.ts'
+import { aborted, timedOut, withAbort, withTimeout } from '../../std/async/timeout.ts'
+import { wrapAction } from '../shell/action.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
-import { address, wholeNumber } from '../shell/flags.ts'
-import { noteTrouble, table, type Terminal } from '../shell/terminal.ts'
+import { parseAddress, integerParser } from '../shell/flags.ts'
+import { printProblem, formatTable, type Terminal } from '../shell/terminal.ts'
 
 interface Flags {
   readonly with: BalanceOptions['program']
@@ -24,7 +24,7 @@ interface Flags {
 }
 
 /** Longest wait for a start that a signal has met, in milliseconds. The program ends with this process in any case. */
-const startEndMsMax = 3_000
+const abortStartTimeoutMs = 3_000
 
 const help = `
 Specify at least one node. Each node reports the addresses of the other nodes,
@@ -52,65 +52,67 @@ export function addBalance(program: Command): void {
     .command('balance')
     .description("put HAProxy or nginx in front of an app's nodes, and keep its node list current")
     .addOption(new Option('--with <program>', 'the balancer').choices(['haproxy', 'nginx']).default('haproxy'))
-    .addOption(new Option('--node <address>', 'address of a node; may be repeated').argParser(nodeAddress))
+    .addOption(new Option('--node <address>', 'address of a node; may be repeated').argParser(collectNodeAddress))
     .addOption(new Option('--admin-token <token>', 'the admin token that the nodes were started with').env('HEADRACE_ADMIN_TOKEN'))
     .option('--host <address>', 'address to listen on; 0.0.0.0 for all addresses', '127.0.0.1')
-    .option('--port <n>', 'the TCP port', wholeNumber(1, 65_535), 8000)
+    .option('--port <n>', 'the TCP port', integerParser(1, 65_535), 8000)
     .addOption(
       new Option('--algorithm <name>', 'balancing algorithm: least-connections, round-robin, or hash:HEADER for caches')
-        .argParser(algorithm)
+        .argParser(parseAlgorithm)
         .default('least-connections'),
     )
-    .addOption(new Option('--weight <node=n>', 'relative weight of a node, such as 10.0.0.5:8080=3; may be repeated').argParser(weight))
-    .addOption(new Option('--name <name>', 'name of the backend or upstream').argParser(backendName).default('headrace'))
+    .addOption(
+      new Option('--weight <node=n>', 'relative weight of a node, such as 10.0.0.5:8080=3; may be repeated').argParser(collectWeight),
+    )
+    .addOption(new Option('--name <name>', 'name of the backend or upstream').argParser(parseBackendName).default('headrace'))
     .addOption(new Option('--socket <path>', 'update a running HAProxy through this runtime socket').conflicts('include'))
     .option('--include <file>', 'update a running nginx that includes this file')
     .option('--config <file>', 'configuration file of the running nginx, if not the default')
     .option('--print', 'print the configuration to stdout and exit')
     .option('--json', 'print the nodes to stdout as JSON lines whenever they change')
     .addHelpText('after', help)
-    .action(act<Flags>(async ({ terminal, options }) => balance(terminal, options), { logs: true }))
+    .action(wrapAction<Flags>(async ({ terminal, options }) => balance(terminal, options), { logs: true }))
 }
 
 async function balance(terminal: Terminal, flags: Flags): Promise<number> {
   const { startBalancer, configurationOf } = await import('../../balance/start.ts')
-  const options = optionsOf(terminal, flags)
-  const place = { host: flags.host, port: flags.port }
+  const options = toBalanceOptions(terminal, flags)
+  const listenAddress = { host: flags.host, port: flags.port }
   if (flags.print === true) {
-    const text = await configurationOf(options, place)
-    terminal.document({ configuration: text })
-    if (!terminal.json) terminal.verbatim(text.trimEnd())
+    const text = await configurationOf(options, listenAddress)
+    terminal.printJson({ configuration: text })
+    if (!terminal.json) terminal.printRaw(text.trimEnd())
     return exitCodes.ok
   }
-  const { endOfLife } = await import('../shell/shutdown-signals.ts')
-  const end = endOfLife()
-  const starting = startBalancer({ ...options, place })
-  const running = await unless(starting, end.first)
+  const { listenForShutdown } = await import('../shell/shutdown-signals.ts')
+  const shutdown = listenForShutdown()
+  const starting = startBalancer({ ...options, endpoint: listenAddress })
+  const running = await withAbort(starting, shutdown.graceful)
   if (running === aborted) {
     const closed = starting.then(
       (started) => started.close(),
       () => undefined,
     )
-    const ended = await unless(within(closed, startEndMsMax), end.second)
-    const graceful = ended !== late && ended !== aborted
-    terminal.document({ event: 'stopped', graceful })
+    const closeResult = await withAbort(withTimeout(closed, abortStartTimeoutMs), shutdown.immediate)
+    const graceful = closeResult !== timedOut && closeResult !== aborted
+    terminal.printJson({ event: 'stopped', graceful })
     return graceful ? exitCodes.ok : exitCodes.interrupted
   }
-  terminal.document({ event: 'ready', url: running.url, pid: process.pid })
+  terminal.printJson({ event: 'ready', url: running.url, pid: process.pid })
   terminal.print(
     running.url === null
       ? `Keeping the node list of ${flags.with} up to date.`
       : `${flags.with} accepts requests at ${terminal.style('cyan', running.url)}`,
   )
   terminal.print(terminal.style('dim', 'Ctrl-C stops it.'))
-  const reason = await unless(running.failure, end.first, () => String(end.first.reason))
-  if (typeof reason !== 'string') noteTrouble(terminal, 'error', reason.message)
-  const stopped = (await unless(running.close(), end.second)) !== aborted
-  terminal.document({ event: 'stopped', graceful: stopped })
+  const reason = await withAbort(running.failure, shutdown.graceful, () => String(shutdown.graceful.reason))
+  if (typeof reason !== 'string') printProblem(terminal, 'error', reason.message)
+  const stopped = (await withAbort(running.close(), shutdown.immediate)) !== aborted
+  terminal.printJson({ event: 'stopped', graceful: stopped })
   return typeof reason !== 'string' ? exitCodes.failed : stopped ? exitCodes.ok : exitCodes.interrupted
 }
 
-function optionsOf(terminal: Terminal, flags: Flags): BalanceOptions {
+function toBalanceOptions(terminal: Terminal, flags: Flags): BalanceOptions {
   const { with: program, node: nodes = [], socket, include, config, print } = flags
   const usage = (message: string, hint: string): CliError => new CliError(exitCodes.usage, 'usage', message, hint)
   if (nodes.length === 0 && print !== true) throw usage('No node was specified.', 'Specify at least one: --node http://10.0.0.5:8080')
@@ -125,36 +127,36 @@ function optionsOf(terminal: Terminal, flags: Flags): BalanceOptions {
     weights: flags.weight,
     running: socket !== undefined ? { socket } : include !== undefined ? { include, config } : undefined,
     onNodes: (listed) => {
-      terminal.document({ event: 'nodes', nodes: listed })
-      for (const line of table(listed.map(({ name, url, state }) => [name, url, state]))) terminal.print(line)
+      terminal.printJson({ event: 'nodes', nodes: listed })
+      for (const line of formatTable(listed.map(({ name, url, state }) => [name, url, state]))) terminal.print(line)
     },
-    onTrouble: (trouble) => {
-      const { code, message } = (trouble ?? {}) as { code?: string; message?: string }
-      terminal.document({ event: trouble === null ? 'well' : 'trouble', ...(trouble === null ? {} : { code, message }) })
-      if (trouble === null) terminal.note('The problem is resolved.')
-      else noteTrouble(terminal, 'warning', String(message))
+    onProblem: (problem) => {
+      const { code, message } = (problem ?? {}) as { code?: string; message?: string }
+      terminal.printJson({ event: problem === null ? 'well' : 'trouble', ...(problem === null ? {} : { code, message }) })
+      if (problem === null) terminal.note('The problem is resolved.')
+      else printProblem(terminal, 'warning', String(message))
     },
   }
 }
 
-function nodeAddress(text: string, before: readonly string[] = []): readonly string[] {
-  return [...before, address(text)]
+function collectNodeAddress(text: string, previous: readonly string[] = []): readonly string[] {
+  return [...previous, parseAddress(text)]
 }
 
-function algorithm(text: string): Algorithm {
+function parseAlgorithm(text: string): Algorithm {
   if (text === 'least-connections' || text === 'round-robin') return text
   if (/^hash:[a-z\d][a-z\d-]*$/i.test(text)) return text as Algorithm
   throw new InvalidArgumentError('It must be least-connections, round-robin, or hash: and the name of a header, such as hash:X-Tenant.')
 }
 
-function weight(text: string, before: Readonly<Record<string, number>> = {}): Readonly<Record<string, number>> {
-  const [, node = '', share = ''] = /^(.+:\d+)=(\d+)$/.exec(text) ?? []
+function collectWeight(text: string, previous: Readonly<Record<string, number>> = {}): Readonly<Record<string, number>> {
+  const [, node = '', weightText = ''] = /^(.+:\d+)=(\d+)$/.exec(text) ?? []
   if (node === '') throw new InvalidArgumentError('It must be a node and a number, such as 10.0.0.5:8080=3.')
-  return { ...before, [node]: wholeNumber(1, 256)(share) }
+  return { ...previous, [node]: integerParser(1, 256)(weightText) }
 }
 
 /** It is part of the name of a variable in nginx, too. */
-function backendName(text: string): string {
+function parseBackendName(text: string): string {
   if (!/^[a-z]\w*$/i.test(text)) throw new InvalidArgumentError('It must be a word of letters, digits and underscores.')
   return text
 }

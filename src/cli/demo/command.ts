@@ -1,10 +1,10 @@
 /** `headrace demo flash-sale`: shows on this machine what the promises are worth. */
 import { join } from 'node:path'
 import { type Command, Option } from 'commander'
-import { act } from '../shell/action.ts'
+import { wrapAction } from '../shell/action.ts'
 import type { FlashSaleFlags } from './run.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
-import { wholeNumber } from '../shell/flags.ts'
+import { integerParser } from '../shell/flags.ts'
 import { packageRoot } from '../../process/package.ts'
 
 const help = `
@@ -49,27 +49,27 @@ export function addDemo(program: Command): void {
   group
     .command('flash-sale')
     .description('send orders over HTTP to an app with three databases, kill the server, and check every order')
-    .option('--orders <n>', 'number of orders', wholeNumber(1, 2_000_000), 10_000)
-    .option('--skus <n>', 'number of SKUs; the first is the hot SKU', wholeNumber(1, 100_000), 10)
-    .option('--stock <n>', 'units of each SKU (default: about half of the demand)', wholeNumber(0, 1_000_000_000))
-    .option('--buyers <n>', 'number of buyers', wholeNumber(1, 1_000_000), 1_000)
-    .option('--connections <n>', 'number of concurrent connections that send orders', wholeNumber(1, 10_000), 64)
-    .option('--nodes <n>', 'number of nodes that accept orders', wholeNumber(1, 16), 1)
+    .option('--orders <n>', 'number of orders', integerParser(1, 2_000_000), 10_000)
+    .option('--skus <n>', 'number of SKUs; the first is the hot SKU', integerParser(1, 100_000), 10)
+    .option('--stock <n>', 'units of each SKU (default: about half of the demand)', integerParser(0, 1_000_000_000))
+    .option('--buyers <n>', 'number of buyers', integerParser(1, 1_000_000), 1_000)
+    .option('--connections <n>', 'number of concurrent connections that send orders', integerParser(1, 10_000), 64)
+    .option('--nodes <n>', 'number of nodes that accept orders', integerParser(1, 16), 1)
     .addOption(new Option('--balancer <program>', 'put this balancer in front of the nodes').choices(['haproxy', 'nginx']))
-    .option('--kill <n>', 'how many times a node is killed with SIGKILL', wholeNumber(0, 1_000), 3)
+    .option('--kill <n>', 'how many times a node is killed with SIGKILL', integerParser(0, 1_000), 3)
     .option('--rolling-restart', 'restart the nodes one at a time, and check that no request fails')
     .option(
       '--databases <places>',
       'comma-separated list of sqlite, postgres, mariadb or URLs (default: sqlite, or postgres with several nodes)',
     )
-    .option('--kill-databases <n>', "how many times one of the demo's database servers is killed with SIGKILL", wholeNumber(0, 1_000), 0)
+    .option('--kill-databases <n>', "how many times one of the demo's database servers is killed with SIGKILL", integerParser(0, 1_000), 0)
     .option('--queue <place>', 'the queue that orders go through: sqlite, postgres, rabbitmq, kafka or a URL (default: no queue)')
-    .option('--kill-queue <n>', 'how many times the queue server is killed with SIGKILL', wholeNumber(0, 1_000), 0)
-    .option('--seed <n>', 'seed for orders, repeats and kills (default: random)', wholeNumber(0, 2 ** 32 - 1))
+    .option('--kill-queue <n>', 'how many times the queue server is killed with SIGKILL', integerParser(0, 1_000), 0)
+    .option('--seed <n>', 'seed for orders, repeats and kills (default: random)', integerParser(0, 2 ** 32 - 1))
     .option('--data <folder>', 'directory for the databases; must be new or empty (default: a temporary directory)')
     .option('--app <file>', 'run the sale and its checks against another version of the app', defaultApp)
     .option('--once', 'exit after the verdict instead of leaving the server running')
     .option('--json', 'print the verdict as one JSON object')
     .addHelpText('after', help)
-    .action(act<FlashSaleFlags>(async ({ terminal, options }) => (await import('./run.ts')).flashSale(terminal, options)))
+    .action(wrapAction<FlashSaleFlags>(async ({ terminal, options }) => (await import('./run.ts')).runDemo(terminal, options)))
 }

@@ -13,82 +13,83 @@ import { startPostgres } from '../../dev-servers/postgres.ts'
 import type { Server } from '../../dev-servers/server-process.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { mainFile } from '../../process/package.ts'
-import { type ReadRows, readFile, readServer, type SaleDatabase } from './read-databases.ts'
-import type { Mortal } from './node-killer.ts'
+import { type ReadRows, querySqliteFile, queryServer, type SaleDatabase } from './read-databases.ts'
+import type { Killable } from './node-killer.ts'
 
-export interface Places {
+export interface DatabaseSetup {
   /** For the node: where its databases are. */
   readonly environment: Readonly<Record<string, string>>
   /** For people. */
-  readonly about: string
+  readonly description: string
   /** Servers that belong to the sale, and may be killed. */
-  readonly servers: readonly Mortal[]
+  readonly servers: readonly Killable[]
   readonly read: ReadRows
   /** Transactions that are prepared and not ended, once they had time to; null when none of the databases is on a server. */
-  inDoubt(): Promise<number | null>
+  countInDoubt(): Promise<number | null>
   close(): Promise<void>
 }
 
 /** How long transactions may be in doubt after the sale, in milliseconds. */
-const doubtMsMax = 5_000
-const doubtPauseMs = 100
-const rolesMax = 3
+const inDoubtTimeoutMs = 5_000
+const inDoubtPollMs = 100
+const databasesMax = 3
 
 /** One database: a kind of server, or null for a file. */
-interface Place {
+interface DatabaseLocation {
   readonly name: string
   readonly url: string | null
   readonly server: Server | null
 }
 
-const namesIn = (given: string | undefined): string[] => (given ?? 'sqlite').split(',').map((name) => name.trim())
+const parseNames = (spec: string | undefined): string[] => (spec ?? 'sqlite').split(',').map((name) => name.trim())
 
-const isKind = (name: string): name is 'postgres' | 'mariadb' => name === 'postgres' || name === 'mariadb'
+const isServerKind = (name: string): name is 'postgres' | 'mariadb' => name === 'postgres' || name === 'mariadb'
 
 /** Whether servers are started for the sale alone, which may be killed. */
-export function startsServers(given: string | undefined): boolean {
-  return namesIn(given).some(isKind)
+export function startsServers(spec: string | undefined): boolean {
+  return parseNames(spec).some(isServerKind)
 }
 
 /** Whether all three databases are one in PostgreSQL, which nodes can share. */
-export function isOnePostgres(given: string | undefined): boolean {
-  const names = namesIn(given)
+export function isOnePostgres(spec: string | undefined): boolean {
+  const names = parseNames(spec)
   return names.length === 1 && /^postgres(ql:\/\/|:\/\/|$)/.test(names[0] as string)
 }
 
-/** Opens what `given` names: 'sqlite', 'postgres', 'mariadb', or urls, with commas between. Throws 'usage', 'data-not-empty', 'server-missing'. */
-export async function openPlaces(given: string | undefined, app: string, dataDir: string): Promise<Places> {
-  const names = namesIn(given)
-  if (names.length > rolesMax)
+/** Opens what `spec` names: 'sqlite', 'postgres', 'mariadb', or urls, with commas between. Throws 'usage', 'data-not-empty', 'server-missing'. */
+export async function setUpDatabases(spec: string | undefined, app: string, dataDir: string): Promise<DatabaseSetup> {
+  const names = parseNames(spec)
+  if (names.length > databasesMax)
     throw new CliError(exitCodes.usage, 'usage', `The sale has three databases, but --databases lists ${names.length}.`)
-  const opened: Place[] = []
+  const opened: DatabaseLocation[] = []
   const close = async (): Promise<void> => {
     await Promise.all(opened.map(async ({ server }) => server?.stop()))
   }
   try {
-    for (const name of names) opened.push(await open(name))
-    const first = opened[0] as Place
-    const last = opened.at(-1) as Place
-    const of: Record<SaleDatabase, Place> = {
+    for (const name of names) opened.push(await openLocation(name))
+    const first = opened[0] as DatabaseLocation
+    const last = opened.at(-1) as DatabaseLocation
+    const byRole: Record<SaleDatabase, DatabaseLocation> = {
       stock: first,
-      orders: opened.length === rolesMax ? (opened[1] as Place) : first,
+      orders: opened.length === databasesMax ? (opened[1] as DatabaseLocation) : first,
       wallet: last,
     }
     const read: ReadRows = async (database, text) => {
-      const { url } = of[database]
-      return url === null ? readFile(dataDir, database, text) : readServer(url, text)
+      const { url } = byRole[database]
+      return url === null ? querySqliteFile(dataDir, database, text) : queryServer(url, text)
     }
-    const roles = Object.entries(of) as [SaleDatabase, Place][]
+    const roles = Object.entries(byRole) as [SaleDatabase, DatabaseLocation][]
     const environment = Object.fromEntries(roles.map(([role, { url }]) => [`${role.toUpperCase()}_URL`, url ?? '']))
     const remote = roles.filter(([, { url }]) => url !== null)
-    for (const [role, { url, server }] of remote) if (server === null) await mustBeNew(role, url as string)
+    for (const [role, { url, server }] of remote) if (server === null) await requireEmptyDatabase(role, url as string)
     if (remote.length > 0) await migrate(app, environment)
     return {
       environment,
-      about: remote.length === 0 ? `SQLite files in ${dataDir}` : describe(roles),
-      servers: opened.flatMap(({ server }) => (server === null ? [] : [mortal(server)])),
+      description: remote.length === 0 ? `SQLite files in ${dataDir}` : describeLocations(roles),
+      servers: opened.flatMap(({ server }) => (server === null ? [] : [asKillable(server)])),
       read,
-      inDoubt: async () => (remote.length === 0 ? null : inDoubtIn([...new Set(remote.map(([, { url }]) => url as string))])),
+      countInDoubt: async () =>
+        remote.length === 0 ? null : waitForInDoubtCount([...new Set(remote.map(([, { url }]) => url as string))]),
       close,
     }
   } catch (error) {
@@ -97,13 +98,13 @@ export async function openPlaces(given: string | undefined, app: string, dataDir
   }
 }
 
-async function open(name: string): Promise<Place> {
+async function openLocation(name: string): Promise<DatabaseLocation> {
   if (name === 'sqlite') return { name, url: null, server: null }
   if (/^(postgres|postgresql|mysql|mariadb):\/\//.test(name)) {
     const url = name.replace(/^mariadb:/, 'mysql:')
     return { name: new URL(url).host, url, server: null }
   }
-  if (!isKind(name))
+  if (!isServerKind(name))
     throw new CliError(
       exitCodes.usage,
       'usage',
@@ -118,17 +119,19 @@ async function open(name: string): Promise<Place> {
   return { name, url: server.url, server }
 }
 
-function describe(roles: readonly (readonly [SaleDatabase, Place])[]): string {
-  const byPlace = new Map<Place, SaleDatabase[]>()
-  for (const [role, place] of roles) byPlace.set(place, [...(byPlace.get(place) ?? []), role])
-  return [...byPlace]
-    .map(([{ name, server }, its]) => `${its.join(' and ')} in ${name}${server === null ? '' : ` (port ${server.port})`}`)
+function describeLocations(roles: readonly (readonly [SaleDatabase, DatabaseLocation])[]): string {
+  const byLocation = new Map<DatabaseLocation, SaleDatabase[]>()
+  for (const [role, location] of roles) byLocation.set(location, [...(byLocation.get(location) ?? []), role])
+  return [...byLocation]
+    .map(
+      ([{ name, server }, locationRoles]) => `${locationRoles.join(' and ')} in ${name}${server === null ? '' : ` (port ${server.port})`}`,
+    )
     .join(', ')
 }
 
 /** The sale counts from nothing. */
-async function mustBeNew(role: SaleDatabase, url: string): Promise<void> {
-  const [row] = await readServer<{ n: number }>(
+async function requireEmptyDatabase(role: SaleDatabase, url: string): Promise<void> {
+  const [row] = await queryServer<{ n: number }>(
     url,
     `select count(*) as n from information_schema.tables where table_name = '${role}' and table_schema = ${url.startsWith('postgres') ? 'current_schema()' : 'database()'}`,
   )
@@ -147,18 +150,18 @@ async function migrate(app: string, environment: Readonly<Record<string, string>
     env: { ...process.env, ...environment },
     stdio: ['ignore', 'pipe', 'pipe'],
   })
-  let said = ''
+  let output = ''
   for (const stream of [child.stdout, child.stderr]) {
     stream.on('data', (text: Buffer) => {
-      said += text.toString()
+      output += text.toString()
     })
   }
   const [code] = (await once(child, 'close')) as [number | null]
-  if (code !== 0) throw new CliError(exitCodes.unavailable, 'migrate-failed', `headrace migrate exited with code ${code}:\n${said}`)
+  if (code !== 0) throw new CliError(exitCodes.unavailable, 'migrate-failed', `headrace migrate exited with code ${code}:\n${output}`)
 }
 
 /** What kills and starts a server of the sale. */
-export function mortal(server: Server): Mortal {
+export function asKillable(server: Server): Killable {
   return {
     kill: () => server.kill(),
     async start() {
@@ -169,18 +172,18 @@ export function mortal(server: Server): Mortal {
   }
 }
 
-async function inDoubtIn(urls: readonly string[]): Promise<number> {
-  const until = performance.now() + doubtMsMax
+async function waitForInDoubtCount(urls: readonly string[]): Promise<number> {
+  const deadline = performance.now() + inDoubtTimeoutMs
   for (;;) {
     const counts = await Promise.all(
       urls.map(async (url) =>
         url.startsWith('postgres')
-          ? (await readServer<{ n: number }>(url, 'select count(*) as n from pg_prepared_xacts where database = current_database()'))[0]?.n
-          : (await readServer<object>(url, 'xa recover')).length,
+          ? (await queryServer<{ n: number }>(url, 'select count(*) as n from pg_prepared_xacts where database = current_database()'))[0]?.n
+          : (await queryServer<object>(url, 'xa recover')).length,
       ),
     )
     const sum = counts.reduce<number>((total, each) => total + (each ?? 0), 0)
-    if (sum === 0 || performance.now() >= until) return sum
-    await pause(doubtPauseMs)
+    if (sum === 0 || performance.now() >= deadline) return sum
+    await pause(inDoubtPollMs)
   }
 }

@@ -5,25 +5,25 @@
  */
 import { createRandom } from '../../std/random.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
-import type { Answered } from '../load/response.ts'
-import { type LoadEnd, runLoad } from '../load/load-generator.ts'
+import type { CompletedJob } from '../load/response.ts'
+import { type LoadResult, runLoad } from '../load/load-generator.ts'
 import { bulkSender, type Sender, singleSender } from '../load/sender.ts'
-import { type LoadSummary, Tally } from '../load/response-statistics.ts'
+import { type LoadSummary, ResponseStatistics } from '../load/response-statistics.ts'
 import { createTransport, type Transport } from '../load/transport.ts'
 import { readSale, type SaleState } from './read-databases.ts'
-import { inTurn, type Kill, Killer } from './node-killer.ts'
-import { isOnePostgres, openPlaces, type Places, startsServers } from './database-setup.ts'
+import { roundRobin, type Kill, NodeKiller } from './node-killer.ts'
+import { isOnePostgres, setUpDatabases, type DatabaseSetup, startsServers } from './database-setup.ts'
 import type { NodeProcess } from './node-process.ts'
 import { checkOutcomes, resolvePending } from './outcome-check.ts'
-import { openQueuePlace, startsQueueServer } from './queue-setup.ts'
-import type { QueuePlace } from './queue-contract.ts'
+import { setUpQueue, startsQueueServer } from './queue-setup.ts'
+import type { QueueSetup } from './queue-contract.ts'
 import { orderId, orderInput, planSale, type SaleOptions, type SalePlan } from './sale-plan.ts'
 import { rateBetweenKills } from './steady-rate.ts'
-import { SaleRecord } from './order-records.ts'
+import { OrderRecords } from './order-records.ts'
 import { RollingRestart } from './rolling-restart.ts'
 import { openBalancer, type SaleBalancer } from './sale-balancer.ts'
 import { SaleNodes } from './sale-nodes.ts'
-import { judge, type Verdict } from './result-checks.ts'
+import { verifySale, type Verdict } from './result-checks.ts'
 
 export interface FlashSaleOptions extends SaleOptions {
   /** The file of the app. */
@@ -37,10 +37,10 @@ export interface FlashSaleOptions extends SaleOptions {
   readonly kills: number
   /** Whether each node is restarted in its turn. */
   readonly rollingRestart: boolean
-  /** Where the databases are; as `openPlaces` takes it. */
+  /** Where the databases are; as `setUpDatabases` takes it. */
   readonly databases: string
   readonly databaseKills: number
-  /** The queue that orders go through; as `openQueuePlace` takes it. */
+  /** The queue that orders go through; as `setUpQueue` takes it. */
   readonly queue?: string
   readonly queueKills: number
   readonly signal: AbortSignal
@@ -49,16 +49,23 @@ export interface FlashSaleOptions extends SaleOptions {
 /** What a watcher may show while it runs. */
 export interface FlashSaleProgress {
   readonly nodes: SaleNodes
-  readonly tally: Tally
-  readonly killer: Killer
-  readonly databaseKiller: Killer
-  readonly queueKiller: Killer
+  readonly statistics: ResponseStatistics
+  readonly killer: NodeKiller
+  readonly databaseKiller: NodeKiller
+  readonly queueKiller: NodeKiller
   /** Null when none is wanted. */
   readonly restart: RollingRestart | null
 }
 
-export interface FlashSaleSteps {
-  started(nodes: SaleNodes, plan: SalePlan, readyMs: number, places: Places, queue: QueuePlace, balancer: SaleBalancer | null): void
+export interface FlashSaleListener {
+  started(
+    nodes: SaleNodes,
+    plan: SalePlan,
+    readyMs: number,
+    databases: DatabaseSetup,
+    queue: QueueSetup,
+    balancer: SaleBalancer | null,
+  ): void
   stocked(ms: number): void
   ordering(progress: FlashSaleProgress): void
   ordered(): void
@@ -69,7 +76,7 @@ export interface FlashSaleResult {
   /** Still running. */
   readonly nodes: SaleNodes
   readonly balancer: SaleBalancer | null
-  readonly places: Places
+  readonly databases: DatabaseSetup
   readonly plan: SalePlan
   readonly verdict: Verdict
   readonly state: SaleState
@@ -79,30 +86,30 @@ export interface FlashSaleResult {
   readonly kills: readonly Kill[]
   readonly restarted: number
   readonly databaseKills: readonly Kill[]
-  readonly queue: QueuePlace
+  readonly queue: QueueSetup
   readonly queueKills: readonly Kill[]
 }
 
 /** Share of orders that are sent twice with the same Idempotency-Key. */
-const repeatShare = 0.1
+const repeatFraction = 0.1
 /** How long an order is sent again while the server is away, in milliseconds. */
 const retryForMs = 120_000
 const requestTimeoutMs = 60_000
 const bulkLines = 500
 const bulkConnections = 2
 
-export async function runFlashSale(options: FlashSaleOptions, steps: FlashSaleSteps): Promise<FlashSaleResult> {
+export async function runFlashSale(options: FlashSaleOptions, listener: FlashSaleListener): Promise<FlashSaleResult> {
   const plan = planSale(options)
   const random = createRandom(options.seed)
   const crash = new AbortController()
   const signal = AbortSignal.any([options.signal, crash.signal])
-  mustFit(options)
-  const queue = await openQueuePlace(options.queue, options.dataDir)
-  const places = await openPlaces(options.databases, options.app, options.dataDir).catch(async (error: unknown) => {
+  validateOptions(options)
+  const queue = await setUpQueue(options.queue, options.dataDir)
+  const databases = await setUpDatabases(options.databases, options.app, options.dataDir).catch(async (error: unknown) => {
     await queue.close()
     throw error
   })
-  const environment = { ...places.environment, ...(queue.url === null ? {} : { HEADRACE_QUEUE: queue.url }) }
+  const environment = { ...databases.environment, ...(queue.url === null ? {} : { HEADRACE_QUEUE: queue.url }) }
   const { app, dataDir } = options
   const nodes = new SaleNodes(options.nodes, { app, dataDir, environment, onCrash: (error) => crash.abort(error) })
   let transport: Transport | null = null
@@ -110,57 +117,61 @@ export async function runFlashSale(options: FlashSaleOptions, steps: FlashSaleSt
   try {
     const readyMs = await nodes.open()
     if (options.balancer !== undefined) balancer = await openBalancer(options.balancer, nodes, (error) => crash.abort(error))
-    steps.started(nodes, plan, readyMs, places, queue, balancer)
-    const way = createTransport({
+    listener.started(nodes, plan, readyMs, databases, queue, balancer)
+    const openedTransport = createTransport({
       urls: balancer === null ? nodes.urls : [balancer.url],
       connections: options.connections,
       requestTimeoutMs,
     })
-    transport = way
-    steps.stocked(await fill(transport, plan, signal))
+    transport = openedTransport
+    listener.stocked(await seedStockAndWallets(transport, plan, signal))
 
-    const record = new SaleRecord(plan.orders)
-    const tally = new Tally()
+    const record = new OrderRecords(plan.orders)
+    const statistics = new ResponseStatistics()
     // What fails in a rolling restart is to be its own fault, so nothing is killed by then.
     const killedUntil = options.rollingRestart ? Math.floor(plan.orders / 2) : plan.orders
-    const killer = new Killer(nodes, options.kills, killedUntil, random.fork('kills'))
-    const databaseKiller = new Killer(inTurn(places.servers), options.databaseKills, killedUntil, random.fork('database kills'))
-    const queueKiller = new Killer(queue.server ?? inTurn([]), options.queueKills, killedUntil, random.fork('queue kills'))
+    const killer = new NodeKiller(nodes, options.kills, killedUntil, random.fork('kills'))
+    const databaseKiller = new NodeKiller(roundRobin(databases.servers), options.databaseKills, killedUntil, random.fork('database kills'))
+    const queueKiller = new NodeKiller(queue.server ?? roundRobin([]), options.queueKills, killedUntil, random.fork('queue kills'))
     const killers = [killer, databaseKiller, queueKiller]
-    const calm = (): Promise<unknown> => Promise.all(killers.map((each) => each.settled()))
-    const leaveOut = async (node: NodeProcess, out: boolean): Promise<void> =>
-      balancer === null ? way.leaveOut(node.url, out) : balancer.heard(node.name, out ? 'draining' : 'ready')
-    const restart = options.rollingRestart ? new RollingRestart({ nodes, leaveOut, at: killedUntil, calm, signal }) : null
-    steps.ordering({ nodes, tally, killer, databaseKiller, queueKiller, restart })
+    const waitForKills = (): Promise<unknown> => Promise.all(killers.map((each) => each.settled()))
+    const setExcluded = async (node: NodeProcess, isExcluded: boolean): Promise<void> =>
+      balancer === null
+        ? openedTransport.setExcluded(node.url, isExcluded)
+        : balancer.waitForState(node.name, isExcluded ? 'draining' : 'ready')
+    const restart = options.rollingRestart
+      ? new RollingRestart({ nodes, setExcluded, startAtCount: killedUntil, waitForKills, signal })
+      : null
+    listener.ordering({ nodes, statistics, killer, databaseKiller, queueKiller, restart })
     const { connections, seed } = options
     const sender = queue.sender?.(transport) ?? singleSender(transport, { command: 'order.buy' })
     const orderedAt = performance.now()
-    const end = await order({ sender, plan, record, tally, killers, restart, signal, connections, seed })
-    await calm()
+    const loadResult = await sendOrders({ sender, plan, record, statistics, killers, restart, signal, connections, seed })
+    await waitForKills()
     await restart?.settled()
-    steps.ordered()
+    listener.ordered()
     signal.throwIfAborted()
 
     // A rolling restart slows the orders on purpose, so only the responses before it count.
-    const times = [orderedAt, ...record.answeredAt.toSorted().subarray(0, killedUntil)]
+    const times = [orderedAt, ...record.completedAt.toSorted().subarray(0, killedUntil)]
     const kills = killers.flatMap((each) => each.kills)
 
-    steps.checking()
+    listener.checking()
     const target = { transport, command: 'order.buy', connections: options.connections }
     await resolvePending(target, record)
     const outcomes = await checkOutcomes(target, plan, record, random.fork('outcomes'))
-    const inDoubt = await places.inDoubt()
-    const state = await readSale(places.read)
-    const { sent, different } = end.repeats
-    const verdict = judge({ plan, record, state, outcomes, inDoubt, repeats: { sent, different }, restart })
+    const inDoubt = await databases.countInDoubt()
+    const state = await readSale(databases.read)
+    const { sent, different } = loadResult.repeats
+    const verdict = verifySale({ plan, record, state, outcomes, inDoubt, repeats: { sent, different }, restart })
     return {
       nodes,
       balancer,
-      places,
+      databases,
       plan,
       verdict,
       state,
-      load: tally.summary(end),
+      load: statistics.summary(loadResult),
       throughputBetweenKills: rateBetweenKills(times, kills),
       kills: killer.kills,
       restarted: restart?.restarted ?? 0,
@@ -171,7 +182,7 @@ export async function runFlashSale(options: FlashSaleOptions, steps: FlashSaleSt
   } catch (error) {
     await balancer?.close()
     await nodes.close()
-    await places.close()
+    await databases.close()
     await queue.close()
     throw crash.signal.aborted ? crash.signal.reason : error
   } finally {
@@ -180,7 +191,7 @@ export async function runFlashSale(options: FlashSaleOptions, steps: FlashSaleSt
 }
 
 /** Throws 'usage' when something is to be killed or shared that cannot be. */
-function mustFit(options: FlashSaleOptions): void {
+function validateOptions(options: FlashSaleOptions): void {
   if (options.databaseKills > 0 && !startsServers(options.databases))
     throw new CliError(
       exitCodes.usage,
@@ -207,7 +218,7 @@ function mustFit(options: FlashSaleOptions): void {
 }
 
 /** Puts stock and balances in place through the same write path as the orders, as NDJSON. */
-async function fill(transport: Transport, plan: SalePlan, signal: AbortSignal): Promise<number> {
+async function seedStockAndWallets(transport: Transport, plan: SalePlan, signal: AbortSignal): Promise<number> {
   const startedAt = performance.now()
   await putAll(
     transport,
@@ -220,7 +231,7 @@ async function fill(transport: Transport, plan: SalePlan, signal: AbortSignal): 
 }
 
 async function putAll(transport: Transport, signal: AbortSignal, command: string, inputs: readonly object[]): Promise<void> {
-  let refused: Answered | null = null
+  let refused: CompletedJob | null = null
   await runLoad({
     sender: bulkSender(transport, { command }, bulkLines),
     next: (index) => JSON.stringify(inputs[index]),
@@ -231,8 +242,8 @@ async function putAll(transport: Transport, signal: AbortSignal, command: string
     random: createRandom(0),
     retryForMs,
     signal,
-    onAnswer: (answered) => {
-      if (answered.answer.kind !== 'committed') refused ??= answered
+    onResponse: (completed) => {
+      if (completed.response.kind !== 'committed') refused ??= completed
     },
   })
   signal.throwIfAborted()
@@ -240,46 +251,56 @@ async function putAll(transport: Transport, signal: AbortSignal, command: string
     throw new CliError(
       exitCodes.failed,
       'fill-refused',
-      `${command} was refused: ${(refused as Answered).answer.body || (refused as Answered).answer.code}`,
+      `${command} was refused: ${(refused as CompletedJob).response.body || (refused as CompletedJob).response.code}`,
     )
 }
 
-interface Ordering {
+interface SendOrdersOptions {
   readonly sender: Sender
   readonly plan: SalePlan
-  readonly record: SaleRecord
-  readonly tally: Tally
-  readonly killers: readonly Killer[]
+  readonly record: OrderRecords
+  readonly statistics: ResponseStatistics
+  readonly killers: readonly NodeKiller[]
   readonly restart: RollingRestart | null
   readonly signal: AbortSignal
   readonly connections: number
   readonly seed: number
 }
 
-function order({ sender, plan, record, tally, killers, restart, signal, connections, seed }: Ordering): Promise<LoadEnd> {
+function sendOrders({
+  sender,
+  plan,
+  record,
+  statistics,
+  killers,
+  restart,
+  signal,
+  connections,
+  seed,
+}: SendOrdersOptions): Promise<LoadResult> {
   return runLoad({
     sender,
     next: (index) => {
       const input = JSON.stringify(orderInput(plan, index))
-      return restart?.next(plan.orders - index)?.then(() => input) ?? input
+      return restart?.throttle(plan.orders - index)?.then(() => input) ?? input
     },
     idOf: orderId,
     commandsMax: plan.orders,
     connections,
-    repeat: repeatShare,
+    repeat: repeatFraction,
     random: createRandom(seed).fork('load'),
     retryForMs,
     signal,
-    onAnswer: (answered) => {
-      record.add(answered)
-      tally.add(answered)
-      if (answered.job.repeat) return
-      for (const killer of killers) killer.answered(tally.answered)
-      restart?.answered(tally.answered)
+    onResponse: (completed) => {
+      record.add(completed)
+      statistics.add(completed)
+      if (completed.job.repeat) return
+      for (const killer of killers) killer.onCompleted(statistics.completed)
+      restart?.onCompleted(statistics.completed)
     },
-    onRetry: (answer) => {
-      tally.retry(answer)
-      restart?.retried(answer)
+    onRetry: (response) => {
+      statistics.addRetry(response)
+      restart?.onRetry(response)
     },
   })
 }

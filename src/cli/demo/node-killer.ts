@@ -8,7 +8,7 @@
 import { pause } from '../../std/async/backoff.ts'
 import type { Random } from '../../std/random.ts'
 
-export interface Mortal {
+export interface Killable {
   kill(): Promise<void>
   /** Resolves when it is ready again, with the milliseconds that took. */
   start(): Promise<number>
@@ -24,45 +24,45 @@ export interface Kill {
 }
 
 /** Several as one: each kill hits the next of them. */
-export function inTurn(mortals: readonly Mortal[]): Mortal {
+export function roundRobin(targets: readonly Killable[]): Killable {
   let next = 0
-  let hit: Mortal | undefined
+  let lastKilled: Killable | undefined
   return {
     async kill() {
-      hit = mortals[next++ % mortals.length]
-      await hit?.kill()
+      lastKilled = targets[next++ % targets.length]
+      await lastKilled?.kill()
     },
-    start: async () => (await hit?.start()) ?? 0,
+    start: async () => (await lastKilled?.start()) ?? 0,
   }
 }
 
 /** Longest pause between the moment and the kill, in milliseconds. */
-const hesitationMsMax = 40
+const killJitterMsMax = 40
 
-export class Killer {
+export class NodeKiller {
   readonly kills: Kill[] = []
-  readonly #node: Mortal
+  readonly #node: Killable
   readonly #random: Random
-  readonly #moments: number[]
+  readonly #killPoints: number[]
   #running: Promise<void> = Promise.resolve()
-  #down = false
+  #isDown = false
 
-  constructor(node: Mortal, kills: number, commands: number, random: Random) {
+  constructor(node: Killable, kills: number, commands: number, random: Random) {
     this.#node = node
     this.#random = random
     // One in each equal part of the run, away from the edges of the part.
-    this.#moments = Array.from({ length: kills }, (_, index) => Math.floor((commands * (index + 0.1 + 0.8 * random.next())) / kills))
+    this.#killPoints = Array.from({ length: kills }, (_, index) => Math.floor((commands * (index + 0.1 + 0.8 * random.next())) / kills))
   }
 
   /** True while the node is down. */
-  get down(): boolean {
-    return this.#down
+  get isDown(): boolean {
+    return this.#isDown
   }
 
   /** Tells how many commands are answered; kills when a moment has come. */
-  answered(count: number): void {
-    while (this.#moments.length > 0 && count >= (this.#moments[0] as number)) {
-      this.#moments.shift()
+  onCompleted(count: number): void {
+    while (this.#killPoints.length > 0 && count >= (this.#killPoints[0] as number)) {
+      this.#killPoints.shift()
       this.#running = this.#running.then(() => this.#kill(count))
       // Whoever waits for the end hears of the error.
       this.#running.catch(() => {})
@@ -75,12 +75,12 @@ export class Killer {
   }
 
   async #kill(at: number): Promise<void> {
-    await pause(this.#random.next() * hesitationMsMax)
+    await pause(this.#random.next() * killJitterMsMax)
     const killedAt = performance.now()
-    this.#down = true
+    this.#isDown = true
     await this.#node.kill()
     await this.#node.start()
-    this.#down = false
+    this.#isDown = false
     this.kills.push({ at, killedAt, downMs: performance.now() - killedAt })
   }
 }

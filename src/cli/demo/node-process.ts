@@ -22,7 +22,7 @@ export interface NodeOptions {
   readonly app: string
   readonly dataDir: string
   /** More arguments of `headrace start`. */
-  readonly more?: readonly string[]
+  readonly extraArgs?: readonly string[]
   /** More environment: where the databases of the app are. */
   readonly environment?: Readonly<Record<string, string>>
   /** Called when the node ends without having been told to. */
@@ -33,7 +33,7 @@ export class NodeProcess {
   readonly #options: NodeOptions
   #child: ChildProcess | null = null
   #url = ''
-  #ending = false
+  #isStopping = false
   readonly #log: string[] = []
 
   constructor(options: NodeOptions) {
@@ -46,7 +46,7 @@ export class NodeProcess {
 
   /** False before it was started, and since it was told to end. */
   get running(): boolean {
-    return this.#url !== '' && !this.#ending
+    return this.#url !== '' && !this.#isStopping
   }
 
   /** Such as http://127.0.0.1:40123; the same after every restart. */
@@ -62,31 +62,31 @@ export class NodeProcess {
   async start(): Promise<number> {
     const startedAt = performance.now()
     const port = this.#url === '' ? '0' : new URL(this.#url).port
-    const { name, app, dataDir, more = [], environment = {} } = this.#options
+    const { name, app, dataDir, extraArgs = [], environment = {} } = this.#options
     const child = spawn(
       process.execPath,
-      [mainFile, 'start', app, '--port', port, '--data', dataDir, '--json', '--log-level', 'warn', ...more],
+      [mainFile, 'start', app, '--port', port, '--data', dataDir, '--json', '--log-level', 'warn', ...extraArgs],
       { stdio: ['ignore', 'pipe', 'pipe', 'ipc'], env: { ...process.env, ...environment, HEADRACE_NODE_NAME: name } },
     )
     this.#child = child
-    this.#ending = false
+    this.#isStopping = false
     const ready = new Promise<string>((resolve, reject) => {
-      const timer = setTimeout(() => reject(this.#failure(`did not start within ${startTimeoutMs / 1000} s`)), startTimeoutMs)
-      const settle = (): void => clearTimeout(timer)
-      child.once('error', (error) => reject(this.#failure(`cannot be started: ${error.message}`)))
+      const timer = setTimeout(() => reject(this.#failureError(`did not start within ${startTimeoutMs / 1000} s`)), startTimeoutMs)
+      const clearStartTimer = (): void => clearTimeout(timer)
+      child.once('error', (error) => reject(this.#failureError(`cannot be started: ${error.message}`)))
       child.once('exit', (code, signal) => {
-        settle()
-        const error = this.#failure(`exited unexpectedly (${signal ?? `exit code ${code}`})`)
+        clearStartTimer()
+        const error = this.#failureError(`exited unexpectedly (${signal ?? `exit code ${code}`})`)
         reject(error)
-        if (!this.#ending) this.#options.onCrash(error)
+        if (!this.#isStopping) this.#options.onCrash(error)
       })
-      this.#read(child.stdout, (line) => {
-        const url = readyUrl(line)
+      this.#readLines(child.stdout, (line) => {
+        const url = parseReadyUrl(line)
         if (url === null) return
-        settle()
+        clearStartTimer()
         resolve(url)
       })
-      this.#read(child.stderr, () => {})
+      this.#readLines(child.stderr, () => {})
     })
     this.#url = await ready
     return performance.now() - startedAt
@@ -94,29 +94,29 @@ export class NodeProcess {
 
   /** SIGKILL: the process has no chance to do anything more. Resolves when it is gone. */
   async kill(): Promise<void> {
-    await this.#end('SIGKILL')
+    await this.#terminate('SIGKILL')
   }
 
   /** SIGTERM, and SIGKILL when that takes too long. */
   async stop(): Promise<void> {
     const timer = setTimeout(() => this.#child?.kill('SIGKILL'), stopTimeoutMs)
     try {
-      await this.#end('SIGTERM')
+      await this.#terminate('SIGTERM')
     } finally {
       clearTimeout(timer)
     }
   }
 
-  async #end(signal: 'SIGKILL' | 'SIGTERM'): Promise<void> {
+  async #terminate(signal: 'SIGKILL' | 'SIGTERM'): Promise<void> {
     const child = this.#child
-    this.#ending = true
+    this.#isStopping = true
     if (child === null || child.exitCode !== null || child.signalCode !== null) return
-    const gone = once(child, 'exit')
+    const exited = once(child, 'exit')
     child.kill(signal)
-    await gone
+    await exited
   }
 
-  #read(stream: NodeJS.ReadableStream | null, onLine: (line: string) => void): void {
+  #readLines(stream: NodeJS.ReadableStream | null, onLine: (line: string) => void): void {
     if (stream === null) return
     createInterface({ input: stream }).on('line', (line) => {
       this.#log.push(line)
@@ -125,12 +125,12 @@ export class NodeProcess {
     })
   }
 
-  #failure(what: string): CliError {
-    return new CliError(exitCodes.unavailable, 'node-failed', [`The server ${what}.`, ...this.#log].join('\n'))
+  #failureError(description: string): CliError {
+    return new CliError(exitCodes.unavailable, 'node-failed', [`The server ${description}.`, ...this.#log].join('\n'))
   }
 }
 
-function readyUrl(line: string): string | null {
+function parseReadyUrl(line: string): string | null {
   if (!line.startsWith('{"event":"ready"')) return null
   const { url } = JSON.parse(line) as { url: string }
   return url

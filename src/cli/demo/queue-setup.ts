@@ -9,25 +9,25 @@ import { startPostgres } from '../../dev-servers/postgres.ts'
 import { startRabbitmq } from '../../dev-servers/rabbitmq.ts'
 import { join } from 'node:path'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
-import { mortal } from './database-setup.ts'
-import type { QueuePlace } from './queue-contract.ts'
+import { asKillable } from './database-setup.ts'
+import type { QueueSetup } from './queue-contract.ts'
 
-const isKind = (name: string): name is 'postgres' | 'rabbitmq' => name === 'postgres' || name === 'rabbitmq'
+const isServerKind = (name: string): name is 'postgres' | 'rabbitmq' => name === 'postgres' || name === 'rabbitmq'
 
 /** Whether a server is started for the sale alone, which may be killed. */
-export const startsQueueServer = (given: string | undefined): boolean => given === 'kafka' || (given !== undefined && isKind(given))
+export const startsQueueServer = (spec: string | undefined): boolean => spec === 'kafka' || (spec !== undefined && isServerKind(spec))
 
-/** Opens what `given` names: 'sqlite', 'postgres', 'rabbitmq', 'kafka', or a url. Throws 'usage' and 'server-missing'. */
-export async function openQueuePlace(given: string | undefined, dataDir: string): Promise<QueuePlace> {
+/** Opens what `spec` names: 'sqlite', 'postgres', 'rabbitmq', 'kafka', or a url. Throws 'usage' and 'server-missing'. */
+export async function setUpQueue(spec: string | undefined, dataDir: string): Promise<QueueSetup> {
   const close = async (): Promise<void> => undefined
-  if (given === undefined) return { url: null, about: 'the data folder', server: null, close }
-  if (given === 'sqlite') {
+  if (spec === undefined) return { url: null, description: 'the data folder', server: null, close }
+  if (spec === 'sqlite') {
     const file = join(dataDir, 'queue.sqlite')
-    return { url: `sqlite:${file}`, about: file, server: null, close }
+    return { url: `sqlite:${file}`, description: file, server: null, close }
   }
-  if (given === 'kafka') return (await import('./kafka-orders.ts')).openKafkaPlace()
-  if (/^(postgres|postgresql|amqp|amqps):\/\//.test(given)) return { url: given, about: new URL(given).host, server: null, close }
-  if (!isKind(given))
+  if (spec === 'kafka') return (await import('./kafka-orders.ts')).setUpKafka()
+  if (/^(postgres|postgresql|amqp|amqps):\/\//.test(spec)) return { url: spec, description: new URL(spec).host, server: null, close }
+  if (!isServerKind(spec))
     throw new CliError(
       exitCodes.usage,
       'usage',
@@ -35,9 +35,9 @@ export async function openQueuePlace(given: string | undefined, dataDir: string)
       '--queue has an unknown value.',
       'Specify sqlite, postgres, rabbitmq, kafka or a URL: amqp://… or postgres://…',
     )
-  const missing = programMissing(given)
+  const missing = programMissing(spec)
   if (missing !== null)
     throw new CliError(exitCodes.unavailable, 'server-missing', missing, 'Or give the url of a server: --queue amqp://…')
-  const server = await (given === 'postgres' ? startPostgres() : startRabbitmq())
-  return { url: server.url, about: `${given} (port ${server.port})`, server: mortal(server), close: () => server.stop() }
+  const server = await (spec === 'postgres' ? startPostgres() : startRabbitmq())
+  return { url: server.url, description: `${spec} (port ${server.port})`, server: asKillable(server), close: () => server.stop() }
 }

@@ -28,7 +28,7 @@ export interface SaleState {
 export type SaleDatabase = 'stock' | 'orders' | 'wallet'
 
 /** How one of the databases is read, past Headrace. */
-export type ReadRows = <Row>(database: SaleDatabase, text: string) => Promise<Row[]>
+export type ReadRows = <Row>(database: SaleDatabase, sql: string) => Promise<Row[]>
 
 /** How long a read waits for a lock, in milliseconds. */
 const busyTimeoutMs = 5_000
@@ -45,26 +45,26 @@ export async function readSale(read: ReadRows): Promise<SaleState> {
 }
 
 /** From a SQLite file of the data directory, read-only. */
-export function readFile<Row>(dataDir: string, name: SaleDatabase, text: string): Row[] {
+export function querySqliteFile<Row>(dataDir: string, name: SaleDatabase, sql: string): Row[] {
   const file = join(dataDir, `${name}.sqlite`)
   if (!existsSync(file)) throw new Error(`there is no database ${file}`)
   const database = new DatabaseSync(file, { readOnly: true })
   try {
     database.exec(`pragma busy_timeout = ${busyTimeoutMs}`)
-    return database.prepare(text).all() as Row[]
+    return database.prepare(sql).all() as Row[]
   } finally {
     database.close()
   }
 }
 
 /** From a database on a server, with its own client. */
-export async function readServer<Row>(url: string, text: string): Promise<Row[]> {
+export async function queryServer<Row>(url: string, sql: string): Promise<Row[]> {
   if (url.startsWith('postgres')) {
     const { default: pg } = await import('pg')
     const client = new pg.Client({ ...postgresSettings('PostgreSQL', url)(), connectionTimeoutMillis: busyTimeoutMs })
     await client.connect()
     try {
-      return numbersIn((await client.query(text)).rows as Record<string, unknown>[]) as Row[]
+      return parseIntegerColumns((await client.query(sql)).rows as Record<string, unknown>[]) as Row[]
     } finally {
       await client.end()
     }
@@ -72,16 +72,16 @@ export async function readServer<Row>(url: string, text: string): Promise<Row[]>
   const driver = await loadDriver()
   const client = await driver.createConnection({ ...mysqlTarget('MySQL', url).options(driver), connectTimeout: busyTimeoutMs })
   try {
-    return numbersIn((await client.query(text))[0] as Record<string, unknown>[]) as Row[]
+    return parseIntegerColumns((await client.query(sql))[0] as Record<string, unknown>[]) as Row[]
   } finally {
     await client.end()
   }
 }
 
 /** Whole numbers of 64 bits arrive as texts; those of the sale fit in a number. */
-function numbersIn(rows: readonly Record<string, unknown>[]): Record<string, unknown>[] {
-  const whole = new Set(['number', 'quantity', 'price', 'position', 'remaining', 'balance', 'n'])
+function parseIntegerColumns(rows: readonly Record<string, unknown>[]): Record<string, unknown>[] {
+  const integerColumns = new Set(['number', 'quantity', 'price', 'position', 'remaining', 'balance', 'n'])
   return rows.map((row) =>
-    Object.fromEntries(Object.entries(row).map(([column, value]) => [column, whole.has(column) ? Number(value) : value])),
+    Object.fromEntries(Object.entries(row).map(([column, value]) => [column, integerColumns.has(column) ? Number(value) : value])),
   )
 }

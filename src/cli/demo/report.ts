@@ -1,13 +1,13 @@
 /** Shows the flash sale to a person, and sums it up for a program. */
 import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
-import { sending } from '../start/curl-examples.ts'
-import { amount, table, type Terminal } from '../shell/terminal.ts'
+import { curlCommand } from '../start/curl-examples.ts'
+import { formatCents, formatTable, type Terminal } from '../shell/terminal.ts'
 import type { FlashSaleOptions, FlashSaleResult } from './flash-sale.ts'
 import type { Kill } from './node-killer.ts'
 import type { SaleNodes } from './sale-nodes.ts'
 
 /** The one object that --json prints. */
-export function summaryOf(result: FlashSaleResult): Readonly<Record<string, unknown>> {
+export function toJsonSummary(result: FlashSaleResult): Readonly<Record<string, unknown>> {
   const { verdict, load, nodes, kills, restarted, databaseKills, queueKills, plan, throughputBetweenKills } = result
   const { ok, accepted, rejected, sold, lost, duplicated, oversold, halfWritten } = verdict
   return {
@@ -65,17 +65,17 @@ export function printVerdict(
       : [['speed', overall]]
   const rows = [
     ['answers', [`${formatCount(verdict.accepted)} accepted`, ...rejections].join(', ')],
-    ['sold', `${pluralize(verdict.sold, 'unit')} for ${amount(verdict.revenue)}`],
+    ['sold', `${pluralize(verdict.sold, 'unit')} for ${formatCents(verdict.revenue)}`],
     ...speeds,
     ['repeats', `${pluralize(load.repeats.sent, 'order')} sent twice with the same Idempotency-Key`],
   ]
-  const killed = (of: readonly Kill[]): string =>
-    `${pluralize(of.length, 'SIGKILL')}, back after ${formatDuration(Math.max(...of.map((kill) => kill.downMs)))} at most`
-  if (kills.length > 0) rows.push(['kills', `${killed(kills)}; ${formatCount(retries)} requests resent`])
-  if (databaseKills.length > 0) rows.push(['databases', killed(databaseKills)])
-  if (queueKills.length > 0) rows.push(['queue', killed(queueKills)])
+  const formatKills = (list: readonly Kill[]): string =>
+    `${pluralize(list.length, 'SIGKILL')}, back after ${formatDuration(Math.max(...list.map((kill) => kill.downMs)))} at most`
+  if (kills.length > 0) rows.push(['kills', `${formatKills(kills)}; ${formatCount(retries)} requests resent`])
+  if (databaseKills.length > 0) rows.push(['databases', formatKills(databaseKills)])
+  if (queueKills.length > 0) rows.push(['queue', formatKills(queueKills)])
   terminal.print()
-  for (const line of table(rows.map(([name = '', value = '']) => [dim(name), value]))) terminal.print(line)
+  for (const line of formatTable(rows.map(([name = '', value = '']) => [dim(name), value]))) terminal.print(line)
 
   terminal.print()
   terminal.print(
@@ -84,46 +84,46 @@ export function printVerdict(
       : terminal.style('red', terminal.style('bold', 'Verdict: it does not add up')),
   )
   const mark = (ok: boolean): string => (ok ? terminal.style('green', '✓') : terminal.style('red', '✗'))
-  const lines = table(verdict.checks.map((check) => [mark(check.ok), check.name, dim(check.found)]))
+  const lines = formatTable(verdict.checks.map((check) => [mark(check.ok), check.name, dim(check.found)]))
   verdict.checks.forEach((check, index) => {
     terminal.print(lines[index])
     if (!check.ok && check.examples.length > 0) terminal.print(`       ${check.examples.join(', ')}`)
   })
   if (!verdict.ok) {
     terminal.print()
-    terminal.print(`The databases are kept in ${options.dataDir} (${processesOf(nodes)}). Repeat this run with --seed ${plan.seed}.`)
+    terminal.print(`The databases are kept in ${options.dataDir} (${formatProcesses(nodes)}). Repeat this run with --seed ${plan.seed}.`)
   }
 }
 
-export function processesOf({ all }: SaleNodes): string {
+export function formatProcesses({ all }: SaleNodes): string {
   const pids = all.map(({ pid }) => pid).join(', ')
   return all.length === 1 ? `process ${pids}` : `processes ${pids}`
 }
 
 /** Lines to copy, on the sale as it now stands. */
-export function printInvitation(terminal: Terminal, { nodes, balancer, state, plan }: FlashSaleResult): void {
+export function printCurlExamples(terminal: Terminal, { nodes, balancer, state, plan }: FlashSaleResult): void {
   const dim = (text: string): string => terminal.style('dim', text)
   const item = [...state.items].sort(([, a], [, b]) => b.remaining - a.remaining)[0]?.[0] ?? plan.items[0]?.sku ?? 'sku-1'
   const buyer = [...state.wallets].sort(([, a], [, b]) => b.balance - a.balance)[0]?.[0] ?? 'buyer-1'
   terminal.print()
   const urls = balancer === null ? nodes.urls : [balancer.url]
   const url = urls[0] as string
-  const where = urls.map((each) => terminal.style('cyan', each)).join(', ')
-  terminal.print(`The ${nodes.all.length === 1 ? 'server is' : 'nodes are'} still up at ${where}. Try, in another terminal:`)
-  const tries: readonly (readonly [string, readonly string[]])[] = [
-    ['new stock', sending(url, 'stock.put', 'more-1', JSON.stringify({ sku: item, price: 500, remaining: 10 }))],
+  const urlList = urls.map((each) => terminal.style('cyan', each)).join(', ')
+  terminal.print(`The ${nodes.all.length === 1 ? 'server is' : 'nodes are'} still up at ${urlList}. Try, in another terminal:`)
+  const examples: readonly (readonly [string, readonly string[]])[] = [
+    ['new stock', curlCommand(url, 'stock.put', 'more-1', JSON.stringify({ sku: item, price: 500, remaining: 10 }))],
     [
       'an order; run it twice: same response, sold once',
-      sending(url, 'order.buy', 'mine-1', JSON.stringify({ sku: item, buyer, quantity: 2 })),
+      curlCommand(url, 'order.buy', 'mine-1', JSON.stringify({ sku: item, buyer, quantity: 2 })),
     ],
     ['the remaining stock', [`curl '${url}/queries/stock.left?sku=${item}'`]],
     ["the order's outcome", [`curl ${url}/outcomes/order.buy/mine-1`]],
     ['all routes', [`curl ${url}/openapi.json`]],
     ...(nodes.all.length === 1 ? [] : ([['which node applies the orders', [`npx headrace nodes --url ${nodes.urls[0]}`]]] as const)),
   ]
-  for (const [about, lines] of tries) {
+  for (const [description, lines] of examples) {
     terminal.print()
-    terminal.print(`  ${dim(`# ${about}`)}`)
+    terminal.print(`  ${dim(`# ${description}`)}`)
     for (const line of lines) terminal.print(`  ${line}`)
   }
   terminal.print()

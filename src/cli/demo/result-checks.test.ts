@@ -3,21 +3,21 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { readFile, readSale } from './read-databases.ts'
+import { querySqliteFile, readSale } from './read-databases.ts'
 import { orderId, orderInput, planSale, type SalePlan } from './sale-plan.ts'
-import { SaleRecord } from './order-records.ts'
-import { table, widthOf } from '../shell/terminal.ts'
-import { judge, type Evidence, type Verdict } from './result-checks.ts'
+import { OrderRecords } from './order-records.ts'
+import { formatTable, widthOf } from '../shell/terminal.ts'
+import { verifySale, type SaleEvidence, type Verdict } from './result-checks.ts'
 
 /** A sale that went well, written to real files and to the record of a client; every test breaks one thing. */
 let folder: string
 let plan: SalePlan
-let record: SaleRecord
+let record: OrderRecords
 
 beforeEach(() => {
   folder = mkdtempSync(join(tmpdir(), 'headrace-verdict-'))
   plan = planSale({ seed: 42, orders: 400, skus: 3, buyers: 20, stock: null })
-  record = new SaleRecord(plan.orders)
+  record = new OrderRecords(plan.orders)
   const stock = open('stock')
   const orders = open('orders')
   const wallet = open('wallet')
@@ -37,7 +37,7 @@ beforeEach(() => {
     const { price } = plan.items[sku] as { price: number }
     const position = index + 1
     record.sentAt[index] = index * 10
-    record.answeredAt[index] = index * 10 + 15
+    record.completedAt[index] = index * 10 + 15
     if ((left[sku] as number) < input.quantity) record.set(index, 'rejected', 'sold-out', position)
     else if ((balances[buyer] as number) < price * input.quantity) record.set(index, 'rejected', 'insufficient-funds', position)
     else {
@@ -70,12 +70,12 @@ function change(name: string, text: string): void {
   database.close()
 }
 
-async function verdict(more: Partial<Evidence> = {}): Promise<Verdict> {
-  return judge({
+async function verdict(more: Partial<SaleEvidence> = {}): Promise<Verdict> {
+  return verifySale({
     plan,
     record,
-    state: await readSale(async (database, text) => readFile(folder, database, text)),
-    outcomes: { asked: 400, missing: [], different: [] },
+    state: await readSale(async (database, text) => querySqliteFile(folder, database, text)),
+    outcomes: { checked: 400, missing: [], different: [] },
     inDoubt: null,
     repeats: { sent: 40, different: 0 },
     restart: null,
@@ -100,7 +100,7 @@ describe('the verdict on a flash sale', () => {
     expect(found.accepted).toBeGreaterThan(100)
     expect(indexOf('rejected', 'sold-out')).toBeGreaterThan(0)
     expect(indexOf('rejected', 'insufficient-funds')).toBeGreaterThan(0)
-    const lines = table(found.checks.map((check) => ['✓', check.name, check.found]))
+    const lines = formatTable(found.checks.map((check) => ['✓', check.name, check.found]))
     expect(lines.filter((line) => widthOf(line) > 80)).toEqual([])
     expect(found.accepted + found.rejected).toBe(plan.orders)
   })
@@ -228,7 +228,7 @@ describe('the verdict on a flash sale', () => {
     const hot = [...plan.skuOf.keys()].filter((index) => plan.skuOf[index] === 0 && record.kindOf(index) === 'rejected')
     const [first, second] = [hot.at(-2) as number, hot.at(-1) as number]
     record.set(first, 'rejected', 'sold-out', (record.positionOf[second] as number) + 0.5)
-    expect(record.answeredAt[first]).toBeLessThan(record.sentAt[second] as number)
+    expect(record.completedAt[first]).toBeLessThan(record.sentAt[second] as number)
     expect(broken(await verdict())).toEqual(['order per key kept'])
   })
 
@@ -273,10 +273,10 @@ describe('the verdict on a flash sale', () => {
   })
 
   it('sees outcomes that are gone or changed, and repeats that were answered otherwise', async () => {
-    const missing = await verdict({ outcomes: { asked: 400, missing: ['order-1'], different: [] } })
+    const missing = await verdict({ outcomes: { checked: 400, missing: ['order-1'], different: [] } })
     expect(missing.lost).toBe(1)
     expect(broken(missing)).toEqual(['each outcome kept'])
-    expect(broken(await verdict({ outcomes: { asked: 400, missing: [], different: ['order-1'] } }))).toEqual(['each outcome kept'])
+    expect(broken(await verdict({ outcomes: { checked: 400, missing: [], different: ['order-1'] } }))).toEqual(['each outcome kept'])
     expect(broken(await verdict({ repeats: { sent: 40, different: 1 } }))).toEqual(['repeats answered alike'])
     expect(broken(await verdict({ inDoubt: 1 }))).toEqual(['nothing left in doubt'])
     expect(broken(await verdict({ inDoubt: 0 }))).toEqual([])

@@ -6,13 +6,13 @@
  * it. Nothing here asks Headrace; a fault cannot hide behind its own answer.
  */
 import type { OrderRow, SaleState } from './read-databases.ts'
-import { brokenOrder, wrongRejections } from './order-check.ts'
+import { findOrderViolations, findWrongRejections } from './order-check.ts'
 import { orderId, orderIndex, orderInput, type SalePlan } from './sale-plan.ts'
-import type { SaleRecord } from './order-records.ts'
+import type { OrderRecords } from './order-records.ts'
 
 /** What /outcomes said when it was asked again for what the client was told. */
 export interface OutcomeCheck {
-  readonly asked: number
+  readonly checked: number
   /** Ids of accepted requests that it did not know. */
   readonly missing: readonly string[]
   /** Ids whose outcome was another than the client was told. */
@@ -56,9 +56,9 @@ export interface Verdict {
   readonly wronglyRejected: number
 }
 
-export interface Evidence {
+export interface SaleEvidence {
   readonly plan: SalePlan
-  readonly record: SaleRecord
+  readonly record: OrderRecords
   readonly state: SaleState
   readonly outcomes: OutcomeCheck
   /** Transactions that are prepared in a database and not ended; null when no database can hold such. */
@@ -69,79 +69,92 @@ export interface Evidence {
   readonly restart: { readonly restarted: number; readonly failures: readonly string[] } | null
 }
 
-export function judge(evidence: Evidence): Verdict {
+export function verifySale(evidence: SaleEvidence): Verdict {
   const { plan, record, state, outcomes, inDoubt, repeats, restart } = evidence
   const rows = state.orders
   const sold = sum(rows, (row) => row.quantity)
   const revenue = sum(rows, (row) => row.price * row.quantity)
   const initialStock = sum(plan.items, (item) => item.stock)
-  const leftStock = sum([...state.items.values()], (item) => item.remaining)
+  const remainingStock = sum([...state.items.values()], (item) => item.remaining)
   const initialMoney = sum(plan.wallets, (wallet) => wallet.balance)
-  const leftMoney = sum([...state.wallets.values()], (wallet) => wallet.balance)
+  const remainingMoney = sum([...state.wallets.values()], (wallet) => wallet.balance)
 
   const negative = [
     ...[...state.items].filter(([, item]) => item.remaining < 0),
     ...[...state.wallets].filter(([, wallet]) => wallet.balance < 0),
   ].map(([key]) => key)
-  const doubled = doubledIds(rows)
+  const duplicates = duplicateIds(rows)
   const oversold = unitsBeyondStock(plan, rows)
-  const uneven = unevenKeys(plan, state)
+  const inconsistent = inconsistentKeys(plan, state)
   const missing = missingRows(plan, record, rows)
   const unexpected = unexpectedRows(plan, record, rows)
-  const disordered = brokenOrder(plan, record, rows)
-  const wrong = wrongRejections(plan, record, state)
+  const disordered = findOrderViolations(plan, record, rows)
+  const wronglyRejected = findWrongRejections(plan, record, state)
   const unanswered = plan.orders - record.count('committed') - record.count('rejected')
 
   const checks: Check[] = [
     check(
       'every order got an outcome',
       unanswered === 0,
-      unanswered === 0 ? `${n(plan.orders)} of ${n(plan.orders)}` : `${n(unanswered)} without one`,
+      unanswered === 0 ? `${formatInteger(plan.orders)} of ${formatInteger(plan.orders)}` : `${formatInteger(unanswered)} without one`,
     ),
-    check('stock conserved', initialStock - leftStock === sold, `${n(initialStock - leftStock)} units gone, ${n(sold)} in orders`),
-    check('nothing oversold', oversold === 0, `${n(oversold)} units beyond the stock`),
-    check('money conserved', initialMoney - leftMoney === revenue, `${money(initialMoney - leftMoney)} spent, ${money(revenue)} in orders`),
-    check('nothing below zero', negative.length === 0, `${n(negative.length)} negative stock levels or balances`, negative),
+    check(
+      'stock conserved',
+      initialStock - remainingStock === sold,
+      `${formatInteger(initialStock - remainingStock)} units gone, ${formatInteger(sold)} in orders`,
+    ),
+    check('nothing oversold', oversold === 0, `${formatInteger(oversold)} units beyond the stock`),
+    check(
+      'money conserved',
+      initialMoney - remainingMoney === revenue,
+      `${formatMoney(initialMoney - remainingMoney)} spent, ${formatMoney(revenue)} in orders`,
+    ),
+    check('nothing below zero', negative.length === 0, `${formatInteger(negative.length)} negative stock levels or balances`, negative),
     check(
       'nothing half-written',
-      uneven.length === 0,
-      `${n(plan.items.length)} SKUs and ${n(plan.wallets.length)} buyers, ${n(uneven.length)} do not add up`,
-      uneven,
+      inconsistent.length === 0,
+      `${formatInteger(plan.items.length)} SKUs and ${formatInteger(plan.wallets.length)} buyers, ${formatInteger(inconsistent.length)} do not add up`,
+      inconsistent,
     ),
-    check('each id once', doubled.length === 0, `${n(rows.length)} order rows, ${n(doubled.length)} duplicated`, doubled),
+    check(
+      'each id once',
+      duplicates.length === 0,
+      `${formatInteger(rows.length)} order rows, ${formatInteger(duplicates.length)} duplicated`,
+      duplicates,
+    ),
     check(
       'each accepted order found',
       missing.length === 0,
-      `${n(record.count('committed'))} accepted, ${n(missing.length)} not in the databases`,
+      `${formatInteger(record.count('committed'))} accepted, ${formatInteger(missing.length)} not in the databases`,
       missing,
     ),
-    check('no other order found', unexpected.length === 0, `${n(unexpected.length)} rows too many`, unexpected),
+    check('no other order found', unexpected.length === 0, `${formatInteger(unexpected.length)} rows too many`, unexpected),
     check(
       'each outcome kept',
       outcomes.missing.length + outcomes.different.length === 0,
-      `${n(outcomes.asked)} looked up, ${n(outcomes.missing.length)} unknown, ${n(outcomes.different.length)} changed`,
+      `${formatInteger(outcomes.checked)} looked up, ${formatInteger(outcomes.missing.length)} unknown, ${formatInteger(outcomes.different.length)} changed`,
       [...outcomes.missing, ...outcomes.different],
     ),
     check(
       'repeats answered alike',
       repeats.different === 0,
-      `${n(repeats.sent)} sent twice, ${n(repeats.different)} with a different response`,
+      `${formatInteger(repeats.sent)} sent twice, ${formatInteger(repeats.different)} with a different response`,
     ),
-    check('order per key kept', disordered.length === 0, `${n(disordered.length)} out of order`, disordered),
+    check('order per key kept', disordered.length === 0, `${formatInteger(disordered.length)} out of order`, disordered),
     check(
       'no order refused wrongly',
-      wrong.length === 0,
-      `${n(record.count('rejected'))} rejected, ${n(wrong.length)} without reason`,
-      wrong,
+      wronglyRejected.length === 0,
+      `${formatInteger(record.count('rejected'))} rejected, ${formatInteger(wronglyRejected.length)} without reason`,
+      wronglyRejected,
     ),
-    ...(inDoubt === null ? [] : [check('nothing left in doubt', inDoubt === 0, `${n(inDoubt)} still prepared`)]),
+    ...(inDoubt === null ? [] : [check('nothing left in doubt', inDoubt === 0, `${formatInteger(inDoubt)} still prepared`)]),
     ...(restart === null
       ? []
       : [
           check(
             'no request failed in a restart',
             restart.failures.length === 0,
-            `${n(restart.restarted)} nodes restarted in turn, ${n(restart.failures.length)} requests failed`,
+            `${formatInteger(restart.restarted)} nodes restarted in turn, ${formatInteger(restart.failures.length)} requests failed`,
             restart.failures,
           ),
         ]),
@@ -155,35 +168,35 @@ export function judge(evidence: Evidence): Verdict {
     sold,
     revenue,
     lost: missing.length + outcomes.missing.length,
-    duplicated: doubled.length,
+    duplicated: duplicates.length,
     oversold,
-    halfWritten: uneven.length,
+    halfWritten: inconsistent.length,
     unexpected: unexpected.length,
     disordered: disordered.length,
-    wronglyRejected: wrong.length,
+    wronglyRejected: wronglyRejected.length,
   }
 }
 
 /** Examples kept of what breaks a check. */
 const examplesMax = 5
 
-function check(name: string, ok: boolean, found: string, broken: readonly string[] = []): Check {
-  return { name, ok, found, examples: broken.slice(0, examplesMax) }
+function check(name: string, ok: boolean, found: string, violations: readonly string[] = []): Check {
+  return { name, ok, found, examples: violations.slice(0, examplesMax) }
 }
 
 /** The id of every row beyond the first of its id. */
-function doubledIds(rows: readonly OrderRow[]): string[] {
+function duplicateIds(rows: readonly OrderRow[]): string[] {
   const seen = new Set<string>()
-  const doubled: string[] = []
+  const duplicates: string[] = []
   for (const { id } of rows) {
-    if (seen.has(id)) doubled.push(id)
+    if (seen.has(id)) duplicates.push(id)
     seen.add(id)
   }
-  return doubled
+  return duplicates
 }
 
 function unitsBeyondStock(plan: SalePlan, rows: readonly OrderRow[]): number {
-  const soldOf = sums(
+  const soldOf = sumByKey(
     rows,
     (row) => row.sku,
     (row) => row.quantity,
@@ -192,13 +205,13 @@ function unitsBeyondStock(plan: SalePlan, rows: readonly OrderRow[]): number {
 }
 
 /** Per SKU: units gone = units in its orders. Per buyer: cents gone = cents in their orders. */
-function unevenKeys(plan: SalePlan, state: SaleState): string[] {
-  const soldOf = sums(
+function inconsistentKeys(plan: SalePlan, state: SaleState): string[] {
+  const soldOf = sumByKey(
     state.orders,
     (row) => row.sku,
     (row) => row.quantity,
   )
-  const spentOf = sums(
+  const spentOf = sumByKey(
     state.orders,
     (row) => row.buyer,
     (row) => row.price * row.quantity,
@@ -213,7 +226,7 @@ function unevenKeys(plan: SalePlan, state: SaleState): string[] {
 }
 
 /** Orders that the client was told are committed, and whose row is not there, or holds something else. */
-function missingRows(plan: SalePlan, record: SaleRecord, rows: readonly OrderRow[]): string[] {
+function missingRows(plan: SalePlan, record: OrderRecords, rows: readonly OrderRow[]): string[] {
   const rowOf = new Map(rows.map((row) => [row.id, row]))
   const missing: string[] = []
   for (let index = 0; index < plan.orders; index++) {
@@ -234,7 +247,7 @@ function missingRows(plan: SalePlan, record: SaleRecord, rows: readonly OrderRow
 }
 
 /** Rows whose order was never sent, or was answered with a rejection or a failure. */
-function unexpectedRows(plan: SalePlan, record: SaleRecord, rows: readonly OrderRow[]): string[] {
+function unexpectedRows(plan: SalePlan, record: OrderRecords, rows: readonly OrderRow[]): string[] {
   const allowed = (id: string): boolean => {
     const index = orderIndex(plan, id)
     const kind = index === null ? 'none' : record.kindOf(index)
@@ -249,13 +262,13 @@ function sum<T>(items: readonly T[], amountOf: (item: T) => number): number {
   return total
 }
 
-function sums<T>(items: readonly T[], keyOf: (item: T) => string, amountOf: (item: T) => number): Map<string, number> {
+function sumByKey<T>(items: readonly T[], keyOf: (item: T) => string, amountOf: (item: T) => number): Map<string, number> {
   const totals = new Map<string, number>()
   for (const item of items) totals.set(keyOf(item), (totals.get(keyOf(item)) ?? 0) + amountOf(item))
   return totals
 }
 
-const whole = new Intl.NumberFormat('en-US')
-const n = (value: number): string => whole.format(value)
-const twoDigits = new Intl.NumberFormat('en-US', { minimumFractionDigits: 2, maximumFractionDigits: 2 })
-const money = (cents: number): string => twoDigits.format(cents / 100)
+const integerFormat = new Intl.NumberFormat('en-US')
+const formatInteger = (value: number): string => integerFormat.format(value)
+const moneyFormat = new Intl.NumberFormat('en-US', { minimumFractionDigits: 2, maximumFractionDigits: 2 })
+const formatMoney = (cents: number): string => moneyFormat.format(cents / 100)

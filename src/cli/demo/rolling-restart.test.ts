@@ -6,9 +6,9 @@ test('a rolling restart ends with its signal, also when the balancer never hears
   const stop = new AbortController()
   const node = { stop: async () => {}, start: async () => 0 }
   const nodes = { all: [node, node], drain: async () => {} } as unknown as SaleNodes
-  const leaveOut = (): Promise<void> => new Promise(() => stop.abort())
-  const restart = new RollingRestart({ nodes, leaveOut, at: 0, calm: async () => {}, signal: stop.signal })
-  restart.answered(1)
+  const setExcluded = (): Promise<void> => new Promise(() => stop.abort())
+  const restart = new RollingRestart({ nodes, setExcluded, startAtCount: 0, waitForKills: async () => {}, signal: stop.signal })
+  restart.onCompleted(1)
   await restart.settled()
   expect(restart.restarted).toBe(1)
 })

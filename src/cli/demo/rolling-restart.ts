@@ -5,25 +5,25 @@
  * that heeds /readyz. Then no request may fail.
  */
 import { pause } from '../../std/async/backoff.ts'
-import { unless } from '../../std/async/timeout.ts'
-import type { Answer } from '../load/response.ts'
+import { withAbort } from '../../std/async/timeout.ts'
+import type { JobResponse } from '../load/response.ts'
 import type { NodeProcess } from './node-process.ts'
 import type { SaleNodes } from './sale-nodes.ts'
 
 /** Orders that are left get thinner, so that they last about as long as the slowest restart, in milliseconds. */
-const ordersLastMs = 10_000
+const remainingOrdersSpreadMs = 10_000
 
 /** What was sent to a node before it was left out is there after so long, in milliseconds. */
-const arrivedMs = 100
+const inFlightGraceMs = 100
 
 export interface RollingRestartOptions {
   readonly nodes: SaleNodes
   /** Resolves when nothing new is sent to a node that drains, or when it has its share again. */
-  readonly leaveOut: (node: NodeProcess, out: boolean) => Promise<void>
+  readonly setExcluded: (node: NodeProcess, isExcluded: boolean) => Promise<void>
   /** It begins when so many orders are answered. */
-  readonly at: number
+  readonly startAtCount: number
   /** Resolves when nothing else disturbs the nodes. */
-  readonly calm: () => Promise<unknown>
+  readonly waitForKills: () => Promise<unknown>
   /** Ends it after the node that is under way. */
   readonly signal: AbortSignal
 }
@@ -35,7 +35,7 @@ export class RollingRestart {
   readonly failures: string[] = []
   readonly #options: RollingRestartOptions
   #running: Promise<void> | null = null
-  #end: AbortController | null = null
+  #finished: AbortController | null = null
 
   constructor(options: RollingRestartOptions) {
     this.#options = options
@@ -43,26 +43,26 @@ export class RollingRestart {
 
   /** True while nodes are restarted. */
   get running(): boolean {
-    return this.#end?.signal.aborted === false
+    return this.#finished?.signal.aborted === false
   }
 
   /** Tells how many orders are answered. */
-  answered(count: number): void {
-    if (this.#running !== null || count < this.#options.at) return
+  onCompleted(count: number): void {
+    if (this.#running !== null || count < this.#options.startAtCount) return
     this.#running = this.#run()
     // Whoever waits for the end hears of the error.
     this.#running.catch(() => {})
   }
 
   /** A request is sent again, since this was its answer. */
-  retried({ code }: Answer): void {
+  onRetry({ code }: JobResponse): void {
     // It was never sent: the node was left out.
     if (this.running && code !== 'ECONNREFUSED') this.failures.push(code ?? 'none')
   }
 
   /** Resolves when the next order may come, of so many that are left. */
-  next(left: number): Promise<void> | null {
-    return this.running ? pause(ordersLastMs / left, this.#end?.signal) : null
+  throttle(remaining: number): Promise<void> | null {
+    return this.running ? pause(remainingOrdersSpreadMs / remaining, this.#finished?.signal) : null
   }
 
   /** Resolves when every node is back. */
@@ -71,24 +71,24 @@ export class RollingRestart {
   }
 
   async #run(): Promise<void> {
-    const { nodes, leaveOut, calm, signal } = this.#options
-    await calm()
-    const end = new AbortController()
-    this.#end = end
+    const { nodes, setExcluded, waitForKills, signal } = this.#options
+    await waitForKills()
+    const finished = new AbortController()
+    this.#finished = finished
     try {
       for (const node of nodes.all) {
         if (signal.aborted) return
         await nodes.drain(node)
         // A balancer that has ended never hears of it.
-        await unless(leaveOut(node, true), signal)
-        await pause(arrivedMs)
+        await withAbort(setExcluded(node, true), signal)
+        await pause(inFlightGraceMs)
         await node.stop()
         await node.start()
-        await unless(leaveOut(node, false), signal)
+        await withAbort(setExcluded(node, false), signal)
         this.restarted += 1
       }
     } finally {
-      end.abort()
+      finished.abort()
     }
   }
 }

@@ -8,10 +8,10 @@ import { interruption } from '../shell/shutdown-signals.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { type Progress, showProgress } from '../shell/progress.ts'
 import type { Terminal } from '../shell/terminal.ts'
-import { type FlashSaleOptions, type FlashSaleResult, type FlashSaleSteps, runFlashSale } from './flash-sale.ts'
-import { type NodeLines, showNodes } from './node-status-lines.ts'
-import { printInvitation, printVerdict, processesOf, summaryOf } from './report.ts'
-import { unless } from '../../std/async/timeout.ts'
+import { type FlashSaleOptions, type FlashSaleResult, type FlashSaleListener, runFlashSale } from './flash-sale.ts'
+import { type NodeStatusLines, startNodeStatusLines } from './node-status-lines.ts'
+import { printCurlExamples, printVerdict, formatProcesses, toJsonSummary } from './report.ts'
+import { withAbort } from '../../std/async/timeout.ts'
 import { makeTemporaryFolder } from '../../std/os/private-files.ts'
 
 export interface FlashSaleFlags {
@@ -35,8 +35,8 @@ export interface FlashSaleFlags {
 }
 
 /** Resolves with the exit code. */
-export async function flashSale(terminal: Terminal, options: FlashSaleFlags): Promise<number> {
-  const { path, temporary } = dataFolder(options.data)
+export async function runDemo(terminal: Terminal, options: FlashSaleFlags): Promise<number> {
+  const { path, temporary } = prepareDataFolder(options.data)
   const interrupt = interruption()
   const sale: FlashSaleOptions = {
     app: resolve(options.app),
@@ -57,35 +57,35 @@ export async function flashSale(terminal: Terminal, options: FlashSaleFlags): Pr
     queueKills: options.killQueue,
     signal: interrupt,
   }
-  let keep = !temporary
+  let keepData = !temporary
   try {
-    const result = await runFlashSale(sale, show(terminal, sale))
-    keep ||= !result.verdict.ok
-    terminal.document(summaryOf(result))
+    const result = await runFlashSale(sale, createListener(terminal, sale))
+    keepData ||= !result.verdict.ok
+    terminal.printJson(toJsonSummary(result))
     printVerdict(terminal, result, sale)
-    if (options.once !== true && !interrupt.aborted) await stayUp(terminal, result, interrupt)
+    if (options.once !== true && !interrupt.aborted) await keepServing(terminal, result, interrupt)
     await result.balancer?.close()
     await result.nodes.close()
-    await result.places.close()
+    await result.databases.close()
     await result.queue.close()
     return result.verdict.ok ? exitCodes.ok : exitCodes.failed
   } catch (error) {
     if (interrupt.aborted) return exitCodes.interrupted
-    keep = true
+    keepData = true
     throw error
   } finally {
-    if (!keep) rmSync(path, { recursive: true, force: true })
+    if (!keepData) rmSync(path, { recursive: true, force: true })
   }
 }
 
-async function stayUp(terminal: Terminal, result: FlashSaleResult, signal: AbortSignal): Promise<void> {
-  printInvitation(terminal, result)
-  await unless(new Promise(() => {}), signal)
+async function keepServing(terminal: Terminal, result: FlashSaleResult, signal: AbortSignal): Promise<void> {
+  printCurlExamples(terminal, result)
+  await withAbort(new Promise(() => {}), signal)
 }
 
-function dataFolder(given: string | undefined): { readonly path: string; readonly temporary: boolean } {
-  if (given === undefined) return { path: makeTemporaryFolder(join(tmpdir(), 'headrace-flash-sale-')), temporary: true }
-  const path = resolve(given)
+function prepareDataFolder(dataFlag: string | undefined): { readonly path: string; readonly temporary: boolean } {
+  if (dataFlag === undefined) return { path: makeTemporaryFolder(join(tmpdir(), 'headrace-flash-sale-')), temporary: true }
+  const path = resolve(dataFlag)
   if (existsSync(path) && readdirSync(path).length > 0)
     throw new CliError(
       exitCodes.usage,
@@ -97,13 +97,13 @@ function dataFolder(given: string | undefined): { readonly path: string; readonl
 }
 
 /** What a person sees while the sale runs. */
-function show(terminal: Terminal, sale: FlashSaleOptions): FlashSaleSteps {
+function createListener(terminal: Terminal, sale: FlashSaleOptions): FlashSaleListener {
   const line = (name: string, text: string): void => terminal.note(`  ${terminal.style('dim', name.padEnd(7))}  ${text}`)
   let progress: Progress | null = null
-  let lines: NodeLines | null = null
+  let lines: NodeStatusLines | null = null
   let orderedAt = 0
   return {
-    started(nodes, plan, readyMs, places, queue, balancer) {
+    started(nodes, plan, readyMs, databases, queue, balancer) {
       const units = plan.items.reduce((sum, item) => sum + item.stock, 0)
       terminal.note(
         terminal.style(
@@ -114,21 +114,21 @@ function show(terminal: Terminal, sale: FlashSaleOptions): FlashSaleSteps {
       terminal.note('')
       line(
         nodes.all.length === 1 ? 'server' : 'nodes',
-        `${nodes.urls.join(', ')}, ${processesOf(nodes)}, ready after ${formatDuration(readyMs)}`,
+        `${nodes.urls.join(', ')}, ${formatProcesses(nodes)}, ready after ${formatDuration(readyMs)}`,
       )
       if (balancer !== null) line('proxy', `${sale.balancer} at ${balancer.url}`)
-      line('data', places.about)
-      if (queue.url !== null) line('queue', queue.about)
+      line('data', databases.description)
+      if (queue.url !== null) line('queue', queue.description)
     },
     stocked: (ms) => line('stock', `stock and wallets created in ${formatDuration(ms)}`),
-    ordering({ nodes, tally, killer, databaseKiller, queueKiller, restart }) {
+    ordering({ nodes, statistics, killer, databaseKiller, queueKiller, restart }) {
       orderedAt = performance.now()
-      const nodeLines = showNodes(terminal, nodes)
+      const nodeLines = startNodeStatusLines(terminal, nodes)
       lines = nodeLines
       const remark = (): string => {
-        if (killer.down) return terminal.style('yellow', 'killed, restarting')
-        if (databaseKiller.down) return terminal.style('yellow', 'database killed, restarting')
-        if (queueKiller.down) return terminal.style('yellow', 'queue killed, restarting')
+        if (killer.isDown) return terminal.style('yellow', 'killed, restarting')
+        if (databaseKiller.isDown) return terminal.style('yellow', 'database killed, restarting')
+        if (queueKiller.isDown) return terminal.style('yellow', 'queue killed, restarting')
         const done = [
           ...(sale.kills === 0 ? [] : [`killed ${killer.kills.length} of ${sale.kills}`]),
           ...(sale.databaseKills === 0 ? [] : [`databases ${databaseKiller.kills.length} of ${sale.databaseKills}`]),
@@ -138,8 +138,8 @@ function show(terminal: Terminal, sale: FlashSaleOptions): FlashSaleSteps {
         return done.join(', ')
       }
       progress = showProgress(terminal, 'orders', sale.orders, () => ({
-        done: tally.answered,
-        p99Ms: tally.percentile(99),
+        done: statistics.completed,
+        p99Ms: statistics.percentile(99),
         remark: remark(),
         lines: nodeLines.read(),
       }))

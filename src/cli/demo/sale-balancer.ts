@@ -7,7 +7,7 @@ import type { SaleNodes } from './sale-nodes.ts'
 export interface SaleBalancer {
   readonly url: string
   /** Resolves when the balancer has heard that a node drains, or takes requests again. */
-  heard(name: string, state: 'draining' | 'ready'): Promise<void>
+  waitForState(name: string, state: 'draining' | 'ready'): Promise<void>
   close(): Promise<void>
 }
 
@@ -17,7 +17,7 @@ export async function openBalancer(
   onCrash: (error: CliError | Error) => void,
 ): Promise<SaleBalancer> {
   const states = new Map<string, string>()
-  const waiting = new Set<() => void>()
+  const waiters = new Set<() => void>()
   const balance = await startBalancer({
     program,
     nodes: nodes.urls,
@@ -25,21 +25,21 @@ export async function openBalancer(
     onNodes: (listed) => {
       states.clear()
       for (const { name, state } of listed) states.set(name, state)
-      for (const look of waiting) look()
+      for (const check of waiters) check()
     },
   })
   detach(balance.failure.then(onCrash))
   return {
     url: balance.url as string,
-    heard: (name, state) =>
+    waitForState: (name, state) =>
       new Promise((resolve) => {
-        const look = (): void => {
+        const check = (): void => {
           if (states.get(name) !== state) return
-          waiting.delete(look)
+          waiters.delete(check)
           resolve()
         }
-        waiting.add(look)
-        look()
+        waiters.add(check)
+        check()
       }),
     close: () => balance.close(),
   }

@@ -5,15 +5,15 @@
 import type { NodeStatus } from '../../link/contract.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
-import { askNodeJson } from '../shell/node-requests.ts'
-import type { Mortal } from './node-killer.ts'
+import { requestNodeJson } from '../shell/node-requests.ts'
+import type { Killable } from './node-killer.ts'
 import { type NodeOptions, NodeProcess } from './node-process.ts'
 
 /** Longest time for home to change its owner, in milliseconds. */
-const changeMsMax = 30_000
-const lookPauseMs = 50
+const failoverTimeoutMs = 30_000
+const pollMs = 50
 
-export class SaleNodes implements Mortal {
+export class SaleNodes implements Killable {
   readonly all: readonly NodeProcess[]
   /** Kills that hit the owner. */
   ownersKilled = 0
@@ -42,18 +42,18 @@ export class SaleNodes implements Mortal {
   }
 
   /** What the nodes know of each other; empty while none of them answers. */
-  async look(): Promise<readonly NodeStatus[]> {
+  async fetchStatuses(): Promise<readonly NodeStatus[]> {
     for (const node of this.all) {
       if (!node.running) continue
-      const answer = await ask<{ readonly nodes: readonly NodeStatus[] }>(node, 'GET', '/admin/nodes').catch(() => null)
-      if (answer !== null) return answer.nodes
+      const response = await requestAdmin<{ readonly nodes: readonly NodeStatus[] }>(node, 'GET', '/admin/nodes').catch(() => null)
+      if (response !== null) return response.nodes
     }
     return []
   }
 
   /** Kills the owner and a node that stands by, in turn. */
   async kill(): Promise<void> {
-    const owner = await this.#owner()
+    const owner = await this.#waitForOwner()
     const others = this.all.filter((node) => node !== owner)
     const standby = this.#kills % 2 === 1 ? others[(this.#kills >> 1) % others.length] : undefined
     this.#kills += 1
@@ -70,38 +70,38 @@ export class SaleNodes implements Mortal {
   /** Lets a node want no new requests, and waits until another one owns home. */
   async drain(node: NodeProcess): Promise<void> {
     // Refused until the node has heard of another one that could take its place.
-    await this.#until(`drain ${node.name}`, () =>
-      ask<object>(node, 'POST', `/admin/nodes/${node.name}/drain`).catch((error: unknown) => {
+    await this.#pollUntil(`drain ${node.name}`, () =>
+      requestAdmin<object>(node, 'POST', `/admin/nodes/${node.name}/drain`).catch((error: unknown) => {
         if (error instanceof CliError && error.code === 'node-alone') return null
         throw error
       }),
     )
-    await this.#until(`take over from ${node.name}`, async () => ((await this.#owner()) === node ? null : true))
+    await this.#pollUntil(`take over from ${node.name}`, async () => ((await this.#waitForOwner()) === node ? null : true))
   }
 
   /** While home changes its owner this waits. */
-  async #owner(): Promise<NodeProcess> {
+  async #waitForOwner(): Promise<NodeProcess> {
     if (this.all.length === 1) return this.all[0] as NodeProcess
-    return this.#until('take over home', async () => {
-      const name = (await this.look()).find(({ owner, state }) => owner && state !== 'gone')?.name
+    return this.#pollUntil('take over home', async () => {
+      const name = (await this.fetchStatuses()).find(({ owner, state }) => owner && state !== 'gone')?.name
       return this.all.find((node) => node.name === name && node.running) ?? null
     })
   }
 
   /** What `find` gives, as soon as that is not null. */
-  async #until<Found>(what: string, find: () => Promise<Found | null>): Promise<Found> {
-    const deadline = performance.now() + changeMsMax
+  async #pollUntil<Found>(action: string, find: () => Promise<Found | null>): Promise<Found> {
+    const deadline = performance.now() + failoverTimeoutMs
     for (;;) {
       const found = await find()
       if (found !== null) return found
       if (performance.now() > deadline)
-        throw new CliError(exitCodes.unavailable, 'node-failed', `No node could ${what} within ${changeMsMax / 1000} s.`)
-      await pause(lookPauseMs)
+        throw new CliError(exitCodes.unavailable, 'node-failed', `No node could ${action} within ${failoverTimeoutMs / 1000} s.`)
+      await pause(pollMs)
     }
   }
 }
 
-function ask<Answer>({ url }: NodeProcess, method: 'GET' | 'POST', path: string): Promise<Answer> {
+function requestAdmin<Result>({ url }: NodeProcess, method: 'GET' | 'POST', path: string): Promise<Result> {
   // The nodes have the token of this environment, too.
-  return askNodeJson<Answer>({ url, adminToken: process.env['HEADRACE_ADMIN_TOKEN'] }, method, path)
+  return requestNodeJson<Result>({ url, adminToken: process.env['HEADRACE_ADMIN_TOKEN'] }, method, path)
 }

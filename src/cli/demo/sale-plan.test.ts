@@ -14,9 +14,9 @@ describe('the plan of a flash sale', () => {
     const inputs = Array.from({ length: plan.orders }, (_, index) => orderInput(plan, index))
     expect(new Set(inputs.map((input) => input.quantity))).toEqual(new Set([1, 2, 3, 4, 5]))
     expect(new Set(inputs.map((input) => input.buyer)).size).toBe(100)
-    const asked = plan.items.map(({ sku }) => inputs.filter((input) => input.sku === sku).length)
-    expect(Math.max(...asked)).toBe(asked[0])
-    expect(Math.min(...asked)).toBeGreaterThan(0)
+    const demand = plan.items.map(({ sku }) => inputs.filter((input) => input.sku === sku).length)
+    expect(Math.max(...demand)).toBe(demand[0])
+    expect(Math.min(...demand)).toBeGreaterThan(0)
   })
 
   it('has about half the stock that is asked for, or what it is told', () => {

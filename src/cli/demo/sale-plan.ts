@@ -33,10 +33,10 @@ export function planSale(options: SaleOptions): SalePlan {
   const { orders, skus, buyers } = options
   const averageQuantity = (1 + quantityMax) / 2
   const stock = options.stock ?? Math.max(1, Math.round((orders * averageQuantity) / skus / 2))
-  const forItems = random.fork('items')
+  const itemRandom = random.fork('items')
   const items = Array.from({ length: skus }, (_, index) => ({
     sku: `sku-${index + 1}`,
-    price: forItems.between(priceMin, priceMax),
+    price: itemRandom.between(priceMin, priceMax),
     stock,
   }))
 
@@ -44,21 +44,21 @@ export function planSale(options: SaleOptions): SalePlan {
   const averagePrice = items.reduce((sum, item) => sum + item.price, 0) / skus
   const spending = Math.min((orders * averageQuantity) / 2, stock * skus) * averagePrice
   const balanceMax = Math.max(priceMax, Math.round((3 * spending) / buyers))
-  const forWallets = random.fork('wallets')
+  const walletRandom = random.fork('wallets')
   const wallets = Array.from({ length: buyers }, (_, index) => ({
     buyer: `buyer-${index + 1}`,
-    balance: forWallets.between(Math.round(balanceMax / 4), balanceMax),
+    balance: walletRandom.between(Math.round(balanceMax / 4), balanceMax),
   }))
 
   // One SKU is what everybody came for; the others follow by Zipf's law.
-  const forOrders = random.fork('orders')
+  const orderRandom = random.fork('orders')
   const skuOf = new Uint32Array(orders)
   const buyerOf = new Uint32Array(orders)
   const quantityOf = new Uint8Array(orders)
   for (let index = 0; index < orders; index++) {
-    skuOf[index] = forOrders.zipf(skus)
-    buyerOf[index] = forOrders.int(buyers)
-    quantityOf[index] = forOrders.between(1, quantityMax)
+    skuOf[index] = orderRandom.zipf(skus)
+    buyerOf[index] = orderRandom.int(buyers)
+    quantityOf[index] = orderRandom.between(1, quantityMax)
   }
   return { seed: options.seed, orders, items, wallets, skuOf, buyerOf, quantityOf }
 }

@@ -1,18 +1,25 @@
 /** `headrace dlq`: commands that failed for good, events that were set aside, and what becomes of them. */
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
-import { act } from '../shell/action.ts'
-import type { LetterDocument } from '../../edge/routes/admin.ts'
+import { wrapAction } from '../shell/action.ts'
+import type { DeadLetterDocument } from '../../edge/routes/admin.ts'
 import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
 import { localDeadEvents, localDeadLetters } from '../shell/home-reader.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
-import { address, wholeNumber } from '../shell/flags.ts'
-import { groupDocument, grouped, groupLines } from './group-by-error.ts'
-import { type Filter, filterText, lettersOf, matches, type Page, pagesOf } from './dead-letter-source.ts'
-import { askNodeJson, defaultUrl } from '../shell/node-requests.ts'
-import { table, type Terminal } from '../shell/terminal.ts'
+import { parseAddress, integerParser } from '../shell/flags.ts'
+import { groupToJson, groupByError, formatGroups } from './group-by-error.ts'
+import {
+  type DeadLetterFilter,
+  formatFilter,
+  iterateDeadLetters,
+  matchesFilter,
+  type DeadLetterPage,
+  pageReader,
+} from './dead-letter-source.ts'
+import { requestNodeJson, defaultUrl } from '../shell/node-requests.ts'
+import { formatTable, type Terminal } from '../shell/terminal.ts'
 
-interface Options extends Filter {
+interface Options extends DeadLetterFilter {
   readonly url: string
   readonly adminToken?: string
   readonly data?: string
@@ -54,69 +61,72 @@ ${exitCodesHelp}`
 export function addDlq(program: Command): void {
   const group = program.command('dlq').description('dead letters: list, show, redrive, drop').addHelpText('after', help)
 
-  filtered(reading(group.command('ls').description('list dead letters, grouped by error or one by one, oldest first')))
+  addFilterOptions(addSourceOptions(group.command('ls').description('list dead letters, grouped by error or one by one, oldest first')))
     .option('--each', 'print one line for each dead letter')
     .addOption(new Option('--by-error', 'print only the groups, even with --json').conflicts(['each', 'after', 'limit', 'events']))
     .addOption(
       new Option('--after <position>', 'list only entries after this position')
-        .argParser(wholeNumber(0))
+        .argParser(integerParser(0))
         .default(0)
         .implies({ each: true }),
     )
     .addOption(
-      new Option('--limit <n>', 'maximum number of entries to list').argParser(wholeNumber(1, 1_000)).default(100).implies({ each: true }),
+      new Option('--limit <n>', 'maximum number of entries to list')
+        .argParser(integerParser(1, 1_000))
+        .default(100)
+        .implies({ each: true }),
     )
     .option('--events', 'list dead events instead')
-    .action(act<Options>(async ({ terminal, options }) => (options.events === true ? listEvents : list)(terminal, options)))
+    .action(wrapAction<Options>(async ({ terminal, options }) => (options.events === true ? listEvents : list)(terminal, options)))
 
-  reading(
+  addSourceOptions(
     group
       .command('show')
       .description('show one dead letter, with its input and error')
       .argument('<position>', "the dead letter's position, as shown by ls"),
-  ).action(act<Options>(async ({ terminal, options, words }) => show(terminal, options, position(words[0] ?? ''))))
+  ).action(wrapAction<Options>(async ({ terminal, options, args }) => show(terminal, options, parsePosition(args[0] ?? ''))))
 
-  filtered(connected(group.command('redrive').description('queue dead letters again')))
+  addFilterOptions(addNodeOptions(group.command('redrive').description('queue dead letters again')))
     .argument('[position...]', 'the positions, as shown by ls')
     .addOption(new Option('--all', 'redrive all current dead letters that match the filters, in batches').conflicts('events'))
     .option('--events', 'the positions refer to dead events, as shown by ls --events')
-    .action(act<Options>(async ({ terminal, options, words }) => redrive(terminal, options, words.map(position))))
+    .action(wrapAction<Options>(async ({ terminal, options, args }) => redrive(terminal, options, args.map(parsePosition))))
 
-  connected(group.command('drop').description('discard dead letters'))
+  addNodeOptions(group.command('drop').description('discard dead letters'))
     .argument('<position...>', 'the positions, as shown by ls')
     .option('--events', 'the positions refer to dead events, as shown by ls --events')
-    .action(act<Options>(async ({ terminal, options, words }) => change(terminal, options, 'drop', words.map(position))))
+    .action(wrapAction<Options>(async ({ terminal, options, args }) => redriveOrDrop(terminal, options, 'drop', args.map(parsePosition))))
 }
 
-function filtered(command: Command): Command {
+function addFilterOptions(command: Command): Command {
   const options = [
     new Option('--command <name>', 'only dead letters of this command'),
     new Option('--error <text>', 'only dead letters with this code, or with this text in their error'),
   ]
-  for (const option of options) command.addOption(option.argParser(filterValue).conflicts('events'))
+  for (const option of options) command.addOption(option.argParser(parseFilterValue).conflicts('events'))
   return command
 }
 
 /** An unset variable of a shell must not match every letter, and of two filters neither may be dropped in silence. */
-function filterValue(text: string, before: string | undefined): string {
+function parseFilterValue(text: string, previous: string | undefined): string {
   if (text.trim() === '') throw new InvalidArgumentError('It must not be empty.')
-  if (before !== undefined) throw new InvalidArgumentError('It may be given only once.')
+  if (previous !== undefined) throw new InvalidArgumentError('It may be given only once.')
   return text
 }
 
-function connected(command: Command): Command {
+function addNodeOptions(command: Command): Command {
   return command
-    .addOption(new Option('--url <address>', 'address of the node').env('HEADRACE_URL').default(defaultUrl).argParser(address))
+    .addOption(new Option('--url <address>', 'address of the node').env('HEADRACE_URL').default(defaultUrl).argParser(parseAddress))
     .addOption(new Option('--admin-token <token>', 'the admin token that the node was started with').env('HEADRACE_ADMIN_TOKEN'))
     .option('--json', 'print JSON to stdout, one object per line')
     .addHelpText('after', exitCodesHelp)
 }
 
-function reading(command: Command): Command {
-  return connected(command).option('--data <folder>', 'read this data directory instead of querying a node')
+function addSourceOptions(command: Command): Command {
+  return addNodeOptions(command).option('--data <folder>', 'read this data directory instead of querying a node')
 }
 
-function position(text: string): number {
+function parsePosition(text: string): number {
   const value = /^\d{1,16}$/.test(text) ? Number(text) : Number.NaN
   if (!Number.isSafeInteger(value))
     throw new CliError(exitCodes.usage, 'usage', `'${text}' is not a position.`, 'headrace dlq ls shows the positions.')
@@ -124,70 +134,71 @@ function position(text: string): number {
 }
 
 async function list(terminal: Terminal, options: Options): Promise<number> {
-  const asksForEach = options.each === true || terminal.json
+  const wantsEach = options.each === true || terminal.json
   // Scripts read the table from a pipe.
-  if (options.byError === true || (!asksForEach && process.stdout.isTTY)) await listGroups(terminal, options)
+  if (options.byError === true || (!wantsEach && process.stdout.isTTY)) await listGroups(terminal, options)
   else {
-    const page = await matchingPage(options)
+    const page = await readMatchingPage(options)
     listEach(terminal, options, page)
     // Of the table alone: a script that polls must not have the owner read every letter.
-    if (!asksForEach && page.deadLetters.length > 0)
-      for (const line of ['', ...groupLines(terminal, await grouped(page.deadLetters, options), options, page.more)]) terminal.note(line)
+    if (!wantsEach && page.deadLetters.length > 0)
+      for (const line of ['', ...formatGroups(terminal, await groupByError(page.deadLetters, options), options, page.more)])
+        terminal.note(line)
   }
-  return pointToEvents(terminal, options)
+  return mentionDeadEvents(terminal, options)
 }
 
 async function listGroups(terminal: Terminal, options: Options): Promise<void> {
-  const found = await grouped(lettersOf(pagesOf(options)), options)
-  for (const group of found.groups) terminal.document(groupDocument(group))
-  for (const line of found.matching === 0 ? [noneFound(options)] : groupLines(terminal, found, options)) terminal.print(line)
+  const found = await groupByError(iterateDeadLetters(pageReader(options)), options)
+  for (const group of found.groups) terminal.printJson(groupToJson(group))
+  for (const line of found.matching === 0 ? [noneFoundMessage(options)] : formatGroups(terminal, found, options)) terminal.print(line)
 }
 
-function noneFound(options: Options): string {
-  const past = (options.after ?? 0) === 0 ? '' : ` after position ${options.after}`
-  return filterText(options) === '' ? `No dead letters${past}.` : `No dead letter${past} matches ${filterText(options)}.`
+function noneFoundMessage(options: Options): string {
+  const afterText = (options.after ?? 0) === 0 ? '' : ` after position ${options.after}`
+  return formatFilter(options) === '' ? `No dead letters${afterText}.` : `No dead letter${afterText} matches ${formatFilter(options)}.`
 }
 
-async function matchingPage(options: Options): Promise<Page> {
+async function readMatchingPage(options: Options): Promise<DeadLetterPage> {
   const { after = 0, limit = 100 } = options
-  if (filterText(options) === '') return pagesOf(options)(after, limit)
-  const deadLetters: LetterDocument[] = []
-  for await (const letter of lettersOf(pagesOf(options), after)) {
-    if (!matches(letter, options)) continue
+  if (formatFilter(options) === '') return pageReader(options)(after, limit)
+  const deadLetters: DeadLetterDocument[] = []
+  for await (const deadLetter of iterateDeadLetters(pageReader(options), after)) {
+    if (!matchesFilter(deadLetter, options)) continue
     if (deadLetters.length === limit) return { deadLetters, more: true }
-    deadLetters.push(letter)
+    deadLetters.push(deadLetter)
   }
   return { deadLetters, more: false }
 }
 
-function listEach(terminal: Terminal, options: Options, { deadLetters, more }: Page): void {
-  for (const letter of deadLetters) terminal.document(letter)
+function listEach(terminal: Terminal, options: Options, { deadLetters, more }: DeadLetterPage): void {
+  for (const deadLetter of deadLetters) terminal.printJson(deadLetter)
   if (deadLetters.length === 0) {
-    terminal.print(noneFound(options))
+    terminal.print(noneFoundMessage(options))
     return
   }
-  const rows = deadLetters.map((letter) => [
-    String(letter.position),
-    letter.command,
-    letter.key,
-    letter.id,
-    letter.code,
-    age(letter.diedAt),
-    letter.blocks ? terminal.style('yellow', 'blocks its key') : '',
+  const rows = deadLetters.map((deadLetter) => [
+    String(deadLetter.position),
+    deadLetter.command,
+    deadLetter.key,
+    deadLetter.id,
+    deadLetter.code,
+    formatAge(deadLetter.diedAt),
+    deadLetter.blocks ? terminal.style('yellow', 'blocks its key') : '',
   ])
   const heading = ['position', 'command', 'key', 'id', 'code', 'age', ''].map((name) => terminal.style('dim', name))
-  for (const line of table([heading, ...rows], ['right'])) terminal.print(line)
+  for (const line of formatTable([heading, ...rows], ['right'])) terminal.print(line)
   terminal.print()
   terminal.print(
     more
-      ? `Showing the first ${formatCount(deadLetters.length)}. Continue with ${`${filterText(options)} --after`.trimStart()} ${deadLetters.at(-1)?.position}.`
+      ? `Showing the first ${formatCount(deadLetters.length)}. Continue with ${`${formatFilter(options)} --after`.trimStart()} ${deadLetters.at(-1)?.position}.`
       : `${pluralize(deadLetters.length, 'dead letter')}. headrace dlq show <position> shows the details.`,
   )
 }
 
 /** Who looks for dead letters also hears of events that wait for a person. */
-async function pointToEvents(terminal: Terminal, options: Options): Promise<number> {
-  const found = await eventsOf(options, 0, 1).catch((error: unknown) => {
+async function mentionDeadEvents(terminal: Terminal, options: Options): Promise<number> {
+  const found = await readDeadEvents(options, 0, 1).catch((error: unknown) => {
     // An owner of an earlier version knows of none.
     if (error instanceof CliError) return null
     throw error
@@ -197,69 +208,74 @@ async function pointToEvents(terminal: Terminal, options: Options): Promise<numb
   return exitCodes.ok
 }
 
-function eventsOf(options: Options, after: number, limit: number): Promise<{ deadEvents: DeadItem[]; more: boolean }> {
+function readDeadEvents(options: Options, after: number, limit: number): Promise<{ deadEvents: DeadItem[]; more: boolean }> {
   return options.data === undefined
-    ? askNodeJson(options, 'GET', `/admin/dead-events?after=${after}&limit=${limit}`)
+    ? requestNodeJson(options, 'GET', `/admin/dead-events?after=${after}&limit=${limit}`)
     : localDeadEvents(options.data, { after, limit })
 }
 
 async function listEvents(terminal: Terminal, options: Options): Promise<number> {
   const { after = 0, limit = 100 } = options
-  const { deadEvents, more } = await eventsOf(options, after, limit)
-  for (const event of deadEvents) terminal.document(event)
+  const { deadEvents, more } = await readDeadEvents(options, after, limit)
+  for (const event of deadEvents) terminal.printJson(event)
   if (deadEvents.length === 0) {
     terminal.print(after === 0 ? 'No dead events.' : `No dead events after position ${after}.`)
     return exitCodes.ok
   }
-  const rows = deadEvents.map((event) => [String(event.position), event.topic, event.key, event.id, event.code, age(event.diedAt)])
+  const rows = deadEvents.map((event) => [String(event.position), event.topic, event.key, event.id, event.code, formatAge(event.diedAt)])
   const heading = ['position', 'topic', 'key', 'id', 'code', 'age'].map((name) => terminal.style('dim', name))
-  for (const line of table([heading, ...rows], ['right'])) terminal.print(line)
+  for (const line of formatTable([heading, ...rows], ['right'])) terminal.print(line)
   terminal.print()
   for (const reason of new Set(deadEvents.map(({ message }) => message))) terminal.print(reason)
   if (more) terminal.print(`Showing the first ${formatCount(deadEvents.length)}. Continue with --after ${deadEvents.at(-1)?.position}.`)
   return exitCodes.ok
 }
 
-async function show(terminal: Terminal, options: Options, at: number): Promise<number> {
-  const letter =
+async function show(terminal: Terminal, options: Options, position: number): Promise<number> {
+  const deadLetter =
     options.data === undefined
-      ? await askNodeJson<LetterDocument>(options, 'GET', `/admin/dead-letters/${at}`)
-      : await localLetter(options.data, at)
-  terminal.document(letter)
+      ? await requestNodeJson<DeadLetterDocument>(options, 'GET', `/admin/dead-letters/${position}`)
+      : await readLocalDeadLetter(options.data, position)
+  terminal.printJson(deadLetter)
   const rows = [
-    ['command', letter.command],
-    ['key', letter.key],
-    ['id', letter.id],
-    ['tenant', letter.tenant],
-    ['caller', letter.caller === null ? '–' : JSON.stringify(letter.caller)],
-    ['position', String(letter.position)],
-    ['accepted', new Date(letter.acceptedAt).toISOString()],
-    ['failed', `${new Date(letter.diedAt).toISOString()}, after ${pluralize(letter.attempts, 'attempt')}`],
-    ['its key', letter.blocks ? terminal.style('yellow', 'blocked until redrive or drop') : 'not blocked'],
-    ['error', `${terminal.style('red', letter.code)}  ${letter.message}`],
+    ['command', deadLetter.command],
+    ['key', deadLetter.key],
+    ['id', deadLetter.id],
+    ['tenant', deadLetter.tenant],
+    ['caller', deadLetter.caller === null ? '–' : JSON.stringify(deadLetter.caller)],
+    ['position', String(deadLetter.position)],
+    ['accepted', new Date(deadLetter.acceptedAt).toISOString()],
+    ['failed', `${new Date(deadLetter.diedAt).toISOString()}, after ${pluralize(deadLetter.attempts, 'attempt')}`],
+    ['its key', deadLetter.blocks ? terminal.style('yellow', 'blocked until redrive or drop') : 'not blocked'],
+    ['error', `${terminal.style('red', deadLetter.code)}  ${deadLetter.message}`],
   ]
-  for (const line of table(rows.map(([name = '', value = '']) => [terminal.style('dim', name), value]))) terminal.print(line)
+  for (const line of formatTable(rows.map(([name = '', value = '']) => [terminal.style('dim', name), value]))) terminal.print(line)
   terminal.print()
   terminal.print(`  ${terminal.style('dim', 'input')}`)
-  for (const line of JSON.stringify(letter.input, null, 2).split('\n')) terminal.print(`  ${line}`)
+  for (const line of JSON.stringify(deadLetter.input, null, 2).split('\n')) terminal.print(`  ${line}`)
   return exitCodes.ok
 }
 
-async function localLetter(data: string, at: number): Promise<LetterDocument> {
-  const { deadLetters } = await localDeadLetters(data, { after: at - 1, limit: 1 })
-  const [letter] = deadLetters
-  if (letter?.position !== at)
-    throw new CliError(exitCodes.failed, 'dead-letter-unknown', `There is no dead letter at position ${at}.`, 'List them: headrace dlq ls.')
-  return letter
+async function readLocalDeadLetter(data: string, position: number): Promise<DeadLetterDocument> {
+  const { deadLetters } = await localDeadLetters(data, { after: position - 1, limit: 1 })
+  const [deadLetter] = deadLetters
+  if (deadLetter?.position !== position)
+    throw new CliError(
+      exitCodes.failed,
+      'dead-letter-unknown',
+      `There is no dead letter at position ${position}.`,
+      'List them: headrace dlq ls.',
+    )
+  return deadLetter
 }
 
 async function redrive(terminal: Terminal, options: Options, positions: readonly number[]): Promise<number> {
   const usage = (message: string, hint: string): CliError => new CliError(exitCodes.usage, 'usage', message, hint)
-  const filter = filterText(options)
+  const filter = formatFilter(options)
   if (positions.length > 0) {
     if (options.all === true || filter !== '')
       throw usage('Positions cannot be combined with --all or a filter.', 'Pass either positions or --all.')
-    return change(terminal, options, 'redrive', positions)
+    return redriveOrDrop(terminal, options, 'redrive', positions)
   }
   if (options.all !== true)
     throw usage(
@@ -270,24 +286,29 @@ async function redrive(terminal: Terminal, options: Options, positions: readonly
   return redriveAll(terminal, options, options, { signal: interruption() })
 }
 
-async function change(terminal: Terminal, options: Options, verb: 'redrive' | 'drop', positions: readonly number[]): Promise<number> {
+async function redriveOrDrop(
+  terminal: Terminal,
+  options: Options,
+  action: 'redrive' | 'drop',
+  positions: readonly number[],
+): Promise<number> {
   const path = options.events === true ? '/admin/dead-events' : '/admin/dead-letters'
   let refused = 0
-  for (const at of positions) {
+  for (const position of positions) {
     try {
-      const answer = await askNodeJson<{ done: string; message?: string }>(options, 'POST', `${path}/${at}/${verb}`)
-      terminal.document(answer)
-      terminal.print(`${at}  ${answer.message ?? (answer.done === 'redrive' ? 'queued again' : 'dropped')}`)
+      const response = await requestNodeJson<{ done: string; message?: string }>(options, 'POST', `${path}/${position}/${action}`)
+      terminal.printJson(response)
+      terminal.print(`${position}  ${response.message ?? (response.done === 'redrive' ? 'queued again' : 'dropped')}`)
     } catch (error) {
       if (!(error instanceof CliError) || error.code !== 'dead-letter-unknown') throw error
       refused += 1
-      terminal.document({ position: at, error: { code: error.code, message: error.message } })
-      terminal.print(`${at}  ${terminal.style('red', error.message)}`)
+      terminal.printJson({ position, error: { code: error.code, message: error.message } })
+      terminal.print(`${position}  ${terminal.style('red', error.message)}`)
     }
   }
   return refused === 0 ? exitCodes.ok : exitCodes.failed
 }
 
-function age(at: number): string {
+function formatAge(at: number): string {
   return formatDuration(Math.max(0, Date.now() - at))
 }

@@ -1,9 +1,9 @@
 /** Dead letters by their error, the most frequent first. */
-import type { LetterDocument } from '../../edge/routes/admin.ts'
+import type { DeadLetterDocument } from '../../edge/routes/admin.ts'
 import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
-import { shortened, type Terminal } from '../shell/terminal.ts'
+import { truncateText, type Terminal } from '../shell/terminal.ts'
 import { errorPattern } from '../../std/errors/error-pattern.ts'
-import { type Filter, filterText, matches } from './dead-letter-source.ts'
+import { type DeadLetterFilter, formatFilter, matchesFilter } from './dead-letter-source.ts'
 
 export interface ErrorGroup {
   readonly code: string
@@ -20,7 +20,7 @@ export interface ErrorGroup {
   lastDiedAt: number
 }
 
-export interface Grouped {
+export interface ErrorGroups {
   readonly groups: readonly ErrorGroup[]
   /** Letters that match the filter, also those whose errors are too many to have a group. */
   readonly matching: number
@@ -28,18 +28,21 @@ export interface Grouped {
 
 /** Groups that are counted, and shown; commands that a group names; characters of its error. */
 const groupsMax = 10_000
-const shownGroupsMax = 20
-const shownCommandsMax = 3
-const shownErrorMax = 300
+const printedGroupsMax = 20
+const printedCommandsMax = 3
+const errorCharactersMax = 300
 
-export async function grouped(letters: AsyncIterable<LetterDocument> | Iterable<LetterDocument>, filter: Filter): Promise<Grouped> {
+export async function groupByError(
+  deadLetters: AsyncIterable<DeadLetterDocument> | Iterable<DeadLetterDocument>,
+  filter: DeadLetterFilter,
+): Promise<ErrorGroups> {
   const groups = new Map<string, ErrorGroup>()
   let matching = 0
-  for await (const letter of letters) {
-    if (!matches(letter, filter)) continue
+  for await (const deadLetter of deadLetters) {
+    if (!matchesFilter(deadLetter, filter)) continue
     matching += 1
-    const { code, command, position, diedAt, blocks } = letter
-    const pattern = errorPattern(letter)
+    const { code, command, position, diedAt, blocks } = deadLetter
+    const pattern = errorPattern(deadLetter)
     const name = `${code} ${pattern}`
     if (!groups.has(name) && groups.size < groupsMax)
       groups.set(name, {
@@ -63,22 +66,27 @@ export async function grouped(letters: AsyncIterable<LetterDocument> | Iterable<
   return { groups: [...groups.values()].sort((a, b) => b.count - a.count), matching }
 }
 
-export const groupDocument = (group: ErrorGroup): unknown => ({ ...group, commands: Object.fromEntries(group.commands) })
+export const groupToJson = (group: ErrorGroup): unknown => ({ ...group, commands: Object.fromEntries(group.commands) })
 
-/** No line begins with a bare number: a script that takes positions from the first column finds none. `isPart`: more letters may match. */
-export function groupLines({ style }: Terminal, { groups, matching }: Grouped, filter: Filter, isPart = false): string[] {
-  const given = filterText(filter)
-  const narrowed = given || '[--error <text>] [--command <name>]'
-  const shown = groups.slice(0, shownGroupsMax)
-  const others = matching - shown.reduce((sum, group) => sum + group.count, 0)
+/** No line begins with a bare number: a script that takes positions from the first column finds none. `isPartial`: more letters may match. */
+export function formatGroups(
+  { style }: Terminal,
+  { groups, matching }: ErrorGroups,
+  filter: DeadLetterFilter,
+  isPartial = false,
+): string[] {
+  const filterFlags = formatFilter(filter)
+  const suggestedFlags = filterFlags || '[--error <text>] [--command <name>]'
+  const printed = groups.slice(0, printedGroupsMax)
+  const others = matching - printed.reduce((sum, group) => sum + group.count, 0)
   const ago = (at: number): string => `${formatDuration(Math.max(0, Date.now() - at))} ago`
-  const lines = shown.flatMap(({ code, error, count: letters, blocking, commands, first, lastDiedAt }) => {
+  const lines = printed.flatMap(({ code, error, count, blocking, commands, first, lastDiedAt }) => {
     const names = [...commands].sort((a, b) => b[1] - a[1]).map(([name]) => name)
-    const more = names.length > shownCommandsMax ? ` and ${formatCount(names.length - shownCommandsMax)} more` : ''
+    const more = names.length > printedCommandsMax ? ` and ${formatCount(names.length - printedCommandsMax)} more` : ''
     const blocks = blocking === 0 ? '' : `; ${style('yellow', `${pluralize(blocking, 'blocks its key', 'block their keys')}`)}`
     return [
-      `${style('bold', `${formatCount(letters)}×`)} ${style('red', code)} in ${names.slice(0, shownCommandsMax).join(', ')}${more}`,
-      `  > ${shortened(error, shownErrorMax)}`,
+      `${style('bold', `${formatCount(count)}×`)} ${style('red', code)} in ${names.slice(0, printedCommandsMax).join(', ')}${more}`,
+      `  > ${truncateText(error, errorCharactersMax)}`,
       `  ${style('dim', `the first at position ${first}, the last ${ago(lastDiedAt)}`)}${blocks}`,
       '',
     ]
@@ -86,9 +94,9 @@ export function groupLines({ style }: Terminal, { groups, matching }: Grouped, f
   return [
     ...lines,
     ...(others === 0 ? [] : [`${formatCount(others)}× other errors`, '']),
-    `${isPart ? 'These are the first' : 'Total:'} ${pluralize(matching, 'dead letter')}. # stands for an id or a number.`,
-    ...(isPart ? [style('dim', `Group all of them: headrace dlq ls --by-error ${given}`.trimEnd())] : []),
-    style('dim', `List them: headrace dlq ls --each ${narrowed}`),
-    style('dim', `Redrive them: headrace dlq redrive --all ${narrowed}`),
+    `${isPartial ? 'These are the first' : 'Total:'} ${pluralize(matching, 'dead letter')}. # stands for an id or a number.`,
+    ...(isPartial ? [style('dim', `Group all of them: headrace dlq ls --by-error ${filterFlags}`.trimEnd())] : []),
+    style('dim', `List them: headrace dlq ls --each ${suggestedFlags}`),
+    style('dim', `Redrive them: headrace dlq redrive --all ${suggestedFlags}`),
   ]
 }

@@ -1,26 +1,29 @@
 /** What the start of an app with the default options would say of this machine and this data directory. */
 import { limitTable } from '../../app/options.ts'
 import type { Finding } from '../../link/finding-contract.ts'
-import { carried, diskForOutcomes } from '../../owner/capacity/sustainable-rate.ts'
-import { diskOf, memoryBytes } from '../../std/os/machine.ts'
-import { existingFolder } from './disk.ts'
+import { checkSustainableRate, diskForOutcomes } from '../../owner/capacity/sustainable-rate.ts'
+import { diskUsage, memoryBytes } from '../../std/os/machine.ts'
+import { nearestExistingFolder } from './disk.ts'
 
 const defaults = { outcomeRetentionMs: limitTable.outcomeRetentionMs.default, outcomesMax: limitTable.outcomesMax.default }
 
-export async function checkRoom(dataDir: string, freeBytes: number = diskOf(existingFolder(dataDir)).freeBytes): Promise<Finding> {
-  const judge = (diskBytes: number): Finding => carried({ home: 'sqlite', memoryBytes: memoryBytes(), diskBytes }, defaults)
-  const ofFree = judge(freeBytes)
+export async function checkCapacity(
+  dataDir: string,
+  freeBytes: number = diskUsage(nearestExistingFolder(dataDir)).freeBytes,
+): Promise<Finding> {
+  const evaluate = (diskBytes: number): Finding => checkSustainableRate({ home: 'sqlite', memoryBytes: memoryBytes(), diskBytes }, defaults)
+  const withFreeSpace = evaluate(freeBytes)
   // To count the outcomes of a home takes as long as its start.
-  return ofFree.level === 'ok' ? ofFree : judge(freeBytes + (await reusableBytes(dataDir)))
+  return withFreeSpace.level === 'ok' ? withFreeSpace : evaluate(freeBytes + (await reusableBytes(dataDir)))
 }
 
 /** What outcomes can use again in the homes of a folder. */
 async function reusableBytes(dataDir: string): Promise<number> {
-  const { homesIn, lookAtHome } = await import('../../home/sqlite/inspect.ts')
+  const { homesIn, openHomeReadOnly } = await import('../../home/sqlite/inspect.ts')
   let bytes = 0
   for (const path of homesIn(dataDir)) {
     try {
-      const home = lookAtHome(path)
+      const home = openHomeReadOnly(path)
       try {
         const space = home?.space()
         if (home && space) bytes += diskForOutcomes({ ...space, leftBytes: space.reusableBytes }, home.records.counts().outcomes)

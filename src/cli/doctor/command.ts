@@ -3,16 +3,16 @@ import { type Command, Option } from 'commander'
 import { type Finding, type Level, type Report, reportOf } from '../../link/finding-contract.ts'
 import { pluralize } from '../../std/text/format.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
-import { act } from '../shell/action.ts'
-import { checkFileSystem, checkFolder, checkSpace, existingFolder, judgeSync, measureSync } from './disk.ts'
-import { checkDatabases, checkOwner, checkPrivacy, contentsOf } from './databases.ts'
+import { wrapAction } from '../shell/action.ts'
+import { checkFileSystem, checkFolder, checkSpace, nearestExistingFolder, checkSync, measureSync } from './disk.ts'
+import { checkDatabases, checkOwner, checkPrivacy, readContents } from './databases.ts'
 import { checkClock, checkMemory, checkNode, checkOpenFiles, checkSqlite, readClock } from './machine.ts'
 import { examineNode } from './running-node.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
-import { address, dataOption } from '../shell/flags.ts'
+import { parseAddress, dataOption } from '../shell/flags.ts'
 import { defaultUrl } from '../shell/node-requests.ts'
 import { requireReadableData } from '../shell/file-permissions.ts'
-import { type Terminal, table, widthOf } from '../shell/terminal.ts'
+import { type Terminal, formatTable, widthOf } from '../shell/terminal.ts'
 
 interface Options {
   readonly data: string
@@ -46,19 +46,23 @@ export function addDoctor(program: Command): void {
     .description('check this machine or a running node, and suggest fixes')
     .addOption(dataOption('the data directory'))
     // HEADRACE_URL alone does not turn the check of the machine into another one.
-    .addOption(new Option('--url [address]', 'check this running node; without an address, uses HEADRACE_URL or :8080').argParser(address))
+    .addOption(
+      new Option('--url [address]', 'check this running node; without an address, uses HEADRACE_URL or :8080').argParser(parseAddress),
+    )
     .addOption(new Option('--admin-token <token>', 'the admin token that the node was started with').env('HEADRACE_ADMIN_TOKEN'))
     .option('--json', 'print the findings as one JSON object')
     .addHelpText('after', help)
-    .action(act<Options>(async ({ terminal, options }) => doctor(terminal, options)))
+    .action(wrapAction<Options>(async ({ terminal, options }) => doctor(terminal, options)))
 }
 
 async function doctor(terminal: Terminal, { data, url, adminToken }: Options): Promise<number> {
   const report: Report =
-    url === undefined ? reportOf(await examine(data)) : await examineNode({ url: url === true ? usualUrl() : url, adminToken })
+    url === undefined
+      ? reportOf(await examineMachine(data))
+      : await examineNode({ url: url === true ? urlFromEnvironment() : url, adminToken })
   const { ok, errors, warnings, unknown, findings } = report
-  terminal.document(report)
-  print(terminal, findings)
+  terminal.printJson(report)
+  printFindings(terminal, findings)
   const summary = [pluralize(errors, 'error'), pluralize(warnings, 'warning'), ...(unknown > 0 ? [`${unknown} not checked`] : [])].join(
     ', ',
   )
@@ -69,28 +73,28 @@ async function doctor(terminal: Terminal, { data, url, adminToken }: Options): P
   return ok ? exitCodes.ok : exitCodes.failed
 }
 
-function usualUrl(): string {
+function urlFromEnvironment(): string {
   try {
-    return address(process.env['HEADRACE_URL'] || defaultUrl)
+    return parseAddress(process.env['HEADRACE_URL'] || defaultUrl)
   } catch (error) {
     throw new CliError(exitCodes.usage, 'usage', `HEADRACE_URL is not valid. ${errorMessage(error)}`)
   }
 }
 
-async function examine(dataDir: string): Promise<Finding[]> {
+async function examineMachine(dataDir: string): Promise<Finding[]> {
   requireReadableData(dataDir)
   const before = readClock()
-  const contents = contentsOf(dataDir)
+  const contents = readContents(dataDir)
   const folder = checkFolder(dataDir)
   const writable = folder.level === 'ok'
-  const sync = judgeSync(writable ? measureSync(existingFolder(dataDir)) : null)
+  const sync = checkSync(writable ? measureSync(nearestExistingFolder(dataDir)) : null)
   const sqlite = await checkSqlite()
   const machine = [checkNode(), sqlite, checkMemory(), checkOpenFiles(), checkClock(before, readClock(), contents.newest)]
   const disk = [folder, checkPrivacy(dataDir, contents), checkSpace(dataDir), checkFileSystem(dataDir), sync]
   if (sqlite.level === 'error') return [...machine, ...disk]
   const owner = await checkOwner(dataDir)
-  const { checkRoom } = await import('./capacity.ts')
-  return [...machine, ...disk, await checkRoom(dataDir), owner, ...(await checkDatabases(dataDir, contents, owner.level !== 'ok'))]
+  const { checkCapacity } = await import('./capacity.ts')
+  return [...machine, ...disk, await checkCapacity(dataDir), owner, ...(await checkDatabases(dataDir, contents, owner.level !== 'ok'))]
 }
 
 const marks: Readonly<Record<Level, readonly ['green' | 'dim' | 'yellow' | 'red', string]>> = {
@@ -104,24 +108,24 @@ const marks: Readonly<Record<Level, readonly ['green' | 'dim' | 'yellow' | 'red'
 /** Less room than this for the text, and lines are not broken. */
 const columnsMin = 30
 
-function print(terminal: Terminal, findings: readonly Finding[]): void {
-  const heads = table(findings.map(({ level, check }) => [terminal.style(...(marks[level] ?? marks.unknown)), check, '.']))
+function printFindings(terminal: Terminal, findings: readonly Finding[]): void {
+  const prefixes = formatTable(findings.map(({ level, check }) => [terminal.style(...(marks[level] ?? marks.unknown)), check, '.']))
   findings.forEach(({ found, remedy }, index) => {
-    const head = (heads[index] ?? '').slice(0, -1)
-    printBroken(terminal, head, found)
-    if (remedy !== undefined) printBroken(terminal, `     ${terminal.style('dim', '→')} `, remedy)
+    const prefix = (prefixes[index] ?? '').slice(0, -1)
+    printWrapped(terminal, prefix, found)
+    if (remedy !== undefined) printWrapped(terminal, `     ${terminal.style('dim', '→')} `, remedy)
   })
 }
 
 /** Breaks a text between words, and indents what follows. In a pipe a finding stays one line, for grep. */
-function printBroken(terminal: Terminal, head: string, text: string): void {
-  const indent = widthOf(head)
-  const room = terminal.live && terminal.columns - indent >= columnsMin ? terminal.columns - indent : Number.POSITIVE_INFINITY
+function printWrapped(terminal: Terminal, prefix: string, text: string): void {
+  const indent = widthOf(prefix)
+  const width = terminal.isInteractive && terminal.columns - indent >= columnsMin ? terminal.columns - indent : Number.POSITIVE_INFINITY
   const lines: string[] = []
   for (const word of text.split(' ')) {
     const longer = `${lines.at(-1)} ${word}`
-    if (lines.length > 0 && widthOf(longer) <= room) lines[lines.length - 1] = longer
+    if (lines.length > 0 && widthOf(longer) <= width) lines[lines.length - 1] = longer
     else lines.push(word)
   }
-  for (const [index, line] of lines.entries()) terminal.print((index === 0 ? head : ' '.repeat(indent)) + line)
+  for (const [index, line] of lines.entries()) terminal.print((index === 0 ? prefix : ' '.repeat(indent)) + line)
 }

@@ -2,19 +2,19 @@
 import { existsSync, readdirSync, statSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { formatBytes, formatCount, pluralize } from '../../std/text/format.ts'
-import { closingAdvice } from '../../std/os/permission-warnings.ts'
-import { isOpenToAll } from '../../std/os/private-files.ts'
+import { restrictAccessAdvice } from '../../std/os/permission-warnings.ts'
+import { isWorldAccessible } from '../../std/os/private-files.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
 import { type Finding, finding } from '../../link/finding-contract.ts'
 
-export interface Contents {
+export interface DataDirContents {
   /** The SQLite files in the directory. */
   readonly files: readonly string[]
   /** When one of them was last written, in milliseconds since 1970. */
   readonly newest: number | null
 }
 
-export function contentsOf(dataDir: string): Contents {
+export function readContents(dataDir: string): DataDirContents {
   if (!existsSync(dataDir)) return { files: [], newest: null }
   const names = readdirSync(dataDir)
   const times = names.map((name) => statSync(join(dataDir, name), { throwIfNoEntry: false })?.mtimeMs ?? 0)
@@ -22,12 +22,12 @@ export function contentsOf(dataDir: string): Contents {
 }
 
 /** Whether users of the machine can use the directory or its databases. */
-export function checkPrivacy(dataDir: string, { files }: Contents): Finding {
+export function checkPrivacy(dataDir: string, { files }: DataDirContents): Finding {
   if (process.platform === 'win32')
     return finding('privacy', 'info', 'not checked on Windows: files inherit the permissions of their directory')
-  const open = ['', ...files].map((name) => resolve(dataDir, name)).filter(isOpenToAll)
+  const open = ['', ...files].map((name) => resolve(dataDir, name)).filter(isWorldAccessible)
   if (open.length === 0) return finding('privacy', 'ok', 'nothing is open to every user')
-  return finding('privacy', 'warn', `open to every user of this machine: ${open.join(', ')}`, closingAdvice(open), { open })
+  return finding('privacy', 'warn', `open to every user of this machine: ${open.join(', ')}`, restrictAccessAdvice(open), { open })
 }
 
 /** Whether a node uses the directory: it holds a lock on a file beside home, which the kernel drops with the process. */
@@ -48,7 +48,7 @@ export async function checkOwner(dataDir: string): Promise<Finding> {
 }
 
 /** Examines every database of a directory that nobody uses. */
-export async function checkDatabases(dataDir: string, { files }: Contents, inUse: boolean): Promise<Finding[]> {
+export async function checkDatabases(dataDir: string, { files }: DataDirContents, inUse: boolean): Promise<Finding[]> {
   if (files.length === 0) return [finding('databases', 'ok', 'none yet')]
   if (inUse) return [finding('databases', 'info', 'not examined while the node runs; stop it first')]
   const findings: Finding[] = []
@@ -61,9 +61,9 @@ async function checkDatabase(dataDir: string, file: string): Promise<Finding> {
   const name = `database ${file}`
   const repair = 'Restore all files of the app from one backup. Do not delete a single file, because home holds the acknowledged commands.'
   try {
-    const { homesIn, lookAtHome } = await import('../../home/sqlite/inspect.ts')
-    const home = homesIn(dataDir).includes(path) ? lookAtHome(path) : null
-    const text = home === null ? '' : `; home of the app: ${contentsText(home.records.counts())}`
+    const { homesIn, openHomeReadOnly } = await import('../../home/sqlite/inspect.ts')
+    const home = homesIn(dataDir).includes(path) ? openHomeReadOnly(path) : null
+    const text = home === null ? '' : `; home of the app: ${formatCounts(home.records.counts())}`
     home?.close()
     const { openToRead } = await import('../../connections/sqlite/file.ts')
     const database = openToRead(path)
@@ -79,6 +79,6 @@ async function checkDatabase(dataDir: string, file: string): Promise<Finding> {
   }
 }
 
-function contentsText({ waiting, outcomes, dead }: { readonly waiting: number; readonly outcomes: number; readonly dead: number }): string {
+function formatCounts({ waiting, outcomes, dead }: { readonly waiting: number; readonly outcomes: number; readonly dead: number }): string {
   return `${pluralize(waiting, 'waiting command')}, ${pluralize(outcomes, 'outcome')}, ${formatCount(dead)} dead`
 }

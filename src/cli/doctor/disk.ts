@@ -2,12 +2,12 @@
 import { closeSync, constants, existsSync, fdatasyncSync, accessSync, rmSync, statfsSync, statSync, writeSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { formatBytes, formatCount, formatDuration } from '../../std/text/format.ts'
-import { diskOf } from '../../std/os/machine.ts'
+import { diskUsage } from '../../std/os/machine.ts'
 import { createFile } from '../../std/os/private-files.ts'
 import { type Finding, finding } from '../../link/finding-contract.ts'
 
 /** The directory itself, or the one it would be made in. */
-export function existingFolder(dataDir: string): string {
+export function nearestExistingFolder(dataDir: string): string {
   let folder = resolve(dataDir)
   while (!existsSync(folder)) folder = dirname(folder)
   return folder
@@ -15,7 +15,7 @@ export function existingFolder(dataDir: string): string {
 
 export function checkFolder(dataDir: string): Finding {
   const path = resolve(dataDir)
-  const folder = existingFolder(path)
+  const folder = nearestExistingFolder(path)
   if (!statSync(folder).isDirectory()) return finding('data', 'error', `${folder} is not a directory`, 'Specify another data directory.')
   try {
     accessSync(folder, constants.R_OK | constants.W_OK | constants.X_OK)
@@ -35,13 +35,15 @@ export function checkFolder(dataDir: string): Finding {
   return finding('data', 'ok', folder === path ? path : `${path} (will be created)`)
 }
 
-const spaceMin = 64 * 1024 ** 2
-const spaceWanted = 1024 ** 3
+const freeBytesMin = 64 * 1024 ** 2
+const freeBytesRecommended = 1024 ** 3
 
-export function checkSpace(dataDir: string, free: number = diskOf(existingFolder(dataDir)).freeBytes): Finding {
+export function checkSpace(dataDir: string, free: number = diskUsage(nearestExistingFolder(dataDir)).freeBytes): Finding {
   const found = `${formatBytes(free)} free`
-  if (free < spaceMin) return finding('space', 'error', found, 'Free some space. With so little, the node cannot accept commands for long.')
-  if (free < spaceWanted) return finding('space', 'warn', found, 'Free some space, or lower waitingBytesMax: a backlog may take 4 GiB.')
+  if (free < freeBytesMin)
+    return finding('space', 'error', found, 'Free some space. With so little, the node cannot accept commands for long.')
+  if (free < freeBytesRecommended)
+    return finding('space', 'warn', found, 'Free some space, or lower waitingBytesMax: a backlog may take 4 GiB.')
   return finding('space', 'ok', found)
 }
 
@@ -61,20 +63,20 @@ const fileSystems: Readonly<Record<number, string>> = {
   0x65735546: 'fuse',
   0x01021997: '9p',
 }
-const inMemory = new Set(['tmpfs', 'ramfs'])
-const remote = new Set(['nfs', 'cifs', 'smb2', 'fuse', '9p'])
+const memoryFileSystems = new Set(['tmpfs', 'ramfs'])
+const networkFileSystems = new Set(['nfs', 'cifs', 'smb2', 'fuse', '9p'])
 
-export function checkFileSystem(dataDir: string, type: number = statfsSync(existingFolder(dataDir)).type): Finding {
+export function checkFileSystem(dataDir: string, type: number = statfsSync(nearestExistingFolder(dataDir)).type): Finding {
   if (process.platform !== 'linux') return finding('file-system', 'info', 'checked on Linux only')
   const name = fileSystems[type] ?? `type 0x${type.toString(16)}`
-  if (inMemory.has(name))
+  if (memoryFileSystems.has(name))
     return finding(
       'file-system',
       'warn',
       `${name}: in memory, so the data is lost at a reboot`,
       'Use a directory on a disk, unless this is a test.',
     )
-  if (remote.has(name))
+  if (networkFileSystems.has(name))
     return finding(
       'file-system',
       'error',
@@ -91,7 +93,7 @@ export function checkFileSystem(dataDir: string, type: number = statfsSync(exist
   return finding('file-system', 'ok', name)
 }
 
-const syncs = 200
+const syncsMax = 200
 const syncMsMax = 3_000
 const blockBytes = 4096
 /** Faster than this no disk confirms a write, not even one with a battery. */
@@ -112,24 +114,24 @@ export function measureSync(folder: string): SyncTimes {
   const block = Buffer.alloc(blockBytes, 1)
   const times: number[] = []
   try {
-    const end = performance.now() + syncMsMax
-    for (let n = 0; n < syncs && performance.now() < end; n++) {
-      const from = performance.now()
+    const deadline = performance.now() + syncMsMax
+    for (let n = 0; n < syncsMax && performance.now() < deadline; n++) {
+      const startedAt = performance.now()
       writeSync(file, block)
       fdatasyncSync(file)
-      times.push(performance.now() - from)
+      times.push(performance.now() - startedAt)
     }
   } finally {
     closeSync(file)
     rmSync(path, { force: true })
   }
   times.sort((a, b) => a - b)
-  const at = (share: number): number => times[Math.min(times.length - 1, Math.floor(times.length * share))] as number
-  return { count: times.length, p50Ms: at(0.5), p99Ms: at(0.99), maxMs: at(1) }
+  const percentile = (fraction: number): number => times[Math.min(times.length - 1, Math.floor(times.length * fraction))] as number
+  return { count: times.length, p50Ms: percentile(0.5), p99Ms: percentile(0.99), maxMs: percentile(1) }
 }
 
 /** `times` is null when the folder cannot be written. */
-export function judgeSync(times: SyncTimes | null): Finding {
+export function checkSync(times: SyncTimes | null): Finding {
   if (times === null) return finding('fsync', 'info', 'not measured: the folder cannot be written')
   const { p50Ms, p99Ms } = times
   const found = `${formatDuration(p50Ms)} per sync, p99 ${formatDuration(p99Ms)} (${formatCount(times.count)} samples): at most ${formatCount(1000 / p50Ms)} commits per second`

@@ -17,8 +17,8 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { commitOf, entryOf, outcomeOf } from '../../home/test-support/harness.ts'
 import { lockHome } from '../../home/sqlite/lock.ts'
 import { openSqliteHome } from '../../home/sqlite/start.ts'
-import { checkFileSystem, checkFolder, checkSpace, judgeSync, measureSync } from './disk.ts'
-import { checkDatabases, checkOwner, contentsOf } from './databases.ts'
+import { checkFileSystem, checkFolder, checkSpace, checkSync, measureSync } from './disk.ts'
+import { checkDatabases, checkOwner, readContents } from './databases.ts'
 import { checkClock, checkMemory, checkNode, checkOpenFiles, checkSqlite } from './machine.ts'
 
 let folder: string
@@ -71,7 +71,7 @@ describe('the doctor on the disk', () => {
   it('takes a folder that can be written, and one that can be made', () => {
     expect(checkFolder(folder)).toMatchObject({ level: 'ok', found: folder })
     expect(checkFolder(join(folder, 'a/b'))).toMatchObject({ level: 'ok', found: expect.stringContaining('will be created') as string })
-    expect(contentsOf(folder).files).toEqual([])
+    expect(readContents(folder).files).toEqual([])
   })
 
   it('refuses a file, and a folder that cannot be written', () => {
@@ -104,14 +104,14 @@ describe('the doctor on the disk', () => {
     expect(times.count).toBeGreaterThan(0)
     expect(times.p50Ms).toBeGreaterThan(0)
     expect(times.maxMs).toBeGreaterThanOrEqual(times.p99Ms)
-    expect(contentsOf(folder).newest).toBe(null)
+    expect(readContents(folder).newest).toBe(null)
   })
 
   it('warns of syncs that no disk can do, and of slow ones', () => {
     const times = (p50Ms: number) => ({ count: 200, p50Ms, p99Ms: p50Ms, maxMs: p50Ms })
-    expect([0.002, 0.05, 2, 50].map((ms) => judgeSync(times(ms)).level)).toEqual(['warn', 'ok', 'ok', 'warn'])
-    expect(judgeSync(times(0.002)).remedy).toContain('power cut')
-    expect(judgeSync(null).level).toBe('info')
+    expect([0.002, 0.05, 2, 50].map((ms) => checkSync(times(ms)).level)).toEqual(['warn', 'ok', 'ok', 'warn'])
+    expect(checkSync(times(0.002)).remedy).toContain('power cut')
+    expect(checkSync(null).level).toBe('info')
   })
 })
 
@@ -128,7 +128,7 @@ describe('the doctor on a data directory', () => {
 
   it('says what home holds', async () => {
     await makeHome()
-    const [found] = await checkDatabases(folder, contentsOf(folder), false)
+    const [found] = await checkDatabases(folder, readContents(folder), false)
     expect(found).toMatchObject({
       check: 'database shop.sqlite',
       level: 'ok',
@@ -141,12 +141,12 @@ describe('the doctor on a data directory', () => {
     const file = openSync(path, 'r+')
     const { size } = statSync(path)
     writeSync(file, Buffer.alloc(4096, 0x5a), 0, 4096, Math.floor(size / 4096 / 2) * 4096)
-    expect(await checkDatabases(folder, contentsOf(folder), false)).toMatchObject([
+    expect(await checkDatabases(folder, readContents(folder), false)).toMatchObject([
       { check: 'database shop.sqlite', level: 'error', remedy: expect.stringContaining('backup') as string },
     ])
     ftruncateSync(file, size - 8192)
     closeSync(file)
-    expect(await checkDatabases(folder, contentsOf(folder), false)).toMatchObject([{ level: 'error' }])
+    expect(await checkDatabases(folder, readContents(folder), false)).toMatchObject([{ level: 'error' }])
   })
 
   it('finds an index that does not fit its table, though every page can be read', async () => {
@@ -157,7 +157,7 @@ describe('the doctor on a data directory', () => {
     const content = readFileSync(path)
     content.write('noodle', content.lastIndexOf('needle'))
     writeFileSync(path, content)
-    expect(await checkDatabases(folder, contentsOf(folder), false)).toMatchObject([
+    expect(await checkDatabases(folder, readContents(folder), false)).toMatchObject([
       { check: 'database stock.sqlite', level: 'error', found: expect.stringContaining('index') as string },
     ])
   })
@@ -165,7 +165,7 @@ describe('the doctor on a data directory', () => {
   it('examines the databases of the app beside it', async () => {
     await makeHome()
     writeFileSync(join(folder, 'stock.sqlite'), 'this is no database, though it is long enough to be taken for one')
-    expect((await checkDatabases(folder, contentsOf(folder), false)).map(({ check, level }) => [check, level])).toEqual([
+    expect((await checkDatabases(folder, readContents(folder), false)).map(({ check, level }) => [check, level])).toEqual([
       ['database shop.sqlite', 'ok'],
       ['database stock.sqlite', 'error'],
     ])
@@ -178,11 +178,11 @@ describe('the doctor on a data directory', () => {
     expect(await checkOwner(folder)).toMatchObject({ level: 'info', found: expect.stringContaining('shop.sqlite.lock') as string })
     release()
     expect(await checkOwner(folder)).toMatchObject({ level: 'ok' })
-    expect(await checkDatabases(folder, contentsOf(folder), true)).toMatchObject([{ level: 'info' }])
+    expect(await checkDatabases(folder, readContents(folder), true)).toMatchObject([{ level: 'info' }])
   })
 
   it('has nothing to say of an empty directory', async () => {
     mkdirSync(join(folder, 'data'))
-    expect(await checkDatabases(join(folder, 'data'), contentsOf(join(folder, 'data')), false)).toMatchObject([{ level: 'ok' }])
+    expect(await checkDatabases(join(folder, 'data'), readContents(join(folder, 'data')), false)).toMatchObject([{ level: 'ok' }])
   })
 })

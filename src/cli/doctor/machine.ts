@@ -6,12 +6,12 @@ import { memoryBytes } from '../../std/os/machine.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
 import { type Finding, finding } from '../../link/finding-contract.ts'
 
-const nodeMin = [20, 20, 0] as const
+const nodeVersionMin = [20, 20, 0] as const
 
 export function checkNode(version: string = process.versions.node): Finding {
   const parts = version.split('.').map(Number)
-  const difference = nodeMin.map((part, index) => (parts[index] ?? 0) - part).find((each) => each !== 0) ?? 0
-  if (difference < 0) return finding('node', 'error', `Node ${version}`, `Install Node ${nodeMin.join('.')} or newer.`)
+  const difference = nodeVersionMin.map((part, index) => (parts[index] ?? 0) - part).find((each) => each !== 0) ?? 0
+  if (difference < 0) return finding('node', 'error', `Node ${version}`, `Install Node ${nodeVersionMin.join('.')} or newer.`)
   return finding('node', 'ok', `Node ${version}`)
 }
 
@@ -50,37 +50,37 @@ export async function checkSqlite(): Promise<Finding> {
 }
 
 /** A connection and a file take one each; the server allows 10,000 connections. */
-const filesWanted = 12_000
-const filesMin = 1_024
+const openFilesRecommended = 12_000
+const openFilesMin = 1_024
 
 export function checkOpenFiles(limits: string | null = readOrNull('/proc/self/limits')): Finding {
   const match = /^Max open files\s+(\d+|unlimited)\s+(\d+|unlimited)/m.exec(limits ?? '')
   if (match === null) return finding('open-files', 'info', 'this system does not report its limit')
   const soft = match[1] === 'unlimited' ? Number.POSITIVE_INFINITY : Number(match[1])
   const found = soft === Number.POSITIVE_INFINITY ? 'unlimited' : `${formatCount(soft)} allowed`
-  if (soft < filesMin)
+  if (soft < openFilesMin)
     return finding(
       'open-files',
       'error',
       found,
-      `Raise the limit: run ulimit -n ${filesWanted} before you start the node, or set LimitNOFILE=${filesWanted} in the systemd unit.`,
+      `Raise the limit: run ulimit -n ${openFilesRecommended} before you start the node, or set LimitNOFILE=${openFilesRecommended} in the systemd unit.`,
     )
-  if (soft < filesWanted)
+  if (soft < openFilesRecommended)
     return finding(
       'open-files',
       'warn',
       found,
-      `Enough for about ${formatCount(soft - 200)} connections; for more: ulimit -n ${filesWanted}, or LimitNOFILE=${filesWanted} in the systemd unit.`,
+      `Enough for about ${formatCount(soft - 200)} connections; for more: ulimit -n ${openFilesRecommended}, or LimitNOFILE=${openFilesRecommended} in the systemd unit.`,
     )
   return finding('open-files', 'ok', found)
 }
 
-const memoryMin = 512 * 1024 ** 2
+const memoryBytesMin = 512 * 1024 ** 2
 
 /** Memory is bounded by the limits of the node; a control group may allow less than the machine has. */
 export function checkMemory(total: number = memoryBytes(), cores: number = availableParallelism()): Finding {
   const found = `${formatBytes(total)} of memory, ${formatCount(cores)} ${cores === 1 ? 'core' : 'cores'}`
-  if (total < memoryMin)
+  if (total < memoryBytesMin)
     return finding('memory', 'warn', found, 'Lower memoryBytesMax, inFlightMax and outcomesMax, or give the node 512 MiB.')
   return finding('memory', 'ok', found)
 }
@@ -96,14 +96,14 @@ export function readClock(): ClockReading {
 }
 
 /** No version of Headrace is older than this. */
-const wallMin = Date.UTC(2025, 0, 1)
+const wallClockMin = Date.UTC(2025, 0, 1)
 const driftMsMax = 100
 
 /** Retention and expiry of outcomes go by the wall clock: it must be about right, and not jump. `newestFile` is a time that has surely passed. */
 export function checkClock(before: ClockReading, after: ClockReading, newestFile: number | null): Finding {
   const text = new Date(after.wall).toISOString()
   const drift = Math.round(after.wall - before.wall - (after.monotonic - before.monotonic))
-  if (after.wall < wallMin)
+  if (after.wall < wallClockMin)
     return finding(
       'clock',
       'error',

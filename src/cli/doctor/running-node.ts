@@ -6,37 +6,37 @@ import type { Report } from '../../link/finding-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { fieldOf } from '../../std/errors/thrown.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
-import { askNodeJson, type RemoteOptions } from '../shell/node-requests.ts'
+import { requestNodeJson, type RemoteOptions } from '../shell/node-requests.ts'
 
 const isUnknownRoute = (error: unknown): boolean => fieldOf(error, 'code') === 'route-unknown'
 
 export async function examineNode(options: RemoteOptions): Promise<Report> {
   try {
-    const report = await askNodeJson<Partial<Report> | null>(options, 'GET', '/admin/doctor')
+    const report = await requestNodeJson<Partial<Report> | null>(options, 'GET', '/admin/doctor')
     if (Array.isArray(report?.findings)) return report as Report
     throw new CliError(exitCodes.unavailable, 'answer-unreadable', `${options.url} answered with no findings.`, 'Is it a Headrace node?')
   } catch (error) {
     if (!isUnknownRoute(error)) throw error
   }
-  return examineOlder(options)
+  return examineEarlierRelease(options)
 }
 
-async function examineOlder(options: RemoteOptions): Promise<Report> {
+async function examineEarlierRelease(options: RemoteOptions): Promise<Report> {
   let refusal: unknown = null
-  const ask = <T>(route: string): Promise<T> => askNodeJson<T>(options, 'GET', `/admin/${route}`)
-  const lacking = (): Promise<never> => Promise.reject(new HeadraceError('route-unknown'))
+  const getAdmin = <T>(route: string): Promise<T> => requestNodeJson<T>(options, 'GET', `/admin/${route}`)
+  const unsupported = (): Promise<never> => Promise.reject(new HeadraceError('route-unknown'))
   const report = await diagnose({
     status: () =>
-      ask<OwnerStatus>('status').catch((error: unknown) => {
+      getAdmin<OwnerStatus>('status').catch((error: unknown) => {
         // Every release has this route: the port is not that for operators, or the user is not let in.
         if (isUnknownRoute(error) || fieldOf(error, 'code') === 'admin-refused') refusal = error
         throw error
       }),
-    nodes: async () => (await ask<{ nodes: NodeStatus[] }>('nodes')).nodes,
-    blockedKeys: async () => (await ask<{ blockedKeys: BlockedKey[] }>('blocked-keys')).blockedKeys,
-    deadLetters: async ({ limit }) => (await ask<{ deadLetters: DeadLetter[] }>(`dead-letters?limit=${limit}`)).deadLetters,
-    databases: lacking,
-    troubles: lacking,
+    nodes: async () => (await getAdmin<{ nodes: NodeStatus[] }>('nodes')).nodes,
+    blockedKeys: async () => (await getAdmin<{ blockedKeys: BlockedKey[] }>('blocked-keys')).blockedKeys,
+    deadLetters: async ({ limit }) => (await getAdmin<{ deadLetters: DeadLetter[] }>(`dead-letters?limit=${limit}`)).deadLetters,
+    databases: unsupported,
+    troubles: unsupported,
   })
   if (refusal !== null) throw refusal
   return report

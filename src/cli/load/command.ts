@@ -1,9 +1,9 @@
 /** `headrace load`: sends many commands and queries to a running node and tells what became of them. */
 import { type Command, Option } from 'commander'
 import { addOldLoadFlags } from '../../deprecated/cli/load.ts'
-import { act } from '../shell/action.ts'
+import { wrapAction } from '../shell/action.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
-import { address, headerOption, lengthOfTime, share, wholeNumber } from '../shell/flags.ts'
+import { parseAddress, headerOption, parseDuration, parseFraction, integerParser } from '../shell/flags.ts'
 import type { LoadFlags } from './run.ts'
 import { defaultUrl } from '../shell/node-requests.ts'
 
@@ -53,8 +53,8 @@ ${exitCodesHelp}`
 const defaultUrls: readonly string[] = [defaultUrl]
 
 /** Those of the command line take the place of the default. */
-function addresses(text: string, before: readonly string[]): readonly string[] {
-  return before === defaultUrls ? [address(text)] : [...before, address(text)]
+function collectAddress(text: string, previous: readonly string[]): readonly string[] {
+  return previous === defaultUrls ? [parseAddress(text)] : [...previous, parseAddress(text)]
 }
 
 export function addLoad(program: Command): void {
@@ -66,7 +66,7 @@ export function addLoad(program: Command): void {
       new Option('--url <address>', 'address of the node; repeat it for several nodes of one app')
         .env('HEADRACE_URL')
         .default(defaultUrls, defaultUrl)
-        .argParser(addresses),
+        .argParser(collectAddress),
     )
     .addOption(headerOption())
     .option('--input <template>', 'an expression that returns each input')
@@ -74,31 +74,33 @@ export function addLoad(program: Command): void {
     .option('--from <file>', 'a file of inputs, one per line; - is stdin')
     .option('--query <name>', 'a query to send alongside the command, or alone, such as stock.left')
     .option('--query-input <template>', "an expression that returns the query's parameters (default: taken from the inputs)")
-    .option('--queries-per-command <n>', 'number of queries for each command (default: 1)', wholeNumber(1, 10_000))
+    .option('--queries-per-command <n>', 'number of queries for each command (default: 1)', integerParser(1, 10_000))
     .option(
       '-n, --requests <n>',
       'number of commands, or of queries if there is no command (default: 10000, unless --duration or --from is set)',
-      wholeNumber(1),
+      integerParser(1),
     )
-    .option('-d, --duration <time>', 'how long to run, such as 30s or 2m', lengthOfTime)
-    .option('-c, --connections <n>', 'number of connections, each with one request at a time', wholeNumber(1, 10_000), 64)
+    .option('-d, --duration <time>', 'how long to run, such as 30s or 2m', parseDuration)
+    .option('-c, --connections <n>', 'number of connections, each with one request at a time', integerParser(1, 10_000), 64)
     .option(
       '-r, --rate <n>',
       'commands per second (or queries, if there is no command), regardless of responses (open loop)',
-      wholeNumber(1, 1_000_000),
+      integerParser(1, 1_000_000),
     )
-    .option('--repeat <share>', 'fraction of commands that are sent twice with the same Idempotency-Key, such as 0.1', share, 0)
-    .option('--bulk [lines]', 'send NDJSON with this many commands per request (default: 500)', wholeNumber(1, 1_000_000))
-    .option('--seed <n>', 'seed for everything random in the inputs and the repeats', wholeNumber(0))
+    .option('--repeat <share>', 'fraction of commands that are sent twice with the same Idempotency-Key, such as 0.1', parseFraction, 0)
+    .option('--bulk [lines]', 'send NDJSON with this many commands per request (default: 500)', integerParser(1, 1_000_000))
+    .option('--seed <n>', 'seed for everything random in the inputs and the repeats', integerParser(0))
     .option('--id-prefix <text>', 'prefix of the Idempotency-Keys (default: random)')
     .addOption(
       new Option('--retry-for <time>', 'how long to keep resending a command that gets no response')
-        .argParser(lengthOfTime)
+        .argParser(parseDuration)
         .default(30_000, '30s'),
     )
-    .addOption(new Option('--timeout <time>', 'maximum time to wait for a response').argParser(lengthOfTime).default(60_000, '60s'))
+    .addOption(new Option('--timeout <time>', 'maximum time to wait for a response').argParser(parseDuration).default(60_000, '60s'))
     .option('--json', 'print the summary as one JSON object')
     .addHelpText('after', help)
-    .action(act<LoadFlags>(async ({ terminal, options, words }) => (await import('./run.ts')).load(terminal, options, words[0] ?? null)))
+    .action(
+      wrapAction<LoadFlags>(async ({ terminal, options, args }) => (await import('./run.ts')).load(terminal, options, args[0] ?? null)),
+    )
   addOldLoadFlags(command)
 }

@@ -4,13 +4,13 @@
  * alike, byte for byte, however often it is asked.
  *
  * Half of the repeats are due at once, so that they meet the first request in
- * flight; the others come up to `laterCommandsMax` commands later.
+ * flight; the others come up to `delayCommandsMax` commands later.
  */
 import type { Random } from '../../std/random.ts'
-import type { Answered, Job } from './response.ts'
+import type { CompletedJob, Job } from './response.ts'
 
 /** How many commands later a repeat comes at most. Bounds the memory: about this many times the share are held back. */
-const laterCommandsMax = 2_000
+const delayCommandsMax = 2_000
 
 export interface RepeatCounts {
   /** Repeats that were answered. */
@@ -23,7 +23,7 @@ export interface RepeatCounts {
   open: number
 }
 
-export interface Difference {
+export interface ResponseDifference {
   readonly id: string
   readonly first: string
   readonly second: string
@@ -32,48 +32,48 @@ export interface Difference {
 /** Differences kept for the report; more are only counted. */
 const differencesMax = 10
 
-export class Repeats {
+export class IdempotencyCheck {
   readonly counts: RepeatCounts = { sent: 0, same: 0, different: 0, open: 0 }
-  readonly differences: Difference[] = []
-  readonly #share: number
+  readonly differences: ResponseDifference[] = []
+  readonly #fraction: number
   readonly #random: Random
   readonly #ready: Job[] = []
-  readonly #later = new Map<number, Job[]>()
+  readonly #delayed = new Map<number, Job[]>()
   /** The first answer of a pair whose second is on its way; null for one without an outcome. */
-  readonly #halves = new Map<number, string | null>()
+  readonly #firstResponses = new Map<number, string | null>()
   readonly #planned = new Set<number>()
 
-  constructor(share: number, random: Random) {
-    this.#share = share
+  constructor(fraction: number, random: Random) {
+    this.#fraction = fraction
     this.#random = random
   }
 
   /** Decides whether the command is sent again, and when. */
-  plan(job: Job): void {
-    if (this.#share === 0 || !this.#random.chance(this.#share)) return
+  planRepeat(job: Job): void {
+    if (this.#fraction === 0 || !this.#random.chance(this.#fraction)) return
     this.#planned.add(job.index)
-    const again = { ...job, repeat: true }
+    const repeatJob = { ...job, repeat: true }
     if (this.#random.chance(0.5)) {
-      this.#ready.push(again)
+      this.#ready.push(repeatJob)
       return
     }
-    const due = job.index + 1 + this.#random.int(laterCommandsMax)
-    const bucket = this.#later.get(due)
-    if (bucket === undefined) this.#later.set(due, [again])
-    else bucket.push(again)
+    const due = job.index + 1 + this.#random.int(delayCommandsMax)
+    const bucket = this.#delayed.get(due)
+    if (bucket === undefined) this.#delayed.set(due, [repeatJob])
+    else bucket.push(repeatJob)
   }
 
   /** Command `index` goes out now: what was held back until then becomes ready. */
-  reach(index: number): void {
-    const bucket = this.#later.get(index)
+  releaseDue(index: number): void {
+    const bucket = this.#delayed.get(index)
     if (bucket === undefined) return
-    this.#later.delete(index)
+    this.#delayed.delete(index)
     for (const job of bucket) this.#ready.push(job)
   }
 
   /** No more commands come: everything held back becomes ready. */
-  reachEnd(): void {
-    for (const index of [...this.#later.keys()].sort((a, b) => a - b)) this.reach(index)
+  releaseAll(): void {
+    for (const index of [...this.#delayed.keys()].sort((a, b) => a - b)) this.releaseDue(index)
   }
 
   next(now: number): Job | undefined {
@@ -82,22 +82,22 @@ export class Repeats {
   }
 
   /** Takes note of an answer, of the command itself or of its repeat, whichever comes first. */
-  answered({ job, answer }: Answered): void {
+  onCompleted({ job, response }: CompletedJob): void {
     if (!this.#planned.has(job.index)) return
     if (job.repeat) this.counts.sent += 1
-    const decided = answer.kind === 'committed' || answer.kind === 'rejected' || answer.kind === 'failed'
-    const half = this.#halves.get(job.index)
-    if (half === undefined) {
-      this.#halves.set(job.index, decided ? answer.body : null)
+    const decided = response.kind === 'committed' || response.kind === 'rejected' || response.kind === 'failed'
+    const firstResponse = this.#firstResponses.get(job.index)
+    if (firstResponse === undefined) {
+      this.#firstResponses.set(job.index, decided ? response.body : null)
       return
     }
-    this.#halves.delete(job.index)
+    this.#firstResponses.delete(job.index)
     this.#planned.delete(job.index)
-    if (half === null || !decided) this.counts.open += 1
-    else if (half === answer.body) this.counts.same += 1
+    if (firstResponse === null || !decided) this.counts.open += 1
+    else if (firstResponse === response.body) this.counts.same += 1
     else {
       this.counts.different += 1
-      if (this.differences.length < differencesMax) this.differences.push({ id: job.id, first: half, second: answer.body })
+      if (this.differences.length < differencesMax) this.differences.push({ id: job.id, first: firstResponse, second: response.body })
     }
   }
 }

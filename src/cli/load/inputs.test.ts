@@ -4,12 +4,12 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { temporaryFolder } from '../../../test/support/apps.ts'
 import { createRandom } from '../../std/random.ts'
-import { inputsOf } from './inputs.ts'
+import { openInputs } from './inputs.ts'
 
 async function inputsIn(content: string | Buffer): Promise<string[]> {
   const from = join(temporaryFolder(), 'inputs.ndjson')
   writeFileSync(from, content)
-  const next = await inputsOf({ from }, createRandom(1))
+  const next = await openInputs({ from }, createRandom(1))
   const inputs: string[] = []
   for (let input = await next(0); input !== null; input = await next(inputs.length)) inputs.push(input)
   return inputs

@@ -1,11 +1,11 @@
 /** Where the inputs of a load run come from: an expression, a generator module, or lines of NDJSON. */
 import { createReadStream, existsSync } from 'node:fs'
 import type { Readable } from 'node:stream'
-import { LineForm } from '../../edge/bulk/format-detection.ts'
+import { FormatDetector } from '../../edge/bulk/format-detection.ts'
 import { LineSplitter } from '../../edge/bulk/line-splitter.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { jsonFault } from '../../std/json/json-syntax-error.ts'
-import { decoded } from '../../std/json/json-input.ts'
+import { findJsonSyntaxError } from '../../std/json/json-syntax-error.ts'
+import { decodeUtf8 } from '../../std/json/json-input.ts'
 import type { Random } from '../../std/random.ts'
 import { isThenable } from '../../std/async/thenable.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
@@ -16,7 +16,7 @@ import { CliError, exitCodes } from '../shell/exit-codes.ts'
 export type NextInput = (index: number) => string | null | Promise<string | null>
 
 /** Gives the input of command `i` as plain data; null or undefined ends the run. */
-type Generator = (i: number, random: Random) => unknown
+type InputGenerator = (i: number, random: Random) => unknown
 
 export interface InputFlags {
   readonly input?: string
@@ -25,17 +25,17 @@ export interface InputFlags {
 }
 
 /** Throws 'usage', 'input-invalid', 'file-missing' and 'generator-missing'. */
-export async function inputsOf({ input, generator, from }: InputFlags, random: Random): Promise<NextInput> {
-  const given = [input, generator, from].filter((source) => source !== undefined).length
-  if (given !== 1)
+export async function openInputs({ input, generator, from }: InputFlags, random: Random): Promise<NextInput> {
+  const sourceCount = [input, generator, from].filter((source) => source !== undefined).length
+  if (sourceCount !== 1)
     throw new CliError(
       exitCodes.usage,
       'usage',
-      given === 0 ? 'No source of inputs was specified.' : 'More than one source of inputs was specified.',
+      sourceCount === 0 ? 'No source of inputs was specified.' : 'More than one source of inputs was specified.',
       'Pass exactly one of --input, --generator and --from.',
     )
   if (input !== undefined) return expressionInputs('--input', input, random)
-  if (generator !== undefined) return generated(`The generator ${generator}`, await generatorOf(generator), random)
+  if (generator !== undefined) return generatorInputs(`The generator ${generator}`, await loadGenerator(generator), random)
   const file = from ?? '-'
   if (file !== '-' && !existsSync(file)) throw new CliError(exitCodes.usage, 'file-missing', `There is no file ${file}.`)
   return lineInputs(file)
@@ -44,7 +44,7 @@ export async function inputsOf({ input, generator, from }: InputFlags, random: R
 /** Inputs from the text of a JavaScript expression over `i` and `random`, which JSON is, too. Throws 'input-invalid'. */
 export function expressionInputs(flag: string, text: string, random: Random): NextInput {
   try {
-    return generated(flag, new Function('i', 'random', `return (${text}\n)`) as Generator, random)
+    return generatorInputs(flag, new Function('i', 'random', `return (${text}\n)`) as InputGenerator, random)
   } catch (error) {
     throw new CliError(
       exitCodes.usage,
@@ -55,21 +55,21 @@ export function expressionInputs(flag: string, text: string, random: Random): Ne
   }
 }
 
-async function generatorOf(file: string): Promise<Generator> {
+async function loadGenerator(file: string): Promise<InputGenerator> {
   const { default: exported, generate } = await importFile(file)
   const generator = exported ?? generate
-  if (typeof generator === 'function') return generator as Generator
+  if (typeof generator === 'function') return generator as InputGenerator
   throw new CliError(exitCodes.usage, 'generator-missing', `${file} exports no function.`, 'export default (i, random) => ({ … })')
 }
 
-function generated(what: string, generator: Generator, random: Random): NextInput {
-  const textOf = (value: unknown): string | null => (value === null || value === undefined ? null : JSON.stringify(value))
+function generatorInputs(label: string, generator: InputGenerator, random: Random): NextInput {
+  const toJson = (value: unknown): string | null => (value === null || value === undefined ? null : JSON.stringify(value))
   return (index) => {
     try {
       const value = generator(index, random)
-      return isThenable(value) ? Promise.resolve(value).then(textOf) : textOf(value)
+      return isThenable(value) ? Promise.resolve(value).then(toJson) : toJson(value)
     } catch (error) {
-      throw new CliError(exitCodes.usage, 'input-invalid', `${what} failed for i = ${index}: ${errorMessage(error)}.`)
+      throw new CliError(exitCodes.usage, 'input-invalid', `${label} failed for i = ${index}: ${errorMessage(error)}.`)
     }
   }
 }
@@ -87,25 +87,25 @@ function lineInputs(file: string): NextInput {
   const chunks = stream[Symbol.asyncIterator]() as AsyncIterator<Buffer>
   const splitter = new LineSplitter(lineBytesMax)
   /** Null once a line is JSON. */
-  let form: LineForm | null = new LineForm(name)
+  let form: FormatDetector | null = new FormatDetector(name)
   let line = 0
   let ended = false
 
-  const current = (): string => {
+  const takeLine = (): string => {
     const bytes = splitter.text()
     line += 1
     if (form !== null && bytes.length > 0) {
-      if (jsonFault(bytes.toString()) === null) form = null
+      if (findJsonSyntaxError(bytes.toString()) === null) form = null
       const refusal = form?.refusal(bytes, line) ?? null
       if (refusal !== null) throw refusal
     }
-    return decoded(bytes, { name, line }).trim()
+    return decodeUtf8(bytes, { name, line }).trim()
   }
 
-  const buffered = (): string | null => {
+  const nextBufferedLine = (): string | null => {
     for (let found = splitter.next(); found !== 'more'; found = splitter.next()) {
       if (found === 'too-long') throw new HeadraceError('line-too-long', `${name} has more than ${lineBytesMax} bytes in line ${line + 1}.`)
-      const text = current()
+      const text = takeLine()
       if (text !== '') return text
     }
     return null
@@ -116,13 +116,13 @@ function lineInputs(file: string): NextInput {
       const chunk = await chunks.next()
       if (chunk.done === true) {
         ended = true
-        const last = splitter.finish() === 'line' ? current() : ''
+        const last = splitter.finish() === 'line' ? takeLine() : ''
         return last === '' ? null : last
       }
       splitter.feed(chunk.value)
-      const text = buffered()
+      const text = nextBufferedLine()
       if (text !== null) return text
     }
   }
-  return () => (ended ? null : (buffered() ?? read()))
+  return () => (ended ? null : (nextBufferedLine() ?? read()))
 }

@@ -3,10 +3,10 @@ import type { AddressInfo } from 'node:net'
 import { afterEach, describe, expect, it } from 'vitest'
 import { useSteppedClock } from '../../../test/support/stepped-clock.ts'
 import { createRandom } from '../../std/random.ts'
-import type { Answered } from './response.ts'
-import { type LoadEnd, type LoadOptions, runLoad } from './load-generator.ts'
+import type { CompletedJob } from './response.ts'
+import { type LoadResult, type LoadOptions, runLoad } from './load-generator.ts'
 import { bulkSender, mixedSender, querySender, singleSender } from './sender.ts'
-import { isClean, Tally } from './response-statistics.ts'
+import { isClean, ResponseStatistics } from './response-statistics.ts'
 import { createTransport, type Transport } from './transport.ts'
 
 /** The server of a test: it answers as the test says, with the number of the request and what arrived. */
@@ -55,9 +55,12 @@ interface Run extends Partial<LoadOptions> {
   readonly bulk?: number
 }
 
-async function run(opened: Transport, { bulk, ...more }: Run): Promise<{ end: LoadEnd; answers: Answered[]; tally: Tally }> {
-  const answers: Answered[] = []
-  const tally = new Tally()
+async function run(
+  opened: Transport,
+  { bulk, ...more }: Run,
+): Promise<{ end: LoadResult; responses: CompletedJob[]; statistics: ResponseStatistics }> {
+  const responses: CompletedJob[] = []
+  const statistics = new ResponseStatistics()
   const end = await runLoad({
     sender: bulk === undefined ? singleSender(opened, { command: 'do.it' }) : bulkSender(opened, { command: 'do.it' }, bulk),
     next: (index) => JSON.stringify({ index }),
@@ -66,14 +69,14 @@ async function run(opened: Transport, { bulk, ...more }: Run): Promise<{ end: Lo
     repeat: 0,
     random: createRandom(1),
     retryForMs: 30_000,
-    onRetry: (answer) => tally.retry(answer),
+    onRetry: (response) => statistics.addRetry(response),
     ...more,
-    onAnswer: (answered) => {
-      answers.push(answered)
-      tally.add(answered)
+    onResponse: (completed) => {
+      responses.push(completed)
+      statistics.add(completed)
     },
   })
-  return { end, answers, tally }
+  return { end, responses, statistics }
 }
 
 describe('a load run', () => {
@@ -90,9 +93,9 @@ describe('a load run', () => {
         json(response, 200, committed(id))
       })
     })
-    const { end, answers } = await run(opened, { commandsMax: 200, connections: 4 })
+    const { end, responses } = await run(opened, { commandsMax: 200, connections: 4 })
     expect(end.commands).toBe(200)
-    expect(answers).toHaveLength(200)
+    expect(responses).toHaveLength(200)
     expect(seen.size).toBe(200)
     expect(seen.get('id-17')).toBe('{"index":17}')
     expect(most).toBeLessThanOrEqual(4)
@@ -105,18 +108,18 @@ describe('a load run', () => {
   })
 
   it('sends a command again with the same id after 503, 429 and a broken connection, until it is answered', async () => {
-    const tries = new Map<string, number>()
+    const attempts = new Map<string, number>()
     const opened = await open(({ id, raw }, response) => {
-      const attempt = (tries.get(id) ?? 0) + 1
-      tries.set(id, attempt)
+      const attempt = (attempts.get(id) ?? 0) + 1
+      attempts.set(id, attempt)
       if (attempt === 1) json(response, 503, { status: 503, code: 'queue-full' })
       else if (attempt === 2) raw.socket.destroy()
       else if (attempt === 3) json(response, 429, { status: 429, code: 'overloaded' })
       else json(response, 200, committed(id))
     })
-    const { answers, tally } = await run(opened, { commandsMax: 10 })
-    expect(answers.map(({ answer }) => answer.kind)).toEqual(Array(10).fill('committed'))
-    expect(tally.retries).toBe(30)
+    const { responses, statistics } = await run(opened, { commandsMax: 10 })
+    expect(responses.map(({ response }) => response.kind)).toEqual(Array(10).fill('committed'))
+    expect(statistics.retries).toBe(30)
   })
 
   it('waits as long as Retry-After says', async () => {
@@ -134,12 +137,12 @@ describe('a load run', () => {
   it('gives a command up when its time for trying is over, with the last answer', async () => {
     useSteppedClock()
     const opened = await open((_request, response) => json(response, 503, { status: 503, code: 'stopping' }))
-    const { answers, tally, end } = await run(opened, { commandsMax: 2, retryForMs: 150 })
-    expect(answers.map(({ answer }) => [answer.kind, answer.code, answer.status])).toEqual([
+    const { responses, statistics, end } = await run(opened, { commandsMax: 2, retryForMs: 150 })
+    expect(responses.map(({ response }) => [response.kind, response.code, response.status])).toEqual([
       ['problem', 'stopping', 503],
       ['problem', 'stopping', 503],
     ])
-    expect(isClean(tally.summary(end))).toBe(false)
+    expect(isClean(statistics.summary(end))).toBe(false)
   })
 
   it('sends nothing again that was answered for good', async () => {
@@ -148,9 +151,9 @@ describe('a load run', () => {
       requests += 1
       json(response, 422, { status: 422, code: 'id-reused' })
     })
-    const { answers } = await run(opened, { commandsMax: 5 })
+    const { responses } = await run(opened, { commandsMax: 5 })
     expect(requests).toBe(5)
-    expect(answers).toMatchObject(Array(5).fill({ answer: { kind: 'problem', code: 'id-reused' } }))
+    expect(responses).toMatchObject(Array(5).fill({ response: { kind: 'problem', code: 'id-reused' } }))
   })
 
   it('tells apart what was answered', async () => {
@@ -163,8 +166,8 @@ describe('a load run', () => {
       [404, { nothing: 'known' }],
     ]
     const opened = await open(({ number }, response) => json(response, ...(replies[number] as readonly [number, object])))
-    const { tally, end } = await run(opened, { commandsMax: replies.length, connections: 1 })
-    expect(tally.summary(end).answers).toEqual({
+    const { statistics, end } = await run(opened, { commandsMax: replies.length, connections: 1 })
+    expect(statistics.summary(end).answers).toEqual({
       committed: 1,
       rejected: { 'sold-out': 1 },
       failed: { 'handler-failed': 1 },
@@ -181,16 +184,16 @@ describe('a load run', () => {
       else json(response, 200, committed(id))
     }
     const opened = await open(stalling)
-    const { answers } = await run(opened, { commandsMax: 200, connections: 1, rate: 250 })
-    expect(answers).toHaveLength(200)
+    const { responses } = await run(opened, { commandsMax: 200, connections: 1, rate: 250 })
+    expect(responses).toHaveLength(200)
     // The stall of 0.4 s holds up 100 commands; three quarters of them by more than 0.1 s.
-    expect(answers.filter(({ job, answeredAt }) => answeredAt - job.dueAt > stallMs / 4).length).toBeGreaterThan(50)
+    expect(responses.filter(({ job, completedAt }) => completedAt - job.dueAt > stallMs / 4).length).toBeGreaterThan(50)
 
     await transport?.close()
     const closed = await run(await open(stalling), { commandsMax: 200, connections: 1 })
     // There each is due when the one before it is answered, and waits for itself alone.
-    for (const [index, { answeredAt }] of closed.answers.slice(0, -1).entries())
-      expect(closed.answers[index + 1]?.job.dueAt).toBeGreaterThan(answeredAt - 1)
+    for (const [index, { completedAt }] of closed.responses.slice(0, -1).entries())
+      expect(closed.responses[index + 1]?.job.dueAt).toBeGreaterThan(completedAt - 1)
   })
 
   it('keeps to the rate when answers are fast', async () => {
@@ -202,9 +205,9 @@ describe('a load run', () => {
   it('stops sending when the time is up, and awaits what is in flight', async () => {
     useSteppedClock()
     const opened = await open(({ id }, response) => setTimeout(() => json(response, 200, committed(id)), 20))
-    const { end, answers } = await run(opened, { durationMs: 200 })
+    const { end, responses } = await run(opened, { durationMs: 200 })
     expect(end.commands).toBeGreaterThanOrEqual(8)
-    expect(answers).toHaveLength(end.commands)
+    expect(responses).toHaveLength(end.commands)
     expect(end.elapsedMs).toBeLessThan(20_000)
   })
 
@@ -214,8 +217,8 @@ describe('a load run', () => {
       stop.abort()
       json(response, 503, { status: 503, code: 'queue-full' })
     })
-    const { end, answers } = await run(opened, { commandsMax: 1_000_000, retryForMs: 60_000, signal: stop.signal })
-    expect(answers).toHaveLength(end.commands)
+    const { end, responses } = await run(opened, { commandsMax: 1_000_000, retryForMs: 60_000, signal: stop.signal })
+    expect(responses).toHaveLength(end.commands)
     expect(end.commands).toBeLessThanOrEqual(8)
   })
 
@@ -250,12 +253,12 @@ describe('repeats with the same Idempotency-Key', () => {
       sequence.push(id)
       json(response, 200, committed(id))
     })
-    const { end, tally } = await run(opened, { commandsMax: 2_000, repeat: 0.2 })
+    const { end, statistics } = await run(opened, { commandsMax: 2_000, repeat: 0.2 })
     expect(end.repeats.sent).toBeGreaterThan(330)
     expect(end.repeats.sent).toBeLessThan(470)
     expect(end.repeats).toEqual({ sent: end.repeats.sent, same: end.repeats.sent, different: 0, open: 0 })
     expect(sequence).toHaveLength(2_000 + end.repeats.sent)
-    expect(tally.answered).toBe(2_000)
+    expect(statistics.completed).toBe(2_000)
     const gaps = [...new Set(sequence)].map((id) => sequence.lastIndexOf(id) - sequence.indexOf(id)).filter((gap) => gap > 0)
     expect(gaps.some((gap) => gap < 10)).toBe(true)
     expect(gaps.some((gap) => gap > 200)).toBe(true)
@@ -267,10 +270,10 @@ describe('repeats with the same Idempotency-Key', () => {
       position += 1
       json(response, 200, committed(id, position))
     })
-    const { end, tally } = await run(opened, { commandsMax: 100, repeat: 0.2 })
+    const { end, statistics } = await run(opened, { commandsMax: 100, repeat: 0.2 })
     expect(end.repeats.different).toBe(end.repeats.sent)
     expect(end.differences[0]?.first).not.toBe(end.differences[0]?.second)
-    expect(isClean(tally.summary(end))).toBe(false)
+    expect(isClean(statistics.summary(end))).toBe(false)
   })
 })
 
@@ -290,22 +293,24 @@ describe('bulk requests', () => {
       }
       response.end()
     })
-    const { answers } = await run(opened, { commandsMax: 95, bulk: 10, connections: 1 })
+    const { responses } = await run(opened, { commandsMax: 95, bulk: 10, connections: 1 })
     expect(sizes).toEqual([10, 10, 10, 10, 10, 10, 10, 10, 10, 5])
-    expect(answers).toHaveLength(95)
+    expect(responses).toHaveLength(95)
     expect(
-      answers.every(({ job, answer }) => answer.position === job.index && answer.kind === (job.index % 2 === 0 ? 'committed' : 'rejected')),
+      responses.every(
+        ({ job, response }) => response.position === job.index && response.kind === (job.index % 2 === 0 ? 'committed' : 'rejected'),
+      ),
     ).toBe(true)
   })
 
   it('send only those lines again that had no room, or no answer', async () => {
-    const asked: string[][] = []
+    const requested: string[][] = []
     const opened = await open(({ body, number }, response) => {
       const ids = body
         .trimEnd()
         .split('\n')
         .map((line) => (JSON.parse(line) as { id: string }).id)
-      asked.push(ids)
+      requested.push(ids)
       const lines = ids.map((id) =>
         number === 0 && id === 'id-1' ? { status: 503, code: 'queue-full', line: 2, id, retryAfter: 0 } : committed(id),
       )
@@ -316,12 +321,12 @@ describe('bulk requests', () => {
           .join(''),
       )
     })
-    const { answers } = await run(opened, { commandsMax: 5, bulk: 5, connections: 1 })
-    expect(asked).toEqual([
+    const { responses } = await run(opened, { commandsMax: 5, bulk: 5, connections: 1 })
+    expect(requested).toEqual([
       ['id-0', 'id-1', 'id-2', 'id-3', 'id-4'],
       ['id-1', 'id-3', 'id-4'],
     ])
-    expect(answers.filter(({ answer }) => answer.kind === 'committed')).toHaveLength(5)
+    expect(responses.filter(({ response }) => response.kind === 'committed')).toHaveLength(5)
   })
 
   it('count a line that was broken as a problem of that line alone', async () => {
@@ -334,8 +339,8 @@ describe('bulk requests', () => {
         ids.map((id) => `${JSON.stringify(id === 'id-2' ? { status: 400, code: 'input-invalid', line: 3 } : committed(id))}\n`).join(''),
       )
     })
-    const { tally, end } = await run(opened, { commandsMax: 4, bulk: 4 })
-    expect(tally.summary(end).answers).toMatchObject({ committed: 3, problem: { 'input-invalid': 1 } })
+    const { statistics, end } = await run(opened, { commandsMax: 4, bulk: 4 })
+    expect(statistics.summary(end).answers).toMatchObject({ committed: 3, problem: { 'input-invalid': 1 } })
   })
 })
 
@@ -346,7 +351,7 @@ describe('a mix of commands and queries', () => {
       seen.push({ method: raw.method ?? '', url: raw.url ?? '', id })
       json(response, 200, raw.method === 'GET' ? { status: 'failed', left: 3 } : committed(id))
     })
-    const tallies = { command: new Tally(), query: new Tally() }
+    const statisticsByKind = { command: new ResponseStatistics(), query: new ResponseStatistics() }
     const end = await runLoad({
       sender: mixedSender(singleSender(opened, { command: 'do.it' }), querySender(opened, 'stock.left')),
       next: (index) => (index % 4 === 0 ? '{}' : `sku=s${index}`),
@@ -357,15 +362,15 @@ describe('a mix of commands and queries', () => {
       repeat: 1,
       random: createRandom(1),
       retryForMs: 30_000,
-      onAnswer: (answered) => tallies[answered.job.kind].add(answered),
+      onResponse: (completed) => statisticsByKind[completed.job.kind].add(completed),
     })
     expect(end).toMatchObject({ commands: 100, queries: 300, repeats: { sent: 100, same: 100 } })
     expect(seen.filter(({ method }) => method === 'GET')).toHaveLength(300)
     expect(seen.filter(({ method }) => method === 'GET').every(({ url }) => /^\/queries\/stock\.left\?sku=s\d+$/.test(url))).toBe(true)
     expect(new Set(seen.filter(({ method }) => method === 'POST').map(({ id }) => id)).size).toBe(100)
     // What a query answers may look like an outcome, and is none.
-    expect(tallies.query.readSummary('stock.left', end)).toMatchObject({ requests: 300, answers: { answered: 300, problem: {} } })
-    expect(tallies.command.summary(end)).toMatchObject({ commands: 100, answers: { committed: 100 } })
+    expect(statisticsByKind.query.readSummary('stock.left', end)).toMatchObject({ requests: 300, answers: { answered: 300, problem: {} } })
+    expect(statisticsByKind.command.summary(end)).toMatchObject({ commands: 100, answers: { committed: 100 } })
   })
 
   it('sends a query again after 503, and shows one that is refused as a problem', async () => {
@@ -374,7 +379,7 @@ describe('a mix of commands and queries', () => {
       else if (raw.url?.endsWith('sku=bad') === true) json(response, 400, { code: 'input-invalid' })
       else json(response, 200, 3)
     })
-    const tally = new Tally()
+    const statistics = new ResponseStatistics()
     const end = await runLoad({
       sender: querySender(opened, 'stock.left'),
       next: (index) => (index === 1 ? 'sku=bad' : 'sku=a'),
@@ -385,10 +390,10 @@ describe('a mix of commands and queries', () => {
       repeat: 0,
       random: createRandom(1),
       retryForMs: 30_000,
-      onAnswer: (answered) => tally.add(answered),
-      onRetry: (answer) => tally.retry(answer),
+      onResponse: (completed) => statistics.add(completed),
+      onRetry: (response) => statistics.addRetry(response),
     })
-    expect(tally.readSummary('stock.left', end)).toMatchObject({
+    expect(statistics.readSummary('stock.left', end)).toMatchObject({
       requests: 3,
       answers: { answered: 2, problem: { 'input-invalid': 1 } },
       retries: { '503 overloaded': 1 },

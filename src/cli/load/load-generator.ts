@@ -14,9 +14,9 @@
  */
 import { setMaxListeners } from 'node:events'
 import type { Random } from '../../std/random.ts'
-import { within } from '../../std/async/timeout.ts'
-import type { Answer, Answered, Job, JobKind } from './response.ts'
-import { Repeats, type Difference, type RepeatCounts } from './idempotency-check.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
+import type { JobResponse, CompletedJob, Job, JobKind } from './response.ts'
+import { IdempotencyCheck, type ResponseDifference, type RepeatCounts } from './idempotency-check.ts'
 import type { Sender } from './sender.ts'
 
 export interface LoadOptions {
@@ -43,18 +43,18 @@ export interface LoadOptions {
   /** Stops sending; what is in flight is still awaited, without further tries. */
   readonly signal?: AbortSignal | undefined
   /** Called once per command with its last answer, and once more for its repeat. */
-  readonly onAnswer: (answered: Answered) => void
+  readonly onResponse: (completed: CompletedJob) => void
   /** Called for every try that will be made again. */
-  readonly onRetry?: ((answer: Answer, job: Job) => void) | undefined
+  readonly onRetry?: ((response: JobResponse, job: Job) => void) | undefined
 }
 
-export interface LoadEnd {
+export interface LoadResult {
   /** Commands sent, repeats not counted. */
   readonly commands: number
   readonly queries: number
   readonly elapsedMs: number
   readonly repeats: Readonly<RepeatCounts>
-  readonly differences: readonly Difference[]
+  readonly differences: readonly ResponseDifference[]
 }
 
 /** How finely the open loop keeps its times, in milliseconds. */
@@ -64,34 +64,34 @@ const inputWaitMsMin = 250
 /** The longest that a timer can wait, in milliseconds. */
 const timerMsMax = 2 ** 31 - 1
 
-/** Resolves when every command that was sent has its last answer. Rejects only when `next`, `idOf` or `onAnswer` throws. */
-export function runLoad(options: LoadOptions): Promise<LoadEnd> {
-  return new LoadRun(options).run()
+/** Resolves when every command that was sent has its last answer. Rejects only when `next`, `idOf` or `onResponse` throws. */
+export function runLoad(options: LoadOptions): Promise<LoadResult> {
+  return new LoadGenerator(options).run()
 }
 
-class LoadRun {
+class LoadGenerator {
   readonly #options: LoadOptions
-  readonly #repeats: Repeats
+  readonly #idempotencyCheck: IdempotencyCheck
   readonly #startedAt = performance.now()
-  #free: number
+  #freeConnections: number
   #issued = 0
   #queries = 0
   #exhausted = false
   /** True while `next` is awaited. */
-  #reading = false
+  #isAwaitingInput = false
   /** What an awaited `next` gave. */
-  #read: Job | undefined
+  #awaitedJob: Job | undefined
   #timer: NodeJS.Timeout | null = null
-  #resolve: ((end: LoadEnd) => void) | null = null
+  #resolve: ((result: LoadResult) => void) | null = null
   #reject: ((error: unknown) => void) | null = null
 
   constructor(options: LoadOptions) {
     this.#options = options
-    this.#repeats = new Repeats(options.repeat, options.random.fork('repeats'))
-    this.#free = options.connections
+    this.#idempotencyCheck = new IdempotencyCheck(options.repeat, options.random.fork('repeats'))
+    this.#freeConnections = options.connections
   }
 
-  run(): Promise<LoadEnd> {
+  run(): Promise<LoadResult> {
     const { signal, connections } = this.#options
     // Every connection may wait for its next try, and listens for the end meanwhile.
     if (signal !== undefined) setMaxListeners(connections + 10, signal)
@@ -106,16 +106,16 @@ class LoadRun {
   /** Fills the free connections with what is due; ends the run when nothing is left. */
   readonly #pump = (): void => {
     try {
-      while (this.#free > 0) {
-        const jobs = this.#draw()
+      while (this.#freeConnections > 0) {
+        const jobs = this.#takeDueJobs()
         if (jobs.length === 0) break
-        this.#free -= 1
-        this.#serve(jobs).then(() => {
-          this.#free += 1
+        this.#freeConnections -= 1
+        this.#send(jobs).then(() => {
+          this.#freeConnections += 1
           this.#pump()
         }, this.#fail)
       }
-      if (this.#exhausted && this.#free === this.#options.connections) this.#finish()
+      if (this.#exhausted && this.#freeConnections === this.#options.connections) this.#finish()
     } catch (error) {
       this.#fail(error)
     }
@@ -134,18 +134,18 @@ class LoadRun {
       commands: this.#issued - this.#queries,
       queries: this.#queries,
       elapsedMs: performance.now() - this.#startedAt,
-      repeats: this.#repeats.counts,
-      differences: this.#repeats.differences,
+      repeats: this.#idempotencyCheck.counts,
+      differences: this.#idempotencyCheck.differences,
     })
   }
 
   /** The commands of the next request: repeats that are ready, then new ones that are due. */
-  #draw(): Job[] {
+  #takeDueJobs(): Job[] {
     const jobs: Job[] = []
     const max = this.#options.sender.commandsMax
     const stopped = this.#options.signal?.aborted === true
     while (jobs.length < max && !stopped) {
-      const job = this.#repeats.next(performance.now()) ?? this.#nextNew()
+      const job = this.#idempotencyCheck.next(performance.now()) ?? this.#nextNewJob()
       if (job === undefined) break
       jobs.push(job)
     }
@@ -153,33 +153,33 @@ class LoadRun {
     return jobs
   }
 
-  #nextNew(): Job | undefined {
-    const read = this.#read
-    this.#read = undefined
-    if (read !== undefined || this.#exhausted || this.#reading) return read
+  #nextNewJob(): Job | undefined {
+    const awaitedJob = this.#awaitedJob
+    this.#awaitedJob = undefined
+    if (awaitedJob !== undefined || this.#exhausted || this.#isAwaitingInput) return awaitedJob
     const { commandsMax = Number.POSITIVE_INFINITY, durationMs = Number.POSITIVE_INFINITY, rate } = this.#options
     const index = this.#issued
     const now = performance.now()
     const dueMs = rate === undefined ? now - this.#startedAt : (index * 1000) / rate
-    if (index >= commandsMax || dueMs >= durationMs) return this.#end()
+    if (index >= commandsMax || dueMs >= durationMs) return this.#endAndTakeRepeat()
     const dueAt = this.#startedAt + dueMs
     if (dueAt > now) {
       this.#timer ??= setTimeout(this.#wake, Math.max(tickMs, dueAt - now))
       return undefined
     }
     const input = this.#options.next(index)
-    if (input === null) return this.#end()
+    if (input === null) return this.#endAndTakeRepeat()
     if (typeof input === 'string') return this.#issue(index, input, dueAt)
-    this.#reading = true
+    this.#isAwaitingInput = true
     // Whoever gives the input may say nothing for long: then the time ends the run.
-    const leftMs = Math.max(this.#startedAt + durationMs - now, inputWaitMsMin)
-    const bounded = leftMs > timerMsMax ? input : within(input, leftMs, () => null)
+    const remainingMs = Math.max(this.#startedAt + durationMs - now, inputWaitMsMin)
+    const bounded = remainingMs > timerMsMax ? input : withTimeout(input, remainingMs, () => null)
     bounded
       .then((text) => {
-        this.#reading = false
+        this.#isAwaitingInput = false
         if (this.#exhausted) return
-        if (text === null) this.#reachEnd()
-        else this.#read = this.#issue(index, text, dueAt)
+        if (text === null) this.#markExhausted()
+        else this.#awaitedJob = this.#issue(index, text, dueAt)
         this.#pump()
       })
       .catch(this.#fail)
@@ -196,40 +196,40 @@ class LoadRun {
     this.#timer = null
   }
 
-  #end(): Job | undefined {
-    this.#reachEnd()
-    return this.#repeats.next(performance.now())
+  #endAndTakeRepeat(): Job | undefined {
+    this.#markExhausted()
+    return this.#idempotencyCheck.next(performance.now())
   }
 
-  #reachEnd(): void {
+  #markExhausted(): void {
     this.#exhausted = true
-    this.#repeats.reachEnd()
+    this.#idempotencyCheck.releaseAll()
   }
 
   #issue(index: number, input: string, dueAt: number): Job {
     this.#issued += 1
-    this.#repeats.reach(index)
+    this.#idempotencyCheck.releaseDue(index)
     if (this.#options.kindOf?.(index) === 'query') {
       this.#queries += 1
       return { kind: 'query', index, id: '', input, dueAt, repeat: false }
     }
     const job: Job = { kind: 'command', index, id: this.#options.idOf(index), input, dueAt, repeat: false }
-    this.#repeats.plan(job)
+    this.#idempotencyCheck.planRepeat(job)
     return job
   }
 
   /** Sends the commands of one request until each has its last answer. */
-  #serve(jobs: readonly Job[]): Promise<void> {
-    const { sender, retryForMs, signal, onAnswer, onRetry = () => {} } = this.#options
+  #send(jobs: readonly Job[]): Promise<void> {
+    const { sender, retryForMs, signal, onResponse, onRetry = () => {} } = this.#options
     const sentAt = performance.now()
     return sender.send(jobs, {
       timeoutMs: retryForMs,
       signal,
       onRetry,
-      onAnswer: (answer, job) => {
-        const answered: Answered = { job, answer, sentAt, answeredAt: performance.now() }
-        this.#repeats.answered(answered)
-        onAnswer(answered)
+      onResponse: (response, job) => {
+        const completed: CompletedJob = { job, response, sentAt, completedAt: performance.now() }
+        this.#idempotencyCheck.onCompleted(completed)
+        onResponse(completed)
       },
     })
   }

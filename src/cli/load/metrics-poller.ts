@@ -3,7 +3,7 @@
  * while it goes on, once after. A node that does not answer there is not watched.
  */
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { type MetricSample, samplesIn } from '../shell/prometheus-text.ts'
+import { type MetricSample, parseSamples } from '../shell/prometheus-text.ts'
 import type { Transport } from './transport.ts'
 
 /** What is kept of one scrape. Counters are sums over all commands and queries of the node. */
@@ -14,7 +14,7 @@ export interface NodeSample {
   readonly process: number
   readonly lanes: number
   readonly batchCommandsMax: number
-  readonly taken: number
+  readonly admitted: number
   readonly refused: number
   readonly commands: number
   readonly commandMs: number
@@ -52,78 +52,78 @@ export interface Observation {
 }
 
 /** Pause between two scrapes, in milliseconds. */
-const everyMs = 250
+const pollMs = 250
 /** Scrapes that are kept; past it every other one is dropped, and the pause doubled. */
 const samplesMax = 400
 /** Answers that took nothing for want of room. */
-const refusals = new Set(['overloaded', 'queue-full', 'queue-slow'])
+const refusalCodes = new Set(['overloaded', 'queue-full', 'queue-slow'])
 
-export class NodeWatch {
+export class MetricsPoller {
   readonly #transport: Transport
   readonly #first: NodeSample
   #between: NodeSample[] = []
-  #pauseMs = everyMs
-  readonly #life = new Lifetime()
+  #intervalMs = pollMs
+  readonly #lifetime = new Lifetime()
 
   private constructor(transport: Transport, first: NodeSample) {
     this.#transport = transport
     this.#first = first
-    this.#next()
+    this.#scheduleNext()
   }
 
   /** Null when the node tells nothing, or is none of ours. */
-  static async begin(transport: Transport): Promise<NodeWatch | null> {
+  static async start(transport: Transport): Promise<MetricsPoller | null> {
     const first = await scrape(transport)
-    return first === null ? null : new NodeWatch(transport, first)
+    return first === null ? null : new MetricsPoller(transport, first)
   }
 
   /** Null when the node stopped telling. */
-  async end(): Promise<Observation | null> {
+  async finish(): Promise<Observation | null> {
     this.stop()
-    await this.#life.settled()
+    await this.#lifetime.settled()
     const last = await scrape(this.#transport)
     return last === null ? null : { first: this.#first, last, between: this.#between }
   }
 
   /** Looks no more. */
   stop(): void {
-    this.#life.end()
+    this.#lifetime.end()
   }
 
-  #next(): void {
-    this.#life.after(this.#pauseMs, 'busy', () => this.#look().finally(() => this.#next()))
+  #scheduleNext(): void {
+    this.#lifetime.after(this.#intervalMs, 'busy', () => this.#poll().finally(() => this.#scheduleNext()))
   }
 
-  async #look(): Promise<void> {
+  async #poll(): Promise<void> {
     const sample = await scrape(this.#transport)
     if (sample === null) return
     this.#between.push(sample)
     if (this.#between.length < samplesMax) return
     this.#between = this.#between.filter((_, index) => index % 2 === 0)
-    this.#pauseMs *= 2
+    this.#intervalMs *= 2
   }
 }
 
 async function scrape(transport: Transport): Promise<NodeSample | null> {
   const at = performance.now()
-  const reply = await transport.look('/metrics')
-  return reply.status === 200 ? nodeSample(reply.text, (at + performance.now()) / 2) : null
+  const reply = await transport.get('/metrics')
+  return reply.status === 200 ? parseNodeSample(reply.text, (at + performance.now()) / 2) : null
 }
 
 /** What a scrape tells; null when it is none of a node of this version. */
-export function nodeSample(text: string, at: number): NodeSample | null {
-  const samples = samplesIn(text, 'headrace_')
+export function parseNodeSample(text: string, at: number): NodeSample | null {
+  const samples = parseSamples(text, 'headrace_')
   const batchCommandsMax = sumOf(samples, 'headrace_batch_commands_max')
   if (batchCommandsMax === 0) return null
   const cache = (name: string): number => sumOf(samples, `headrace_cache_${name}`)
-  const refusedIn = (name: string): number => sumOf(samples, name, ({ answer = '' }) => refusals.has(answer))
+  const refusedIn = (name: string): number => sumOf(samples, name, ({ answer = '' }) => refusalCodes.has(answer))
   return {
     at,
     process: sumOf(samples, 'headrace_start_time_seconds'),
     // One owner applies one batch after the other.
     lanes: 1,
     batchCommandsMax,
-    taken: sumOf(samples, 'headrace_admissions_total', ({ answer }) => answer === 'taken'),
+    admitted: sumOf(samples, 'headrace_admissions_total', ({ answer }) => answer === 'taken'),
     refused: refusedIn('headrace_admissions_total') + refusedIn('headrace_http_refusals_total'),
     commands: sumOf(samples, 'headrace_command_duration_seconds_count'),
     commandMs: sumOf(samples, 'headrace_command_duration_seconds_sum') * 1_000,
@@ -152,9 +152,13 @@ export function nodeSample(text: string, at: number): NodeSample | null {
 }
 
 /** The sum over all labels that count; a series that nothing was counted in yet is not there. */
-function sumOf(samples: readonly MetricSample[], name: string, is: (labels: MetricSample['labels']) => boolean = () => true): number {
+function sumOf(
+  samples: readonly MetricSample[],
+  name: string,
+  matchesLabels: (labels: MetricSample['labels']) => boolean = () => true,
+): number {
   let sum = 0
-  for (const sample of samples) if (sample.name === name && is(sample.labels)) sum += sample.value
+  for (const sample of samples) if (sample.name === name && matchesLabels(sample.labels)) sum += sample.value
   return sum
 }
 
@@ -163,8 +167,8 @@ function bucketsOf(samples: readonly MetricSample[], name: string): (readonly [n
   return samples
     .filter((sample) => sample.name === name)
     .map(({ labels: { le = '' }, value }): readonly [number, number] => {
-      const own = value - below
+      const bucketCount = value - below
       below = value
-      return [le === '+Inf' ? Infinity : Number(le) * 1_000, own]
+      return [le === '+Inf' ? Infinity : Number(le) * 1_000, bucketCount]
     })
 }

@@ -4,8 +4,8 @@
  * `headrace plan` tells how many nodes are needed.
  */
 import { evenSpread, spreadOf } from '../../models/load-distribution.ts'
-import { type MetricSample, samplesIn } from '../shell/prometheus-text.ts'
-import { askNode, askNodeJson, type RemoteOptions } from '../shell/node-requests.ts'
+import { type MetricSample, parseSamples } from '../shell/prometheus-text.ts'
+import { requestNode, requestNodeJson, type RemoteOptions } from '../shell/node-requests.ts'
 
 /** A node, as GET /admin/nodes tells of it. */
 interface ListedNode {
@@ -37,7 +37,7 @@ export interface WatchedNode {
   readonly last: NodeCounts
 }
 
-export interface NodesFigures {
+export interface NodeDistribution {
   readonly measured: readonly {
     readonly name: string
     /** Whether it applied the commands. */
@@ -68,65 +68,70 @@ export interface NodeCosts {
 }
 
 /** What a balancer had to place. */
-export interface PlacedRun {
+export interface BalancedRun {
   readonly connections: number
   /** How often each key was asked for; null when that was not counted. */
   readonly keys: readonly number[] | null
 }
 
-interface Begun {
+interface NodeBaseline {
   readonly node: ListedNode
   readonly first: NodeCounts
 }
 
-export class NodesWatch {
+export class NodeDistributionMonitor {
   readonly #startedAt = performance.now()
-  readonly #nodes: readonly Begun[]
+  readonly #nodes: readonly NodeBaseline[]
 
-  private constructor(nodes: readonly Begun[]) {
+  private constructor(nodes: readonly NodeBaseline[]) {
     this.#nodes = nodes
   }
 
   /** Looks at all nodes that the one at the address knows; at that one alone when it does not tell. */
-  static async begin(options: RemoteOptions): Promise<NodesWatch> {
-    const alone: ListedNode = { name: options.url, url: options.url, state: 'ready', owner: true }
-    const { nodes = [] } = await askNodeJson<{ nodes?: readonly ListedNode[] }>(options, 'GET', '/admin/nodes').catch(() => ({ nodes: [] }))
-    const listed = nodes.length > 1 ? nodes.filter(({ state }) => state !== 'gone') : [alone]
-    const looks = await Promise.all(listed.map(async (node) => ({ node, first: await lookAt(node) })))
-    return new NodesWatch(looks.flatMap(({ node, first }) => (first === null ? [] : [{ node, first }])))
+  static async start(options: RemoteOptions): Promise<NodeDistributionMonitor> {
+    const singleNode: ListedNode = { name: options.url, url: options.url, state: 'ready', owner: true }
+    const { nodes = [] } = await requestNodeJson<{ nodes?: readonly ListedNode[] }>(options, 'GET', '/admin/nodes').catch(() => ({
+      nodes: [],
+    }))
+    const listed = nodes.length > 1 ? nodes.filter(({ state }) => state !== 'gone') : [singleNode]
+    const baselines = await Promise.all(listed.map(async (node) => ({ node, first: await scrapeCounts(node) })))
+    return new NodeDistributionMonitor(baselines.flatMap(({ node, first }) => (first === null ? [] : [{ node, first }])))
   }
 
   /** Null when no node tells what it has counted, or when one was started anew meanwhile. */
-  async end(run: PlacedRun): Promise<NodesFigures | null> {
+  async finish(run: BalancedRun): Promise<NodeDistribution | null> {
     const ms = performance.now() - this.#startedAt
     const nodes = await Promise.all(
-      this.#nodes.map(async ({ node, first }) => ({ name: node.name, owner: node.owner, first, last: await lookAt(node) })),
+      this.#nodes.map(async ({ node, first }) => ({ name: node.name, owner: node.owner, first, last: await scrapeCounts(node) })),
     )
-    const seen = nodes.filter((node): node is WatchedNode => node.last?.process === node.first.process)
-    return seen.length === 0 || seen.length < nodes.length ? null : nodesFigures(seen, ms, run)
+    const comparable = nodes.filter((node): node is WatchedNode => node.last?.process === node.first.process)
+    return comparable.length === 0 || comparable.length < nodes.length ? null : computeDistribution(comparable, ms, run)
   }
 }
 
-async function lookAt(node: ListedNode): Promise<NodeCounts | null> {
+async function scrapeCounts(node: ListedNode): Promise<NodeCounts | null> {
   const url = node.operationsUrl ?? node.url
   if (url === null) return null
-  const reply = await askNode({ url }, 'GET', '/metrics').catch(() => null)
-  return reply?.status === 200 ? countsIn(reply.text) : null
+  const reply = await requestNode({ url }, 'GET', '/metrics').catch(() => null)
+  return reply?.status === 200 ? parseCounts(reply.text) : null
 }
 
 /** What a scrape tells; null when it is none of a node of this version. */
-function countsIn(text: string): NodeCounts | null {
-  const samples = samplesIn(text, 'headrace_')
-  const sum = (name: string, is: (labels: MetricSample['labels']) => boolean = () => true): number =>
-    samples.reduce((total, sample) => (sample.name === `headrace_${name}` && is(sample.labels) ? total + sample.value : total), 0)
-  const of = (wanted: string) => (labels: MetricSample['labels']) => labels['process'] === wanted
+function parseCounts(text: string): NodeCounts | null {
+  const samples = parseSamples(text, 'headrace_')
+  const sum = (name: string, matchesLabels: (labels: MetricSample['labels']) => boolean = () => true): number =>
+    samples.reduce(
+      (total, sample) => (sample.name === `headrace_${name}` && matchesLabels(sample.labels) ? total + sample.value : total),
+      0,
+    )
+  const isProcess = (wanted: string) => (labels: MetricSample['labels']) => labels['process'] === wanted
   if (!samples.some(({ name }) => name === 'headrace_http_requests_total')) return null
   return {
     process: sum('start_time_seconds'),
     requests: sum('http_requests_total'),
-    edges: sum('processes', of('edge')),
-    edgeBusyMs: sum('busy_seconds_total', of('edge')) * 1_000,
-    ownerBusyMs: sum('busy_seconds_total', of('owner')) * 1_000,
+    edges: sum('processes', isProcess('edge')),
+    edgeBusyMs: sum('busy_seconds_total', isProcess('edge')) * 1_000,
+    ownerBusyMs: sum('busy_seconds_total', isProcess('owner')) * 1_000,
     commands: sum('batch_size_commands_sum'),
     batches: sum('batch_size_commands_count'),
     batchMs: sum('batch_duration_seconds_sum') * 1_000,
@@ -134,30 +139,32 @@ function countsIn(text: string): NodeCounts | null {
   }
 }
 
-function nodesFigures(nodes: readonly WatchedNode[], ms: number, { connections, keys }: PlacedRun): NodesFigures {
-  const did = nodes.map(({ name, owner, first, last }) => {
-    const by = (what: keyof NodeCounts): number => last[what] - first[what]
-    return { name, owner, by, edges: last.edges }
+function computeDistribution(nodes: readonly WatchedNode[], ms: number, { connections, keys }: BalancedRun): NodeDistribution {
+  const deltas = nodes.map(({ name, owner, first, last }) => {
+    const delta = (counter: keyof NodeCounts): number => last[counter] - first[counter]
+    return { name, owner, delta, edges: last.edges }
   })
-  const sum = (what: keyof NodeCounts): number => did.reduce((total, { by }) => total + by(what), 0)
+  const sum = (counter: keyof NodeCounts): number => deltas.reduce((total, { delta }) => total + delta(counter), 0)
   const [requests, commands, batches, commitMs] = [sum('requests'), sum('commands'), sum('batches'), sum('commitMs')]
-  const edges = did.reduce((total, node) => total + node.edges, 0)
+  const edges = deltas.reduce((total, node) => total + node.edges, 0)
   // The owner works on a batch, or waits for its databases, or does what is to be done beside batches.
-  const ownerMs = did.filter(({ by }) => by('batches') > 0).reduce((total, { by }) => total + Math.max(by('batchMs'), by('ownerBusyMs')), 0)
-  const chance = (pieces: number): number => evenSpread(requests, pieces, nodes.length).deviation
+  const ownerMs = deltas
+    .filter(({ delta }) => delta('batches') > 0)
+    .reduce((total, { delta }) => total + Math.max(delta('batchMs'), delta('ownerBusyMs')), 0)
+  const randomDeviation = (pieces: number): number => evenSpread(requests, pieces, nodes.length).deviation
   return {
-    measured: did.map(({ name, owner, by, edges: own }) => ({
+    measured: deltas.map(({ name, owner, delta, edges: edgeCount }) => ({
       name,
       owner,
-      requests: by('requests'),
-      edgesBusy: own === 0 ? null : by('edgeBusyMs') / ms / own,
-      ownerBusy: by('ownerBusyMs') / ms,
+      requests: delta('requests'),
+      edgesBusy: edgeCount === 0 ? null : delta('edgeBusyMs') / ms / edgeCount,
+      ownerBusy: delta('ownerBusyMs') / ms,
     })),
     predicted: {
       requests: requests / nodes.length,
       deviation: {
-        requests: chance(requests),
-        connections: chance(connections),
+        requests: randomDeviation(requests),
+        connections: randomDeviation(connections),
         keys: keys === null ? null : spreadOf(keys, nodes.length).deviation,
       },
     },
@@ -171,12 +178,13 @@ function nodesFigures(nodes: readonly WatchedNode[], ms: number, { connections, 
 }
 
 /** More standard deviations than chance brings. */
-const chanceMax = 3
+const deviationsMax = 3
 
 /** Why the nodes got more and fewer than their part, in words; null where they did not. */
-export function whyUneven({ measured, predicted: { requests, deviation } }: NodesFigures): string | null {
-  const most = Math.max(...measured.map((node) => Math.abs(node.requests - requests)))
-  const explains = (by: number | null): boolean => by !== null && most <= chanceMax * by
+export function explainImbalance({ measured, predicted: { requests, deviation } }: NodeDistribution): string | null {
+  const differenceMax = Math.max(...measured.map((node) => Math.abs(node.requests - requests)))
+  const explains = (expectedDeviation: number | null): boolean =>
+    expectedDeviation !== null && differenceMax <= deviationsMax * expectedDeviation
   if (explains(deviation.requests)) return null
   if (explains(deviation.connections)) return 'Uneven, but within chance for a balancer that distributes connections rather than requests.'
   if (explains(deviation.keys)) return 'Uneven, but within chance for a balancer that distributes keys: some keys get far more requests.'

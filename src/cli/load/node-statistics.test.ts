@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
-import { cacheFigures, type CacheRunGiven, fallsOf } from './cache-statistics.ts'
-import { type CacheSample, type NodeSample, nodeSample, type Observation } from './metrics-poller.ts'
-import { queueFigures, type QueueRun } from './backlog-statistics.ts'
+import { cacheStatistics, type CacheRun, invalidationsPerKey } from './cache-statistics.ts'
+import { type CacheSample, type NodeSample, parseNodeSample, type Observation } from './metrics-poller.ts'
+import { backlogStatistics, type BacklogRun } from './backlog-statistics.ts'
 
 const scrape = `headrace_batch_commands_max 512
 headrace_start_time_seconds 1700000000
@@ -52,7 +52,7 @@ const empty: NodeSample = {
   process: 1,
   lanes: 1,
   batchCommandsMax: 512,
-  taken: 0,
+  admitted: 0,
   refused: 0,
   commands: 0,
   commandMs: 0,
@@ -73,7 +73,7 @@ function ranFor(seconds: number, perSecond: number, more: Partial<NodeSample> = 
   return {
     ...empty,
     at: seconds * 1_000,
-    taken: commands,
+    admitted: commands,
     commands,
     commandMs: commands * 6,
     batches,
@@ -92,11 +92,11 @@ const watched = (last: NodeSample, between: readonly NodeSample[] = []): Observa
 
 describe('a scrape', () => {
   it('is read as sums over commands and labels, and is none of ours without the size of a batch', () => {
-    expect(nodeSample(scrape, 7)).toMatchObject({
+    expect(parseNodeSample(scrape, 7)).toMatchObject({
       at: 7,
       process: 1_700_000_000,
       lanes: 1,
-      taken: 1_000,
+      admitted: 1_000,
       refused: 30,
       commands: 900,
       commandMs: 4_500,
@@ -112,15 +112,15 @@ describe('a scrape', () => {
       queued: 11,
       cache: { hits: 80, sharedHits: 4, misses: 20, loads: 16, loadMs: 30, entries: 12 },
     })
-    expect(nodeSample('process_start_time_seconds 5\n', 7)).toBeNull()
+    expect(parseNodeSample('process_start_time_seconds 5\n', 7)).toBeNull()
   })
 })
 
 describe('the queue of a run', () => {
-  const run: QueueRun = { rate: null, sentPerSecond: 5_000 }
+  const run: BacklogRun = { rate: null, sentPerSecond: 5_000 }
 
   it('is measured per second and per batch, with what the model says beside it', () => {
-    const figures = queueFigures(watched(ranFor(10, 5_000)), run)
+    const figures = backlogStatistics(watched(ranFor(10, 5_000)), run)
     expect(figures?.measured).toMatchObject({
       arrivalPerSecond: 5_000,
       servedPerSecond: 5_000,
@@ -144,7 +144,7 @@ describe('the queue of a run', () => {
       last = {
         ...last,
         at: (index + 1) * 1_000,
-        taken: last.taken + size * 100,
+        admitted: last.admitted + size * 100,
         commands: last.commands + size * 100,
         batches: last.batches + 100,
         batchCommands: last.batchCommands + size * 100,
@@ -152,22 +152,22 @@ describe('the queue of a run', () => {
       }
       return last
     })
-    expect(queueFigures(watched(last, between), run)?.capacityPerSecond).toBeCloseTo(512_000 / 7.12, 3)
+    expect(backlogStatistics(watched(last, between), run)?.capacityPerSecond).toBeCloseTo(512_000 / 7.12, 3)
     const small = { ...last, batchCommandsMax: 10_000 }
-    expect(queueFigures(watched(small, between), run)?.capacityPerSecond).toBeNull()
+    expect(backlogStatistics(watched(small, between), run)?.capacityPerSecond).toBeNull()
   })
 
   it('is not predicted under overload: refused, growing, or held back before the node', () => {
     const steady = ranFor(10, 5_000)
-    const why = (last: NodeSample, between: readonly NodeSample[] = [], given = run): string =>
-      ((figures) => `${figures?.predicted === null} ${figures?.why}`)(queueFigures(watched(last, between), given))
+    const why = (last: NodeSample, between: readonly NodeSample[] = [], backlogRun = run): string =>
+      ((figures) => `${figures?.predicted === null} ${figures?.why}`)(backlogStatistics(watched(last, between), backlogRun))
     expect(why({ ...steady, refused: 5_000 })).toMatch(/^true Overload: the node refused 9\.1 %/)
-    const growing = { ...steady, taken: 80_000, queued: 30_000 }
-    const looks = [
+    const growing = { ...steady, admitted: 80_000, queued: 30_000 }
+    const samples = [
       { ...empty, at: 1_000, queued: 3_000 },
       { ...empty, at: 9_000, queued: 27_000 },
     ]
-    expect(why(growing, looks)).toMatch(
+    expect(why(growing, samples)).toMatch(
       /^true Overload: 8,000 commands a second arrived, and 5,000 were served\. The queue grew by 3,000 a second/,
     )
     expect(why(steady, [], { rate: 9_000, sentPerSecond: 5_000 })).toMatch(/^true Overload: 9,000 commands a second were due, and 5,000/)
@@ -175,25 +175,28 @@ describe('the queue of a run', () => {
   })
 
   it('is not put together over a restart, and is nothing where nothing was applied', () => {
-    expect(queueFigures(watched(ranFor(10, 5_000, { process: 2 })), run)).toMatchObject({
+    expect(backlogStatistics(watched(ranFor(10, 5_000, { process: 2 })), run)).toMatchObject({
       predicted: null,
       why: expect.stringContaining('the node restarted') as string,
     })
-    expect(queueFigures(watched({ ...empty, at: 1_000 }), run)).toBeNull()
+    expect(backlogStatistics(watched({ ...empty, at: 1_000 }), run)).toBeNull()
   })
 })
 
 describe('the cache of a run', () => {
   const cached = (cache: Partial<CacheSample>, more: Partial<NodeSample> = {}): Observation =>
     watched({ ...empty, at: 10_000, ...more, cache: { ...noCache, ...cache } })
-  const drawn = Array.from({ length: 100 }, () => ({ reads: 100, writes: 0 }))
+  const keyCounts = Array.from({ length: 100 }, () => ({ reads: 100, writes: 0 }))
 
   it('is measured in this run alone, with what the model says beside it', () => {
-    const figures = cacheFigures(cached({ hits: 9_890, misses: 110, joined: 10, loads: 100, loadMs: 200, entries: 100, bytes: 10_000 }), {
-      reads: 10_000,
-      drawn,
-      ttlMs: 60_000,
-    })
+    const figures = cacheStatistics(
+      cached({ hits: 9_890, misses: 110, joined: 10, loads: 100, loadMs: 200, entries: 100, bytes: 10_000 }),
+      {
+        reads: 10_000,
+        keyCounts,
+        ttlMs: 60_000,
+      },
+    )
     expect(figures.measured).toMatchObject({ hitRatio: 0.989, loadsPerSecond: 10, loadsAvoidedPerSecond: 990, loadMs: 2 })
     expect(figures).toMatchObject({ keys: 100, room: 10_000, why: null })
     // A hundred keys, each loaded once; two milliseconds of a load are a fiftieth of a read.
@@ -203,12 +206,12 @@ describe('the cache of a run', () => {
 
   it('is not predicted where others asked too, where keys were not counted, or where nothing is cached', () => {
     const seen = cached({ hits: 9_000, misses: 1_000, loads: 1_000 })
-    const why = (observation: Observation | null, given: Partial<CacheRunGiven>): string =>
+    const why = (observation: Observation | null, overrides: Partial<CacheRun>): string =>
       ((figures) => `${figures.predicted === null} ${figures.why}`)(
-        cacheFigures(observation, { reads: 10_000, drawn, ttlMs: 60_000, ...given }),
+        cacheStatistics(observation, { reads: 10_000, keyCounts, ttlMs: 60_000, ...overrides }),
       )
     expect(why(seen, { reads: 5_000 })).toMatch(/^true The node counted 10000 reads, but this run counted 5000/)
-    expect(why(seen, { drawn: null })).toMatch(/^true The run queried too many different keys/)
+    expect(why(seen, { keyCounts: null })).toMatch(/^true The run queried too many different keys/)
     expect(why(seen, { ttlMs: null })).toMatch(/^true The query has no key/)
     expect(why(null, {})).toMatch(/^true The node reports nothing/)
     expect(why(cached({ hits: 1, misses: 1 }, { process: 9 }), {})).toMatch(/^true The cache is not measured: the node restarted/)
@@ -219,15 +222,15 @@ describe('the cache of a run', () => {
       { reads: 50, writes: 900 },
       { reads: 50, writes: 100 },
     ]
-    const [hot, cold] = fallsOf(keys, 1_000, 100, 1_000) as [number, number]
+    const [hot, cold] = invalidationsPerKey(keys, 1_000, 100, 1_000) as [number, number]
     expect(hot).toBeCloseTo(100, 6)
     expect(cold).toBeCloseTo(100 * (1 - 0.9 ** 10), 6)
-    const [fewer = 0, fewest = 0] = fallsOf(keys, (hot + cold) / 2, 100, 1_000)
+    const [fewer = 0, fewest = 0] = invalidationsPerKey(keys, (hot + cold) / 2, 100, 1_000)
     expect([fewer, fewest]).toEqual([expect.closeTo(hot / 2, 6), expect.closeTo(cold / 2, 6)])
-    expect(fallsOf(keys, 0, 100, 1_000)).toEqual([0, 0])
+    expect(invalidationsPerKey(keys, 0, 100, 1_000)).toEqual([0, 0])
     // Which keys the commands write is not known: what was measured is spread over the reads.
     expect(
-      fallsOf(
+      invalidationsPerKey(
         [
           { reads: 30, writes: 0 },
           { reads: 10, writes: 0 },

@@ -1,13 +1,13 @@
 /** Looks at the target once before a run, so that ten thousand requests do not fail for one reason. */
 import { reasonOf } from '../../client/network-error.ts'
 import { documentOf } from '../../client/problem-document.ts'
-import { nearest } from '../../std/text/nearest-word.ts'
+import { nearestWord } from '../../std/text/nearest-word.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
-import { redirected, unreachableHint } from '../shell/node-requests.ts'
+import { redirectError, unreachableHint } from '../shell/node-requests.ts'
 import type { Transport } from './transport.ts'
 
 /** A query as the node describes it. */
-export interface DescribedQuery {
+export interface QueryDescription {
   readonly name: string
   /** Names of its parameters; null when the node does not tell. */
   readonly parameters: readonly string[] | null
@@ -16,7 +16,7 @@ export interface DescribedQuery {
   readonly ttlMs: number | null
 }
 
-interface Wanted {
+interface PreflightTargets {
   readonly command: string | null
   readonly query: string | null
 }
@@ -24,8 +24,12 @@ interface Wanted {
 type Paths = Readonly<Record<string, { readonly get?: Readonly<Record<string, unknown>> }>>
 
 /** The query as described; null when none is wanted. Throws 'node-unreachable' when nothing answers there, 'command-unknown' and 'query-unknown'. */
-export async function probe(transport: Transport, url: string, { command, query }: Wanted): Promise<DescribedQuery | null> {
-  const reply = await transport.look('/openapi.json')
+export async function runPreflight(
+  transport: Transport,
+  url: string,
+  { command, query }: PreflightTargets,
+): Promise<QueryDescription | null> {
+  const reply = await transport.get('/openapi.json')
   if (reply.status === 0)
     throw new CliError(
       exitCodes.unavailable,
@@ -33,28 +37,28 @@ export async function probe(transport: Transport, url: string, { command, query 
       `Cannot reach ${url}: ${reasonOf(reply.error)}.`,
       unreachableHint(reply.error),
     )
-  if (reply.redirect?.to.endsWith('/openapi.json') === true) throw redirected(reply.redirect, reply.url, '/openapi.json')
+  if (reply.redirect?.to.endsWith('/openapi.json') === true) throw redirectError(reply.redirect, reply.url, '/openapi.json')
   const described = documentOf(reply.text)?.['paths']
   // A node behind something that hides the description is taken as it is.
   const paths = reply.status === 200 && typeof described === 'object' && described !== null ? (described as Paths) : {}
-  if (command !== null) mustHave(url, 'command', paths, command)
+  if (command !== null) requireRoute(url, 'command', paths, command)
   if (query === null) return null
-  mustHave(url, 'query', paths, query)
-  return describedQuery(query, paths[`/queries/${query}`]?.get)
+  requireRoute(url, 'query', paths, query)
+  return parseQueryDescription(query, paths[`/queries/${query}`]?.get)
 }
 
-function mustHave(url: string, what: 'command' | 'query', paths: Paths, name: string): void {
-  const place = what === 'command' ? '/commands/' : '/queries/'
+function requireRoute(url: string, kind: 'command' | 'query', paths: Paths, name: string): void {
+  const prefix = kind === 'command' ? '/commands/' : '/queries/'
   const known = Object.keys(paths)
-    .filter((path) => path.startsWith(place))
-    .map((path) => path.slice(place.length))
+    .filter((path) => path.startsWith(prefix))
+    .map((path) => path.slice(prefix.length))
   if (known.includes(name) || (known.length === 0 && Object.keys(paths).length === 0)) return
-  const proposal = nearest(name, known)
+  const suggestion = nearestWord(name, known)
   throw new CliError(
     exitCodes.usage,
-    `${what}-unknown`,
-    `${url} has no ${what} '${name}'${proposal === null ? '' : `; did you mean '${proposal}'?`}`,
-    known.length === 0 ? `It has no ${what === 'command' ? 'commands' : 'queries'} at all.` : `It has ${known.join(', ')}.`,
+    `${kind}-unknown`,
+    `${url} has no ${kind} '${name}'${suggestion === null ? '' : `; did you mean '${suggestion}'?`}`,
+    known.length === 0 ? `It has no ${kind === 'command' ? 'commands' : 'queries'} at all.` : `It has ${known.join(', ')}.`,
   )
 }
 
@@ -64,16 +68,16 @@ interface Parameter {
   readonly required?: unknown
 }
 
-function describedQuery(name: string, get: Readonly<Record<string, unknown>> | undefined): DescribedQuery {
+function parseQueryDescription(name: string, get: Readonly<Record<string, unknown>> | undefined): QueryDescription {
   const list = Array.isArray(get?.['parameters']) ? (get['parameters'] as Parameter[]) : []
   const parameters = list.filter((each) => each.in === 'query' && typeof each.name === 'string' && each.name !== '$input')
   const cache = get?.['x-headrace-cache'] as { readonly ttlMs?: unknown } | undefined
   // A schema library that cannot describe itself leaves the list empty.
-  const known = parameters.length > 0
+  const hasParameters = parameters.length > 0
   return {
     name,
-    parameters: known ? parameters.map((each) => String(each.name)) : null,
-    required: known ? parameters.filter((each) => each.required === true).map((each) => String(each.name)) : null,
+    parameters: hasParameters ? parameters.map((each) => String(each.name)) : null,
+    required: hasParameters ? parameters.filter((each) => each.required === true).map((each) => String(each.name)) : null,
     ttlMs: typeof cache?.ttlMs === 'number' ? cache.ttlMs : null,
   }
 }

@@ -1,29 +1,38 @@
 /** Shows what a node did in a run to a person: what was measured, and beside it what the models say. */
 import { formatBytes, formatCount, formatDuration } from '../../std/text/format.ts'
-import { percent, table, type Terminal } from '../shell/terminal.ts'
-import type { CacheFigures } from './cache-statistics.ts'
+import { formatPercent, formatTable, type Terminal } from '../shell/terminal.ts'
+import type { CacheStatistics } from './cache-statistics.ts'
 import type { CacheSample } from './metrics-poller.ts'
-import { type NodesFigures, whyUneven } from './node-distribution.ts'
-import type { QueueFigures } from './backlog-statistics.ts'
+import { type NodeDistribution, explainImbalance } from './node-distribution.ts'
+import type { BacklogStatistics } from './backlog-statistics.ts'
 
 type Row = readonly [name: string, measured: string, predicted: string, remark?: string]
 
-export function printCache(terminal: Terminal, figures: CacheFigures, cache: CacheSample | null): void {
-  const { measured, predicted, why, keys, ttlMs, room } = figures
-  title(terminal, 'Cache', measured !== null)
+export function printCache(terminal: Terminal, statistics: CacheStatistics, cache: CacheSample | null): void {
+  const { measured, predicted, why, keys, ttlMs, room: capacity } = statistics
+  printTitle(terminal, 'Cache', measured !== null)
   if (measured !== null) {
-    print(terminal, [
-      ['hit ratio', percent(measured.hitRatio), shown(predicted?.hitRatio, percent)],
+    printComparison(terminal, [
+      ['hit ratio', formatPercent(measured.hitRatio), formatOptional(predicted?.hitRatio, formatPercent)],
       ['reads per second', formatCount(measured.readsPerSecond), ''],
-      ['loads per second', rate(measured.loadsPerSecond), shown(predicted?.loadsPerSecond, rate), 'left to the databases'],
-      ['loads avoided per second', rate(measured.loadsAvoidedPerSecond), shown(predicted?.loadsAvoidedPerSecond, rate)],
+      [
+        'loads per second',
+        formatRate(measured.loadsPerSecond),
+        formatOptional(predicted?.loadsPerSecond, formatRate),
+        'left to the databases',
+      ],
+      [
+        'loads avoided per second',
+        formatRate(measured.loadsAvoidedPerSecond),
+        formatOptional(predicted?.loadsAvoidedPerSecond, formatRate),
+      ],
       ['time per load', formatDuration(measured.loadMs), ''],
-      ['invalidations per second', rate(measured.floorsRaisedPerSecond), '', 'through invalidates'],
+      ['invalidations per second', formatRate(measured.floorsRaisedPerSecond), '', 'through invalidates'],
     ])
     const facts = [
       keys === null ? '' : `${formatCount(keys)} different keys`,
       ttlMs === null ? '' : `kept for ${formatDuration(ttlMs)}`,
-      room === null ? '' : `room for ${formatCount(room)}`,
+      capacity === null ? '' : `room for ${formatCount(capacity)}`,
       cache === null ? '' : `${formatCount(cache.entries)} cached now (${formatBytes(cache.bytes)})`,
       measured.evictions === 0 ? '' : `${formatCount(measured.evictions)} evicted`,
     ]
@@ -32,11 +41,11 @@ export function printCache(terminal: Terminal, figures: CacheFigures, cache: Cac
   if (why !== null) terminal.print(`  ${measured === null ? '' : 'Not predicted. '}${why}`)
 }
 
-/** `closed`: each connection sent its next command when it had its answer. */
-export function printQueue(terminal: Terminal, figures: QueueFigures, closed: boolean): void {
-  const { measured, predicted, why, capacityPerSecond, batchTime, batchCommandsMax } = figures
-  title(terminal, 'Queue', true)
-  print(terminal, [
+/** `isClosedLoop`: each connection sent its next command when it had its answer. */
+export function printQueue(terminal: Terminal, statistics: BacklogStatistics, isClosedLoop: boolean): void {
+  const { measured, predicted, why, capacityPerSecond, batchTime, batchCommandsMax } = statistics
+  printTitle(terminal, 'Queue', true)
+  printComparison(terminal, [
     ['commands received per second', formatCount(measured.arrivalPerSecond), ''],
     [
       'commands served per second',
@@ -44,30 +53,30 @@ export function printQueue(terminal: Terminal, figures: QueueFigures, closed: bo
       capacityPerSecond === null ? '' : `≤ ${formatCount(capacityPerSecond)}`,
       capacityPerSecond === null ? '' : `batches of ${formatCount(batchCommandsMax)}`,
     ],
-    ['commands in a batch', decimal(measured.batchCommands), shown(predicted?.batchCommands, decimal)],
+    ['commands in a batch', formatDecimal(measured.batchCommands), formatOptional(predicted?.batchCommands, formatDecimal)],
     [
       'time per batch',
       formatDuration(measured.batchMs),
-      batchTime === null ? '' : shown(predicted?.batchMs, formatDuration),
-      partsOf(batchTime),
+      batchTime === null ? '' : formatOptional(predicted?.batchMs, formatDuration),
+      formatBatchTime(batchTime),
     ],
-    ['wait of its oldest command', formatDuration(measured.oldestWaitMs), shown(predicted?.oldestWaitMs, formatDuration)],
-    ['from acceptance to the outcome', formatDuration(measured.totalMs), shown(predicted?.totalMs, formatDuration)],
-    ['commands in flight', decimal(measured.inFlight), shown(predicted?.inFlight, decimal)],
+    ['wait of its oldest command', formatDuration(measured.oldestWaitMs), formatOptional(predicted?.oldestWaitMs, formatDuration)],
+    ['from acceptance to the outcome', formatDuration(measured.totalMs), formatOptional(predicted?.totalMs, formatDuration)],
+    ['commands in flight', formatDecimal(measured.inFlight), formatOptional(predicted?.inFlight, formatDecimal)],
     ...(measured.queuedOnDisk === null || measured.queuedOnDisk === 0
       ? []
-      : [['commands waiting on disk', decimal(measured.queuedOnDisk), ''] as const]),
+      : [['commands waiting on disk', formatDecimal(measured.queuedOnDisk), ''] as const]),
   ])
   if (why !== null) terminal.print(`  Not predicted. ${why}`)
-  else if (closed) terminal.print(`  ${terminal.style('dim', 'closed loop: the model assumes that commands arrive at random')}`)
+  else if (isClosedLoop) terminal.print(`  ${terminal.style('dim', 'closed loop: the model assumes that commands arrive at random')}`)
 }
 
 /** The requests of each node. */
-export function printNodes(terminal: Terminal, figures: NodesFigures): void {
-  const { measured, predicted } = figures
-  title(terminal, 'Requests per node', true)
-  const busy = (name: string, share: number | null): string => (share === null ? '' : `${name} busy ${percent(share)}`)
-  print(
+export function printNodes(terminal: Terminal, statistics: NodeDistribution): void {
+  const { measured, predicted } = statistics
+  printTitle(terminal, 'Requests per node', true)
+  const busy = (name: string, fraction: number | null): string => (fraction === null ? '' : `${name} busy ${formatPercent(fraction)}`)
+  printComparison(
     terminal,
     measured.map(({ name, owner, requests, edgesBusy, ownerBusy }) => [
       name,
@@ -76,32 +85,32 @@ export function printNodes(terminal: Terminal, figures: NodesFigures): void {
       [busy('HTTP', edgesBusy), owner ? busy('owner', ownerBusy) : ''].filter((part) => part !== '').join(', '),
     ]),
   )
-  const why = whyUneven(figures)
+  const why = explainImbalance(statistics)
   if (why !== null) terminal.print(`  ${why}`)
 }
 
-function title(terminal: Terminal, name: string, beside: boolean): void {
+function printTitle(terminal: Terminal, name: string, hasComparison: boolean): void {
   terminal.print()
   terminal.print(
-    `${terminal.style('bold', name)}${beside ? `  ${terminal.style('dim', 'measured by the node, and predicted by the model')}` : ''}`,
+    `${terminal.style('bold', name)}${hasComparison ? `  ${terminal.style('dim', 'measured by the node, and predicted by the model')}` : ''}`,
   )
 }
 
-function print(terminal: Terminal, rows: readonly Row[]): void {
+function printComparison(terminal: Terminal, rows: readonly Row[]): void {
   const dim = (text: string): string => terminal.style('dim', text)
   const heading = ['', dim('measured'), dim('predicted'), '']
   const lines = rows.map(([name, measured, predicted, remark = '']) => [name, measured, terminal.style('cyan', predicted), dim(remark)])
-  for (const line of table([heading, ...lines], ['left', 'right', 'right'])) terminal.print(line)
+  for (const line of formatTable([heading, ...lines], ['left', 'right', 'right'])) terminal.print(line)
 }
 
-function shown(value: number | undefined, as: (value: number) => string): string {
-  return value === undefined ? '' : as(value)
+function formatOptional(value: number | undefined, format: (value: number) => string): string {
+  return value === undefined ? '' : format(value)
 }
 
-function partsOf(time: QueueFigures['batchTime']): string {
+function formatBatchTime(time: BacklogStatistics['batchTime']): string {
   return time === null ? '' : `${formatDuration(time.fixedMs)} + ${formatDuration(time.commandMs)} each`
 }
 
 /** Few of them with a decimal, many without. */
-const rate = (value: number): string => (value < 100 ? decimal(value) : formatCount(value))
-const decimal = (value: number): string => (value < 100 ? value.toFixed(1) : formatCount(value))
+const formatRate = (value: number): string => (value < 100 ? formatDecimal(value) : formatCount(value))
+const formatDecimal = (value: number): string => (value < 100 ? value.toFixed(1) : formatCount(value))

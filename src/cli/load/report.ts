@@ -1,33 +1,33 @@
 /** Shows the requests of a load run to a person: what was answered, how fast, and the shape of the latency. */
 import { formatCount, formatDuration } from '../../std/text/format.ts'
-import { percent, table, type Terminal } from '../shell/terminal.ts'
+import { formatPercent, formatTable, type Terminal } from '../shell/terminal.ts'
 import { type CodeCounts, type HistogramBar, type Latency, type LoadSummary, type ReadSummary, total } from './response-statistics.ts'
 
 const barWidth = 40
 
 export function printSummary(terminal: Terminal, summary: LoadSummary): void {
-  const { answers, commands } = summary
-  const answered = commands - total(answers.transport)
+  const { answers: responses, commands } = summary
+  const completed = commands - total(responses.transport)
   terminal.print()
   terminal.print(terminal.style('bold', 'Answers'))
   const rows: string[][] = []
   const row = (name: string, code: string, value: number): void => {
-    if (value > 0 || name === 'committed') rows.push([name, code, formatCount(value), percent(value / commands)])
+    if (value > 0 || name === 'committed') rows.push([name, code, formatCount(value), formatPercent(value / commands)])
   }
   const rowsOf = (name: string, counts: CodeCounts): void => {
     for (const [code, value] of Object.entries(counts)) row(name, code, value)
   }
-  row('committed', '', answers.committed)
-  rowsOf('rejected', answers.rejected)
-  row('pending', '', answers.pending)
-  rowsOf('failed', answers.failed)
-  rowsOf('problem', answers.problem)
-  rowsOf('no answer', answers.transport)
-  for (const line of table(rows, ['left', 'left', 'right', 'right'])) terminal.print(line)
+  row('committed', '', responses.committed)
+  rowsOf('rejected', responses.rejected)
+  row('pending', '', responses.pending)
+  rowsOf('failed', responses.failed)
+  rowsOf('problem', responses.problem)
+  rowsOf('no answer', responses.transport)
+  for (const line of formatTable(rows, ['left', 'left', 'right', 'right'])) terminal.print(line)
 
   terminal.print()
   terminal.print(
-    `  ${formatCount(answered)} commands answered in ${formatDuration(summary.elapsedMs)}: ${terminal.style('bold', `${formatCount(summary.throughput)} per second`)}`,
+    `  ${formatCount(completed)} commands answered in ${formatDuration(summary.elapsedMs)}: ${terminal.style('bold', `${formatCount(summary.throughput)} per second`)}`,
   )
   const retries = Object.entries(summary.retries).map(([code, value]) => `${formatCount(value)} × ${code}`)
   if (retries.length > 0) terminal.print(`  resent: ${retries.join(', ')}`)
@@ -49,21 +49,21 @@ export function printSummary(terminal: Terminal, summary: LoadSummary): void {
 
 /** The queries of the run. */
 export function printReads(terminal: Terminal, summary: ReadSummary): void {
-  const { query, requests, answers, throughput, elapsedMs } = summary
+  const { query, requests, answers: responses, throughput, elapsedMs } = summary
   terminal.print()
   terminal.print(`${terminal.style('bold', 'Queries')}  ${query}`)
   const codes = (name: string, counts: CodeCounts): string[][] =>
-    Object.entries(counts).map(([code, value]) => [name, code, formatCount(value), percent(value / requests)])
+    Object.entries(counts).map(([code, value]) => [name, code, formatCount(value), formatPercent(value / requests)])
   const rows = [
-    ['answered', '', formatCount(answers.answered), percent(answers.answered / requests)],
-    ...codes('problem', answers.problem),
-    ...codes('no answer', answers.transport),
+    ['answered', '', formatCount(responses.answered), formatPercent(responses.answered / requests)],
+    ...codes('problem', responses.problem),
+    ...codes('no answer', responses.transport),
   ]
-  for (const line of table(rows, ['left', 'left', 'right', 'right'])) terminal.print(line)
+  for (const line of formatTable(rows, ['left', 'left', 'right', 'right'])) terminal.print(line)
   terminal.print()
-  const answered = requests - total(answers.transport)
+  const completed = requests - total(responses.transport)
   terminal.print(
-    `  ${formatCount(answered)} queries answered in ${formatDuration(elapsedMs)}: ${terminal.style('bold', `${formatCount(throughput)} per second`)}`,
+    `  ${formatCount(completed)} queries answered in ${formatDuration(elapsedMs)}: ${terminal.style('bold', `${formatCount(throughput)} per second`)}`,
   )
   const retries = Object.entries(summary.retries).map(([code, value]) => `${formatCount(value)} × ${code}`)
   if (retries.length > 0) terminal.print(`  resent: ${retries.join(', ')}`)
@@ -83,14 +83,14 @@ function printLatency(
     `  ${[['p50', p50] as const, ['p90', p90] as const, ['p99', p99] as const, ['p99.9', p999] as const, ['max', max] as const].map(([name, value]) => `${terminal.style('dim', name)} ${formatDuration(value)}`).join('   ')}`,
   )
   terminal.print()
-  const most = Math.max(...histogram.map((bar) => bar.count))
+  const countMax = Math.max(...histogram.map((bar) => bar.count))
   const rows = histogram.map((bar) => {
-    const length = Math.round((bar.count / most) * barWidth)
+    const length = Math.round((bar.count / countMax) * barWidth)
     return [
       `≤ ${bar.upToMs >= 1000 ? `${bar.upToMs / 1000} s` : `${bar.upToMs} ms`}`,
       formatCount(bar.count),
       bar.count === 0 ? '' : '█'.repeat(length) || '▏',
     ]
   })
-  for (const line of table(rows, ['right', 'right', 'left'])) terminal.print(line)
+  for (const line of formatTable(rows, ['right', 'right', 'left'])) terminal.print(line)
 }

@@ -1,8 +1,8 @@
 /** Counts the answers of a load run, and their latency. */
 import { build, type Histogram } from 'hdr-histogram-js'
-import type { Answer, Answered, AnswerKind } from './response.ts'
-import type { LoadEnd } from './load-generator.ts'
-import type { Difference, RepeatCounts } from './idempotency-check.ts'
+import type { JobResponse, CompletedJob, ResponseKind } from './response.ts'
+import type { LoadResult } from './load-generator.ts'
+import type { ResponseDifference, RepeatCounts } from './idempotency-check.ts'
 
 /** Counts by code, the most frequent first. */
 export type CodeCounts = Readonly<Record<string, number>>
@@ -38,7 +38,7 @@ export interface LoadSummary {
   /** Tries that were made again, by what was answered. */
   readonly retries: CodeCounts
   readonly repeats: Readonly<RepeatCounts>
-  readonly differences: readonly Difference[]
+  readonly differences: readonly ResponseDifference[]
   readonly latencyMs: Latency
   readonly histogram: readonly HistogramBar[]
 }
@@ -62,7 +62,7 @@ const latencyMaxUs = 3_600_000_000
 /** Ends of the bars in milliseconds: 1, 2 and 5 of every decade. */
 const barEndsMs = [0.1, 0.2, 0.5, 1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 30_000, 3_600_000]
 
-export class Tally {
+export class ResponseStatistics {
   readonly #histogram: Histogram = build({
     bitBucketSize: 32,
     lowestDiscernibleValue: 1,
@@ -71,7 +71,7 @@ export class Tally {
     useWebAssembly: false,
   })
   readonly #bars = new Array<number>(barEndsMs.length).fill(0)
-  readonly #codes: Record<AnswerKind, Map<string, number>> = {
+  readonly #codes: Record<ResponseKind, Map<string, number>> = {
     committed: new Map(),
     rejected: new Map(),
     failed: new Map(),
@@ -80,15 +80,15 @@ export class Tally {
     transport: new Map(),
   }
   readonly #retries = new Map<string, number>()
-  #answered = 0
+  #completed = 0
 
   /** Commands that have their last answer. */
-  get answered(): number {
-    return this.#answered
+  get completed(): number {
+    return this.#completed
   }
 
   /** Answers of one kind. */
-  count(kind: AnswerKind): number {
+  count(kind: ResponseKind): number {
     let sum = 0
     for (const count of this.#codes[kind].values()) sum += count
     return sum
@@ -106,49 +106,58 @@ export class Tally {
   }
 
   /** Repeats are not counted here: the engine compares them, and their answers, found ready, would flatter the latency. */
-  add({ job, answer, answeredAt }: Answered): void {
+  add({ job, response, completedAt }: CompletedJob): void {
     if (job.repeat) return
-    this.#answered += 1
-    increment(this.#codes[answer.kind], answer.code ?? answer.kind)
+    this.#completed += 1
+    increment(this.#codes[response.kind], response.code ?? response.kind)
     // Without an answer there is no latency; the run counts it as transport.
-    if (answer.kind === 'transport') return
-    const ms = answeredAt - job.dueAt
+    if (response.kind === 'transport') return
+    const ms = completedAt - job.dueAt
     this.#histogram.recordValue(Math.min(latencyMaxUs, Math.max(1, Math.round(ms * 1000))))
-    const bar = barEndsMs.findIndex((end) => ms <= end)
+    const bar = barEndsMs.findIndex((result) => ms <= result)
     this.#bars[bar === -1 ? barEndsMs.length - 1 : bar]! += 1
   }
 
-  retry(answer: Answer): void {
-    increment(this.#retries, answer.status === 0 ? (answer.code ?? 'unknown') : `${answer.status} ${answer.code ?? ''}`.trim())
+  addRetry(response: JobResponse): void {
+    increment(this.#retries, response.status === 0 ? (response.code ?? 'unknown') : `${response.status} ${response.code ?? ''}`.trim())
   }
 
   /** Of a tally that was given the answers of queries. */
-  readSummary(query: string, end: LoadEnd): ReadSummary {
-    const { elapsedMs, throughput, answers, retries, latencyMs, histogram } = this.summary(end)
-    const { committed: answered, problem, transport } = answers
-    return { query, requests: end.queries, elapsedMs, throughput, answers: { answered, problem, transport }, retries, latencyMs, histogram }
+  readSummary(query: string, result: LoadResult): ReadSummary {
+    const { elapsedMs, throughput, answers: responses, retries, latencyMs, histogram } = this.summary(result)
+    const { committed: succeeded, problem, transport } = responses
+    return {
+      query,
+      requests: result.queries,
+      elapsedMs,
+      throughput,
+      answers: { answered: succeeded, problem, transport },
+      retries,
+      latencyMs,
+      histogram,
+    }
   }
 
-  summary(end: LoadEnd): LoadSummary {
-    const used = this.#bars.map((count, index) => ({ upToMs: barEndsMs[index] as number, count }))
-    const first = used.findIndex((bar) => bar.count > 0)
-    const last = used.findLastIndex((bar) => bar.count > 0)
+  summary(result: LoadResult): LoadSummary {
+    const bars = this.#bars.map((count, index) => ({ upToMs: barEndsMs[index] as number, count }))
+    const first = bars.findIndex((bar) => bar.count > 0)
+    const last = bars.findLastIndex((bar) => bar.count > 0)
     const empty = this.#histogram.totalCount === 0
     return {
-      commands: end.commands,
-      elapsedMs: end.elapsedMs,
-      throughput: end.elapsedMs === 0 ? 0 : (this.#answered - this.count('transport')) / (end.elapsedMs / 1000),
+      commands: result.commands,
+      elapsedMs: result.elapsedMs,
+      throughput: result.elapsedMs === 0 ? 0 : (this.#completed - this.count('transport')) / (result.elapsedMs / 1000),
       answers: {
         committed: this.count('committed'),
-        rejected: sorted(this.#codes.rejected),
-        failed: sorted(this.#codes.failed),
+        rejected: sortByCount(this.#codes.rejected),
+        failed: sortByCount(this.#codes.failed),
         pending: this.count('pending'),
-        problem: sorted(this.#codes.problem),
-        transport: sorted(this.#codes.transport),
+        problem: sortByCount(this.#codes.problem),
+        transport: sortByCount(this.#codes.transport),
       },
-      retries: sorted(this.#retries),
-      repeats: end.repeats,
-      differences: end.differences,
+      retries: sortByCount(this.#retries),
+      repeats: result.repeats,
+      differences: result.differences,
       latencyMs: {
         p50: this.percentile(50),
         p90: this.percentile(90),
@@ -157,7 +166,7 @@ export class Tally {
         max: empty ? Number.NaN : this.#histogram.maxValue / 1000,
         mean: empty ? Number.NaN : this.#histogram.mean / 1000,
       },
-      histogram: first === -1 ? [] : used.slice(first, last + 1),
+      histogram: first === -1 ? [] : bars.slice(first, last + 1),
     }
   }
 }
@@ -181,6 +190,6 @@ function increment(counts: Map<string, number>, key: string): void {
   counts.set(key, (counts.get(key) ?? 0) + 1)
 }
 
-function sorted(counts: ReadonlyMap<string, number>): CodeCounts {
+function sortByCount(counts: ReadonlyMap<string, number>): CodeCounts {
   return Object.fromEntries([...counts].sort(([, a], [, b]) => b - a))
 }

@@ -20,7 +20,7 @@ export interface Job {
   readonly repeat: boolean
 }
 
-export type AnswerKind =
+export type ResponseKind =
   /** 200, the command took effect, or the query is answered. */
   | 'committed'
   /** 200, refused by the rules of the business. */
@@ -34,8 +34,8 @@ export type AnswerKind =
   /** No whole answer came back. */
   | 'transport'
 
-export interface Answer {
-  readonly kind: AnswerKind
+export interface JobResponse {
+  readonly kind: ResponseKind
   /** The code of a rejection, failure or problem; the system's name of a transport error. */
   readonly code: string | null
   /** The HTTP status; 0 when none came. */
@@ -47,33 +47,33 @@ export interface Answer {
 }
 
 /** The last answer to a command, with its times on the monotonic clock. */
-export interface Answered {
+export interface CompletedJob {
   readonly job: Job
-  readonly answer: Answer
+  readonly response: JobResponse
   /** When it first went out. */
   readonly sentAt: number
-  readonly answeredAt: number
+  readonly completedAt: number
 }
 
-export function answerIn({ status, text, error }: Reply): Answer {
-  return status === 0 ? transportAnswer(error) : answerOf(status, text)
+export function parseReply({ status, text, error }: Reply): JobResponse {
+  return status === 0 ? transportErrorResponse(error) : parseResponse(status, text)
 }
 
 /** What a reply with a whole body means. `status` is that of the response, or that of a line of a bulk response. */
-export function answerOf(status: number, body: string): Answer {
+export function parseResponse(status: number, body: string): JobResponse {
   const document = documentOf(body)
   const code = typeof document?.['code'] === 'string' ? document['code'] : null
   const position = typeof document?.['position'] === 'number' ? document['position'] : null
-  const said = document?.['status']
+  const outcomeStatus = document?.['status']
   if (status === 202) return { kind: 'pending', code: null, status, body, position }
   // A dead-lettered command is answered 500 with its outcome; a problem document has a number as its status.
-  if ((status === 200 || status === 500) && (said === 'committed' || said === 'rejected' || said === 'failed')) {
-    return { kind: said, code, status, body, position }
+  if ((status === 200 || status === 500) && (outcomeStatus === 'committed' || outcomeStatus === 'rejected' || outcomeStatus === 'failed')) {
+    return { kind: outcomeStatus, code, status, body, position }
   }
   return { kind: 'problem', code: code ?? `http-${status}`, status, body, position }
 }
 
-export function transportAnswer(error: unknown): Answer {
+export function transportErrorResponse(error: unknown): JobResponse {
   return {
     kind: 'transport',
     code: textFieldOf(error, 'code') || textFieldOf(error, 'name') || 'unknown',

@@ -9,18 +9,18 @@ import type { HeaderFields } from '../shell/flags.ts'
 import { showProgress } from '../shell/progress.ts'
 import { refuseTenant } from '../shell/node-requests.ts'
 import type { Terminal } from '../shell/terminal.ts'
-import { cacheFigures } from './cache-statistics.ts'
-import { type LoadEnd, runLoad } from './load-generator.ts'
-import { expressionInputs, type InputFlags, inputsOf, type NextInput } from './inputs.ts'
-import { NodeWatch, type Observation } from './metrics-poller.ts'
-import { type NodesFigures, NodesWatch } from './node-distribution.ts'
-import { type DescribedQuery, probe } from './preflight.ts'
-import { queueFigures } from './backlog-statistics.ts'
-import { Reads } from './query-inputs.ts'
+import { cacheStatistics } from './cache-statistics.ts'
+import { type LoadResult, runLoad } from './load-generator.ts'
+import { expressionInputs, type InputFlags, openInputs, type NextInput } from './inputs.ts'
+import { MetricsPoller, type Observation } from './metrics-poller.ts'
+import { type NodeDistribution, NodeDistributionMonitor } from './node-distribution.ts'
+import { type QueryDescription, runPreflight } from './preflight.ts'
+import { backlogStatistics } from './backlog-statistics.ts'
+import { QueryInputs } from './query-inputs.ts'
 import { printReads, printSummary } from './report.ts'
 import { printCache, printNodes, printQueue } from './report-node.ts'
 import { bulkSender, mixedSender, querySender, type Sender, singleSender } from './sender.ts'
-import { isClean, isReadClean, Tally } from './response-statistics.ts'
+import { isClean, isReadClean, ResponseStatistics } from './response-statistics.ts'
 import { createTransport, type Transport } from './transport.ts'
 
 export interface LoadFlags extends InputFlags, OldLoadFlags {
@@ -48,7 +48,7 @@ const defaultRequests = 10_000
 const defaultBulk = 500
 
 /** What is sent, and in what order: so many queries after each command, or one of the two alone. */
-interface Mix {
+interface RequestMix {
   readonly command: string | null
   readonly query: string | null
   /** Queries for each command; 0 without a query. */
@@ -59,15 +59,15 @@ interface Mix {
 export async function load(terminal: Terminal, flags: LoadFlags, command: string | null): Promise<number> {
   refuseTenant(flags.tenant)
   const options = withoutOldLoadFlags(flags)
-  const mix = mixOf(options, command)
+  const mix = parseMix(options, command)
   const seed = options.seed ?? randomBytes(4).readUInt32BE()
   const random = createRandom(seed)
-  const inputs = command === null ? null : await inputsOf(options, random.fork('inputs'))
-  const parameters = mix.query === null ? null : await parametersOf(options, mix, random.fork('queries'))
+  const inputs = command === null ? null : await openInputs(options, random.fork('inputs'))
+  const parameters = mix.query === null ? null : await openQueryInputs(options, mix, random.fork('queries'))
   const prefix = options.idPrefix ?? randomBytes(6).toString('base64url')
   const bulk = options.bulk === true ? defaultBulk : options.bulk
   const requests = options.requests ?? (options.duration === undefined && options.from === undefined ? defaultRequests : undefined)
-  const each = command === null ? 1 : 1 + mix.perCommand
+  const cycleLength = command === null ? 1 : 1 + mix.perCommand
 
   const connect = (urls: readonly string[], connections: number): Transport =>
     createTransport({
@@ -77,87 +77,108 @@ export async function load(terminal: Terminal, flags: LoadFlags, command: string
       ...(options.header === undefined ? {} : { headers: options.header }),
     })
   // Looks at the node do not wait behind its load.
-  const [transport, ...sides] = [connect(options.url, options.connections), ...options.url.map((url) => connect([url], 1))]
-  let watch: NodeWatch | null = null
+  const [transport, ...probeTransports] = [connect(options.url, options.connections), ...options.url.map((url) => connect([url], 1))]
+  let poller: MetricsPoller | null = null
   const interrupt = interruption()
   try {
-    const [described = null] = await Promise.all(
-      sides.map((side, index) => probe(side, options.url[index] as string, { command, query: mix.query })),
+    const [queryDescription = null] = await Promise.all(
+      probeTransports.map((probeTransport, index) =>
+        runPreflight(probeTransport, options.url[index] as string, { command, query: mix.query }),
+      ),
     )
-    const reads = described === null || parameters === null ? null : new Reads(described, parameters)
+    const reads = queryDescription === null || parameters === null ? null : new QueryInputs(queryDescription, parameters)
     // One is drawn on trial: what every query lacks is known before anything is sent.
-    if (described !== null && options.from === undefined && options.generator === undefined)
-      await new Reads(described, await parametersOf(options, mix, random.fork('trial'))).next(0)
-    terminal.note(`${terminal.style('bold', named(mix))} at ${options.url.join(', ')}`)
-    terminal.note(`  ${saidOf(options, bulk, mix)}, seed ${seed}`)
-    const [tally, readTally] = [new Tally(), new Tally()]
+    if (queryDescription !== null && options.from === undefined && options.generator === undefined)
+      await new QueryInputs(queryDescription, await openQueryInputs(options, mix, random.fork('trial'))).next(0)
+    terminal.note(`${terminal.style('bold', formatMix(mix))} at ${options.url.join(', ')}`)
+    terminal.note(`  ${formatSettings(options, bulk, mix)}, seed ${seed}`)
+    const [commandStatistics, queryStatistics] = [new ResponseStatistics(), new ResponseStatistics()]
     const startedAt = performance.now()
     const elapsed = (): string =>
       options.duration === undefined ? '' : `${formatDuration(performance.now() - startedAt)} of ${formatDuration(options.duration)}`
     // What one of several nodes tells of itself says nothing of the others.
-    watch = sides.length === 1 ? await NodeWatch.begin(sides[0] as Transport) : null
-    const nodesWatch = await NodesWatch.begin({ url: options.url[0] as string, adminToken: process.env['HEADRACE_ADMIN_TOKEN'] })
-    const progress = showProgress(terminal, 'sent', requests === undefined ? null : requests * each, () => ({
-      done: tally.answered + readTally.answered,
-      p99Ms: (command === null ? readTally : tally).percentile(99),
-      remark: [elapsed(), tally.retries > 0 ? `${formatCount(tally.retries)} resent` : ''].filter((part) => part !== '').join('  '),
+    poller = probeTransports.length === 1 ? await MetricsPoller.start(probeTransports[0] as Transport) : null
+    const distributionMonitor = await NodeDistributionMonitor.start({
+      url: options.url[0] as string,
+      adminToken: process.env['HEADRACE_ADMIN_TOKEN'],
+    })
+    const progress = showProgress(terminal, 'sent', requests === undefined ? null : requests * cycleLength, () => ({
+      done: commandStatistics.completed + queryStatistics.completed,
+      p99Ms: (command === null ? queryStatistics : commandStatistics).percentile(99),
+      remark: [elapsed(), commandStatistics.retries > 0 ? `${formatCount(commandStatistics.retries)} resent` : '']
+        .filter((part) => part !== '')
+        .join('  '),
     }))
-    const isQuery = (index: number): boolean => command === null || index % each !== 0
-    const end = await runLoad({
-      sender: senderOf(transport, mix, bulk),
-      next: nextOf(inputs, reads, each, isQuery),
-      idOf: (index) => `${prefix}-${Math.floor(index / each)}`,
+    const isQuery = (index: number): boolean => command === null || index % cycleLength !== 0
+    const result = await runLoad({
+      sender: createSender(transport, mix, bulk),
+      next: interleaveInputs(inputs, reads, cycleLength, isQuery),
+      idOf: (index) => `${prefix}-${Math.floor(index / cycleLength)}`,
       kindOf: (index) => (isQuery(index) ? 'query' : 'command'),
-      commandsMax: requests === undefined ? undefined : requests * each,
+      commandsMax: requests === undefined ? undefined : requests * cycleLength,
       durationMs: options.duration,
       connections: options.connections,
-      rate: options.rate === undefined ? undefined : options.rate * each,
+      rate: options.rate === undefined ? undefined : options.rate * cycleLength,
       repeat: options.repeat,
       random,
       retryForMs: options.retryFor,
       signal: interrupt,
-      onAnswer: (answered) => (answered.job.kind === 'query' ? readTally : tally).add(answered),
-      onRetry: (answer, { kind }) => (kind === 'query' ? readTally : tally).retry(answer),
+      onResponse: (completed) => (completed.job.kind === 'query' ? queryStatistics : commandStatistics).add(completed),
+      onRetry: (response, { kind }) => (kind === 'query' ? queryStatistics : commandStatistics).addRetry(response),
     }).finally(() => progress.stop())
-    const observation = (await watch?.end()) ?? null
-    const keys = reads?.drawn?.map((key) => key.reads + key.writes) ?? null
-    const nodes = await nodesWatch.end({ connections: options.connections, keys })
-    const ok = conclude(terminal, options, { mix, seed, bulk, end, tally, readTally, reads, described, observation, nodes })
+    const observation = (await poller?.finish()) ?? null
+    const keys = reads?.keyCounts?.map((key) => key.reads + key.writes) ?? null
+    const nodes = await distributionMonitor.finish({ connections: options.connections, keys })
+    const ok = printResults(terminal, options, {
+      mix,
+      seed,
+      bulk,
+      result,
+      commandStatistics,
+      queryStatistics,
+      reads,
+      queryDescription,
+      observation,
+      nodes,
+    })
     if (interrupt.aborted) return exitCodes.interrupted
     return ok ? exitCodes.ok : exitCodes.failed
   } finally {
-    watch?.stop()
-    await Promise.all([transport, ...sides].map((each) => each.close()))
+    poller?.stop()
+    await Promise.all([transport, ...probeTransports].map((each) => each.close()))
   }
 }
 
-interface Ended {
-  readonly mix: Mix
+interface FinishedRun {
+  readonly mix: RequestMix
   readonly seed: number
   readonly bulk: number | undefined
-  readonly end: LoadEnd
-  readonly tally: Tally
-  readonly readTally: Tally
-  readonly reads: Reads | null
-  readonly described: DescribedQuery | null
+  readonly result: LoadResult
+  readonly commandStatistics: ResponseStatistics
+  readonly queryStatistics: ResponseStatistics
+  readonly reads: QueryInputs | null
+  readonly queryDescription: QueryDescription | null
   /** Null when the node tells nothing of itself. */
   readonly observation: Observation | null
-  readonly nodes: NodesFigures | null
+  readonly nodes: NodeDistribution | null
 }
 
 /** Shows what became of a run; true when it was clean. */
-function conclude(terminal: Terminal, options: LoadFlags, ended: Ended): boolean {
-  const { mix, end, reads, observation, nodes } = ended
+function printResults(terminal: Terminal, options: LoadFlags, run: FinishedRun): boolean {
+  const { mix, result, reads, observation, nodes } = run
   const { command, query } = mix
-  const summary = ended.tally.summary(end)
-  const readSummary = query === null ? null : ended.readTally.readSummary(query, end)
-  const sentPerSecond = (end.commands * 1_000) / end.elapsedMs
-  const queue = observation === null || command === null ? null : queueFigures(observation, { rate: options.rate ?? null, sentPerSecond })
-  const answered = ended.readTally.count('committed')
+  const summary = run.commandStatistics.summary(result)
+  const readSummary = query === null ? null : run.queryStatistics.readSummary(query, result)
+  const sentPerSecond = (result.commands * 1_000) / result.elapsedMs
+  const queue =
+    observation === null || command === null ? null : backlogStatistics(observation, { rate: options.rate ?? null, sentPerSecond })
+  const succeeded = run.queryStatistics.count('committed')
   const cache =
-    reads === null ? null : cacheFigures(observation, { reads: answered, drawn: reads.drawn, ttlMs: ended.described?.ttlMs ?? null })
+    reads === null
+      ? null
+      : cacheStatistics(observation, { reads: succeeded, keyCounts: reads.keyCounts, ttlMs: run.queryDescription?.ttlMs ?? null })
   const ok = isClean(summary) && (readSummary === null || isReadClean(readSummary))
-  terminal.document({
+  terminal.printJson({
     ok,
     command,
     query,
@@ -167,8 +188,8 @@ function conclude(terminal: Terminal, options: LoadFlags, ended: Ended): boolean
     loop: options.rate === undefined ? 'closed' : 'open',
     connections: options.connections,
     rate: options.rate ?? null,
-    bulk: ended.bulk ?? null,
-    seed: ended.seed,
+    bulk: run.bulk ?? null,
+    seed: run.seed,
     ...summary,
     reads: readSummary,
     queue,
@@ -191,7 +212,7 @@ function conclude(terminal: Terminal, options: LoadFlags, ended: Ended): boolean
   return ok
 }
 
-function mixOf({ query, queryInput, queriesPerCommand, bulk }: LoadFlags, command: string | null): Mix {
+function parseMix({ query, queryInput, queriesPerCommand, bulk }: LoadFlags, command: string | null): RequestMix {
   const usage = (message: string, hint: string): CliError => new CliError(exitCodes.usage, 'usage', message, hint)
   if (command === null && query === undefined)
     throw usage('No command or query was specified.', 'Specify a command, such as order.buy, or --query stock.left.')
@@ -205,14 +226,14 @@ function mixOf({ query, queryInput, queriesPerCommand, bulk }: LoadFlags, comman
 }
 
 /** The parameters of queries come from an expression of their own, or from where the inputs come from, drawn anew. */
-async function parametersOf(options: LoadFlags, { command }: Mix, random: Random): Promise<NextInput> {
+async function openQueryInputs(options: LoadFlags, { command }: RequestMix, random: Random): Promise<NextInput> {
   if (options.queryInput !== undefined) return expressionInputs('--query-input', options.queryInput, random)
   if (command !== null && options.from !== undefined)
     throw new CliError(exitCodes.usage, 'usage', '--from supplies inputs for the commands only, not for the queries.', 'Add --query-input.')
-  return inputsOf(options, random)
+  return openInputs(options, random)
 }
 
-function senderOf(transport: Transport, { command, query }: Mix, bulk: number | undefined): Sender {
+function createSender(transport: Transport, { command, query }: RequestMix, bulk: number | undefined): Sender {
   const queries = query === null ? null : querySender(transport, query)
   if (command === null) return queries as Sender
   const commands = bulk === undefined ? singleSender(transport, { command }) : bulkSender(transport, { command }, bulk)
@@ -220,27 +241,36 @@ function senderOf(transport: Transport, { command, query }: Mix, bulk: number | 
 }
 
 /** What stands at each place of the mix; commands and queries are counted apart. */
-function nextOf(inputs: NextInput | null, reads: Reads | null, each: number, isQuery: (index: number) => boolean): NextInput {
+function interleaveInputs(
+  inputs: NextInput | null,
+  reads: QueryInputs | null,
+  cycleLength: number,
+  isQuery: (index: number) => boolean,
+): NextInput {
   if (inputs === null) return (index) => reads?.next(index) ?? null
   if (reads === null) return inputs
-  const noted = (text: string | null): string | null => {
-    if (text !== null) reads.wrote(text)
+  const recordWrite = (text: string | null): string | null => {
+    if (text !== null) reads.recordWrite(text)
     return text
   }
   return (index) => {
-    const command = Math.floor(index / each)
+    const command = Math.floor(index / cycleLength)
     if (isQuery(index)) return reads.next(index - command - 1)
     const input = inputs(command)
-    return input instanceof Promise ? input.then(noted) : noted(input)
+    return input instanceof Promise ? input.then(recordWrite) : recordWrite(input)
   }
 }
 
-function named({ command, query, perCommand }: Mix): string {
+function formatMix({ command, query, perCommand }: RequestMix): string {
   if (command === null) return query ?? ''
   return query === null ? command : `${command} and ${formatCount(perCommand)} × ${query}`
 }
 
-function saidOf({ rate, connections, duration: length, repeat }: LoadFlags, bulk: number | undefined, { command }: Mix): string {
+function formatSettings(
+  { rate, connections, duration: length, repeat }: LoadFlags,
+  bulk: number | undefined,
+  { command }: RequestMix,
+): string {
   return [
     rate === undefined
       ? `closed loop, ${pluralize(connections, 'connection')}`

@@ -1,8 +1,8 @@
 /** The client's way to the nodes, on a `fetch` with the least work per request: kept connections, and undici's dispatch. */
 import { Pool } from 'undici'
 import { dispatch } from '../../client/undici-dispatch.ts'
-import { exchange, type Fetch, type Reply } from '../../client/single-request.ts'
-import { Requests } from '../../client/retry-loop.ts'
+import { sendRequest, type Fetch, type Reply } from '../../client/single-request.ts'
+import { RetryLoop } from '../../client/retry-loop.ts'
 import type { HeaderFields } from '../shell/flags.ts'
 
 export interface TransportOptions {
@@ -17,11 +17,11 @@ export interface TransportOptions {
 
 export interface Transport {
   /** Sends a request until it is answered, to whichever node has the least to do. */
-  readonly requests: Requests
+  readonly requests: RetryLoop
   /** Asks one node once, each in its turn. */
-  look(path: string): Promise<Reply>
+  get(path: string): Promise<Reply>
   /** Sends nothing new to a node, as a balancer does while the node is not ready. */
-  leaveOut(url: string, out: boolean): void
+  setExcluded(url: string, isExcluded: boolean): void
   /** Breaks every connection. */
   close(): Promise<void>
 }
@@ -34,13 +34,13 @@ const replyBytesMax = 256 * 1024 ** 2
 /** A server that requests go to. */
 interface Target {
   readonly pool: Pool
-  out: boolean
+  isExcluded: boolean
 }
 
 /** Looks to the client like a server that is not there, and has it ask another one at once. */
-const leftOut = Object.assign(new Error('it is left out'), { code: 'ECONNREFUSED' })
+const excludedError = Object.assign(new Error('it is left out'), { code: 'ECONNREFUSED' })
 
-export function createTransport({ urls, connections, requestTimeoutMs, headers: fixed = {} }: TransportOptions): Transport {
+export function createTransport({ urls, connections, requestTimeoutMs, headers: fixedHeaders = {} }: TransportOptions): Transport {
   const open = (url: string): Target => ({
     pool: new Pool(new URL(url).origin, {
       connections,
@@ -50,33 +50,38 @@ export function createTransport({ urls, connections, requestTimeoutMs, headers: 
       bodyTimeout: requestTimeoutMs,
       connect: { timeout: connectTimeoutMs },
     }),
-    out: false,
+    isExcluded: false,
   })
-  const targets = new Map(urls.map((url) => [serverIn(url), open(url)]))
-  const targetOf = (url: string): Target => targets.get(serverIn(url)) as Target
+  const targets = new Map(urls.map((url) => [originOf(url), open(url)]))
+  const targetOf = (url: string): Target => targets.get(originOf(url)) as Target
   const fetch: Fetch = (url, { method, headers, body }) => {
-    const { pool, out } = targetOf(url)
-    if (out) return Promise.reject(leftOut)
-    const origin = serverIn(url)
-    return dispatch(pool, { origin, method, path: url.slice(origin.length), headers: { ...headers, ...fixed }, body }, null, replyBytesMax)
+    const { pool, isExcluded } = targetOf(url)
+    if (isExcluded) return Promise.reject(excludedError)
+    const origin = originOf(url)
+    return dispatch(
+      pool,
+      { origin, method, path: url.slice(origin.length), headers: { ...headers, ...fixedHeaders }, body },
+      null,
+      replyBytesMax,
+    )
   }
-  let looks = 0
+  let getCount = 0
   return {
     // A load is there to be a load: what is refused comes again, however much it is.
-    requests: new Requests({ urls, fetch, retryShare: Number.POSITIVE_INFINITY }),
-    look(path) {
-      const url = urls[looks++ % urls.length] as string
-      return exchange(fetch, url, { method: 'GET', path, headers: {}, body: null }, null)
+    requests: new RetryLoop({ urls, fetch, retryShare: Number.POSITIVE_INFINITY }),
+    get(path) {
+      const url = urls[getCount++ % urls.length] as string
+      return sendRequest(fetch, url, { method: 'GET', path, headers: {}, body: null }, null)
     },
-    leaveOut(url, out) {
-      targetOf(url).out = out
+    setExcluded(url, isExcluded) {
+      targetOf(url).isExcluded = isExcluded
     },
     close: async () => void (await Promise.all([...targets.values()].map(({ pool }) => pool.destroy()))),
   }
 }
 
 /** The part of a url before its path. */
-function serverIn(url: string): string {
+function originOf(url: string): string {
   const path = url.indexOf('/', 'https://'.length)
   return path === -1 ? url : url.slice(0, path)
 }

@@ -6,7 +6,7 @@ import { PassThrough } from 'node:stream'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { createLocks } from '../../lock/index.ts'
 import { sqliteLocks } from '../../lock/sqlite/engine.ts'
-import { breakOne } from './actions.ts'
+import { breakCommand } from './actions.ts'
 import { createTerminal } from '../shell/terminal.ts'
 
 it('takes no lock from whoever got it while the person was asked', async () => {
@@ -21,9 +21,9 @@ it('takes no lock from whoever got it while the person was asked', async () => {
   const [stdin, stderr] = [Object.assign(new PassThrough(), { isTTY: true }), Object.assign(new PassThrough(), { isTTY: true })]
   const typing = vi.spyOn(process, 'stdin', 'get').mockReturnValue(stdin as never)
   onTestFinished(() => typing.mockRestore())
-  const asked = once(stderr, 'data')
-  const breaking = breakOne(createTerminal(false, { stdout: new PassThrough(), stderr, environment: {} }), { url: file }, 'sku:1')
-  await asked
+  const prompted = once(stderr, 'data')
+  const breaking = breakCommand(createTerminal(false, { stdout: new PassThrough(), stderr, environment: {} }), { url: file }, 'sku:1')
+  await prompted
   await first.release()
   await locks.acquire('sku:1')
   stdin.end('y\n')

@@ -3,12 +3,12 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { LockEngine } from '../../lock/contract.ts'
 import { breakLock, findLock, listLocks, type LockListing } from '../../lock/inspect.ts'
 import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
-import { confirmed } from '../shell/confirm.ts'
+import { confirmAction } from '../shell/confirm.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
-import { loaded } from '../../engines/load-driver.ts'
-import { placeOf } from '../../engines/engine-url.ts'
+import { loadDriver } from '../../engines/load-driver.ts'
+import { parseEngineUrl } from '../../engines/engine-url.ts'
 import { requireTables } from '../shell/existing-tables.ts'
-import { table, type Terminal } from '../shell/terminal.ts'
+import { formatTable, type Terminal } from '../shell/terminal.ts'
 
 export interface LockFlags {
   readonly url?: string
@@ -35,14 +35,14 @@ export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
     // One more than is shown tells whether there are more.
     const found = await listLocks(engine, { max: Math.min(flags.max + 1, keysMax), scan: flags.scan })
     const locks = found.slice(0, flags.max)
-    for (const lock of locks) terminal.document(lock)
+    for (const lock of locks) terminal.printJson(lock)
     if (locks.length === 0) {
       terminal.print('No lock is held or has waiters.')
       return exitCodes.ok
     }
     const heading = ['key', 'kind', 'holder', 'token', 'lease ends in', 'waiting'].map((name) => terminal.style('dim', name))
-    const rows = locks.flatMap((lock) => rowsOf(terminal, lock))
-    for (const line of table([heading, ...rows], ['left', 'left', 'left', 'right', 'right', 'right'])) terminal.print(line)
+    const rows = locks.flatMap((lock) => formatRows(terminal, lock))
+    for (const line of formatTable([heading, ...rows], ['left', 'left', 'left', 'right', 'right', 'right'])) terminal.print(line)
     terminal.print()
     terminal.print(
       found.length > locks.length
@@ -54,12 +54,12 @@ export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
 }
 
 /** A line for each holder; the key, its kind and its waiters stand in the first. */
-function rowsOf(terminal: Terminal, lock: LockListing): string[][] {
+function formatRows(terminal: Terminal, lock: LockListing): string[][] {
   const waiting = lock.waiting === 0 ? '0' : terminal.style('yellow', formatCount(lock.waiting))
-  if (lock.holders.length === 0) return [[lock.key, kindOf(lock), terminal.style('dim', 'nobody'), '', '', waiting]]
+  if (lock.holders.length === 0) return [[lock.key, formatKind(lock), terminal.style('dim', 'nobody'), '', '', waiting]]
   return lock.holders.map(({ owner, token, permits, remainingMs }, index) => [
     index === 0 ? lock.key : '',
-    index === 0 ? kindOf(lock) : '',
+    index === 0 ? formatKind(lock) : '',
     lock.kind === 'semaphore' ? `${owner} (${permits})` : owner,
     String(token),
     formatDuration(remainingMs),
@@ -67,53 +67,55 @@ function rowsOf(terminal: Terminal, lock: LockListing): string[][] {
   ])
 }
 
-const kindOf = ({ kind, limit }: LockListing): string => (kind === 'semaphore' ? `semaphore of ${limit}` : kind)
+const formatKind = ({ kind, limit }: LockListing): string => (kind === 'semaphore' ? `semaphore of ${limit}` : kind)
 
 /** Resolves with the exit code. */
 export function show(terminal: Terminal, flags: LockFlags, key: string): Promise<number> {
   return withEngine(flags, async (engine) => {
-    const lock = await lockOf(engine, key)
-    terminal.document(lock)
-    print(terminal, lock)
+    const lock = await requireLock(engine, key)
+    terminal.printJson(lock)
+    printLock(terminal, lock)
     return exitCodes.ok
   })
 }
 
 /** Resolves with the exit code. */
-export function breakOne(terminal: Terminal, flags: BreakFlags, key: string): Promise<number> {
+export function breakCommand(terminal: Terminal, flags: BreakFlags, key: string): Promise<number> {
   const { id, yes } = flags
   return withEngine(flags, async (engine) => {
-    const lock = await lockOf(engine, key)
+    const lock = await requireLock(engine, key)
     const holders = lock.holders.filter((holder) => id === undefined || holder.id === id)
-    if (holders.length === 0) throw unheld(key, id)
-    const what = `Take ${JSON.stringify(key)} away from ${holders.map(({ owner }) => owner).join(', ')}`
-    if (!(await confirmed(terminal, { what, yes }))) return exitCodes.failed
+    if (holders.length === 0) throw notHeldError(key, id)
+    const action = `Take ${JSON.stringify(key)} away from ${holders.map(({ owner }) => owner).join(', ')}`
+    if (!(await confirmAction(terminal, { action, yes }))) return exitCodes.failed
     // Those that were named, and not whoever has the lock by now.
-    const from: typeof holders = []
-    for (const holder of holders) if ((await breakLock(engine, key, { id: holder.id })) > 0) from.push(holder)
-    const broken = from.length
-    if (broken === 0) throw unheld(key, holders[0]?.id)
-    const left = await findLock(engine, key)
-    terminal.document({ key, broken, from, now: left })
-    terminal.print(`Broken: ${pluralize(broken, 'lease')} of ${JSON.stringify(key)}, token ${from.map(({ token }) => token).join(', ')}.`)
+    const brokenHolders: typeof holders = []
+    for (const holder of holders) if ((await breakLock(engine, key, { id: holder.id })) > 0) brokenHolders.push(holder)
+    const broken = brokenHolders.length
+    if (broken === 0) throw notHeldError(key, holders[0]?.id)
+    const remaining = await findLock(engine, key)
+    terminal.printJson({ key, broken, from: brokenHolders, now: remaining })
+    terminal.print(
+      `Broken: ${pluralize(broken, 'lease')} of ${JSON.stringify(key)}, token ${brokenHolders.map(({ token }) => token).join(', ')}.`,
+    )
     terminal.print('The holder stops when it is notified. Until then, only the guard in the database stops its writes.')
-    if (left !== null) {
+    if (remaining !== null) {
       terminal.print()
-      print(terminal, left)
+      printLock(terminal, remaining)
     }
     return exitCodes.ok
   })
 }
 
-function print(terminal: Terminal, lock: LockListing): void {
+function printLock(terminal: Terminal, lock: LockListing): void {
   const dim = (text: string): string => terminal.style('dim', text)
   const rows = [
     ['key', lock.key],
-    ['kind', kindOf(lock)],
+    ['kind', formatKind(lock)],
     ['waiting', formatCount(lock.waiting)],
     ['last token', String(lock.lastToken)],
   ]
-  for (const line of table(rows.map(([name = '', value = '']) => [dim(name), value]))) terminal.print(line)
+  for (const line of formatTable(rows.map(([name = '', value = '']) => [dim(name), value]))) terminal.print(line)
   if (lock.holders.length === 0) return
   terminal.print()
   const holders = lock.holders.map(({ owner, token, permits, remainingMs, id }) => [
@@ -124,16 +126,16 @@ function print(terminal: Terminal, lock: LockListing): void {
     id,
   ])
   const heading = ['holder', 'token', 'permits', 'lease ends in', 'id'].map(dim)
-  for (const line of table([heading, ...holders], ['left', 'right', 'right', 'right'])) terminal.print(line)
+  for (const line of formatTable([heading, ...holders], ['left', 'right', 'right', 'right'])) terminal.print(line)
 }
 
-async function lockOf(engine: LockEngine, key: string): Promise<LockListing> {
+async function requireLock(engine: LockEngine, key: string): Promise<LockListing> {
   const lock = await findLock(engine, key)
-  if (lock === null) throw unheld(key, undefined)
+  if (lock === null) throw notHeldError(key, undefined)
   return lock
 }
 
-function unheld(key: string, id: string | undefined): CliError {
+function notHeldError(key: string, id: string | undefined): CliError {
   return new CliError(
     exitCodes.failed,
     'lock-unknown',
@@ -145,7 +147,7 @@ function unheld(key: string, id: string | undefined): CliError {
 }
 
 async function withEngine(flags: LockFlags, run: (engine: LockEngine) => Promise<number>): Promise<number> {
-  const engine = await engineOf(flags)
+  const engine = await openEngine(flags)
   try {
     return await run(engine)
   } catch (error) {
@@ -163,15 +165,15 @@ async function withEngine(flags: LockFlags, run: (engine: LockEngine) => Promise
   }
 }
 
-async function engineOf({ url: given, prefix, schema }: LockFlags): Promise<LockEngine> {
-  const { engine, url, file } = placeOf(given, 'locks', ['redis', 'postgres', 'etcd', 'sqlite'])
+async function openEngine({ url: urlFlag, prefix, schema }: LockFlags): Promise<LockEngine> {
+  const { engine, url, file } = parseEngineUrl(urlFlag, 'locks', ['redis', 'postgres', 'etcd', 'sqlite'])
   if (engine === 'etcd') return (await import('../../lock/etcd/engine.ts')).etcdLocks({ url, prefix })
   if (engine === 'redis') {
-    const { redisLocks } = await loaded('ioredis', () => import('../../entries/redis.ts'))
+    const { redisLocks } = await loadDriver('ioredis', () => import('../../entries/redis.ts'))
     return redisLocks({ url, ...(prefix === undefined ? {} : { prefix }) })
   }
   if (engine === 'postgres') {
-    const { postgresLocks } = await loaded('pg', () => import('../../entries/postgres.ts'))
+    const { postgresLocks } = await loadDriver('pg', () => import('../../entries/postgres.ts'))
     return postgresLocks({ url, setUp: false, ...(schema === undefined ? {} : { schema }) })
   }
   await requireTables(file, ['headrace_lock'], 'locks', 'sqliteLocks({ file })')

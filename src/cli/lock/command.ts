@@ -1,8 +1,8 @@
 /** `headrace lock`: which locks are held and waited for, and taking one away. */
 import { type Command, Option } from 'commander'
-import { act } from '../shell/action.ts'
+import { wrapAction } from '../shell/action.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
-import { wholeNumber } from '../shell/flags.ts'
+import { integerParser } from '../shell/flags.ts'
 import type { BreakFlags, ListFlags, LockFlags } from './actions.ts'
 
 const help = `
@@ -37,26 +37,32 @@ export function addLock(program: Command): void {
     .description('locks: list, show, break')
     .addHelpText('after', help + exitCodesHelp)
 
-  placed(group.command('ls').description('list the locks that are held or have waiters, by key'))
-    .option('--max <n>', 'maximum number of locks to list', wholeNumber(1, 100_000), 1_000)
+  addEngineOptions(group.command('ls').description('list the locks that are held or have waiters, by key'))
+    .option('--max <n>', 'maximum number of locks to list', integerParser(1, 100_000), 1_000)
     .option('--scan', 'Redis: scan all keys, to also find locks taken by earlier releases')
     .addHelpText('after', exitCodesHelp)
-    .action(act<ListFlags>(async ({ terminal, options }) => (await import('./actions.ts')).list(terminal, options)))
+    .action(wrapAction<ListFlags>(async ({ terminal, options }) => (await import('./actions.ts')).list(terminal, options)))
 
-  placed(group.command('show').description('show who holds a lock').argument('<key>', "the lock's key, as shown by ls"))
+  addEngineOptions(group.command('show').description('show who holds a lock').argument('<key>', "the lock's key, as shown by ls"))
     .addHelpText('after', exitCodesHelp)
-    .action(act<LockFlags>(async ({ terminal, options, words: [key = ''] }) => (await import('./actions.ts')).show(terminal, options, key)))
+    .action(
+      wrapAction<LockFlags>(async ({ terminal, options, args: [key = ''] }) => (await import('./actions.ts')).show(terminal, options, key)),
+    )
 
-  placed(group.command('break').description('take a lock away from its holders').argument('<key>', "the lock's key, as shown by ls"))
+  addEngineOptions(
+    group.command('break').description('take a lock away from its holders').argument('<key>', "the lock's key, as shown by ls"),
+  )
     .option('--id <id>', 'break only the lease of this holder; show prints the ids')
     .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', breakHelp)
     .action(
-      act<BreakFlags>(async ({ terminal, options, words: [key = ''] }) => (await import('./actions.ts')).breakOne(terminal, options, key)),
+      wrapAction<BreakFlags>(async ({ terminal, options, args: [key = ''] }) =>
+        (await import('./actions.ts')).breakCommand(terminal, options, key),
+      ),
     )
 }
 
-function placed(command: Command): Command {
+function addEngineOptions(command: Command): Command {
   return command
     .addOption(
       new Option('--url <place>', 'location of the locks: redis://…, postgres://…, etcd://…, or a SQLite file').env('HEADRACE_LOCK_URL'),

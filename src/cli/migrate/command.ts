@@ -1,10 +1,10 @@
 /** `headrace migrate`: makes the tables that transactions over several databases need. */
 import { type Command, Option } from 'commander'
-import { act } from '../shell/action.ts'
+import { wrapAction } from '../shell/action.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
 import type { MigrateFlags } from './migration.ts'
 import type { ReleaseFlags } from './release-databases.ts'
-import { gathered, urlOption } from '../shell/database-arguments.ts'
+import { collectValues, urlOption } from '../shell/database-arguments.ts'
 
 const help = `
 For each PostgreSQL and MySQL database of the app, this command:
@@ -55,7 +55,7 @@ export function addMigrate(program: Command): void {
     .description("create or upgrade Headrace's tables in an app's databases, and check the databases")
     .argument('[app]', 'the app file, such as app.ts, or a file that exports databases')
     .addOption(urlOption())
-    .option('--only <name>', 'only this database; may be repeated', gathered)
+    .option('--only <name>', 'only this database; may be repeated', collectValues)
     .option('--print', 'print the SQL without connecting or changing anything')
     .option('--check', 'run only the checks, and change nothing')
     .addOption(new Option('--schema <name>', "move Headrace's tables to this schema").conflicts(['check', 'print', 'release']))
@@ -69,9 +69,9 @@ export function addMigrate(program: Command): void {
     .option('--json', 'print the changes and findings as one JSON object')
     .addHelpText('after', help)
     .action(
-      act<MigrateFlags & ReleaseFlags>(async ({ terminal, options, words: [file] }) =>
+      wrapAction<MigrateFlags & ReleaseFlags>(async ({ terminal, options, args: [file] }) =>
         options.release === true
-          ? (await import('./release-databases.ts')).release(terminal, options, file)
+          ? (await import('./release-databases.ts')).releaseDatabases(terminal, options, file)
           : (await import('./migration.ts')).migrate(terminal, options, file),
       ),
     )

@@ -3,11 +3,11 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ConnectOptions, Finding, FindingLevel, Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { sharedLocks } from '../../lock/postgres/sql.ts'
-import { sharedQueue } from '../../queue/postgres/sql.ts'
+import { sharedQueueTables } from '../../queue/postgres/sql.ts'
 import { pluralize } from '../../std/text/format.ts'
 import { exitCodes } from '../shell/exit-codes.ts'
-import { addressOf, chosenOf, givenDatabases } from '../shell/database-arguments.ts'
-import { table, type Terminal } from '../shell/terminal.ts'
+import { addressOf, selectParticipants, resolveDatabases } from '../shell/database-arguments.ts'
+import { formatTable, type Terminal } from '../shell/terminal.ts'
 
 export interface MigrateFlags {
   readonly url?: readonly string[]
@@ -17,7 +17,7 @@ export interface MigrateFlags {
   readonly schema?: string
 }
 
-interface Migrated {
+interface MigrationResult {
   readonly name: string
   readonly engine: string
   readonly address: string | null
@@ -31,110 +31,110 @@ interface Migrated {
 }
 
 /** A database that fails so has nothing to say to a check either. */
-const silent: ReadonlySet<string> = new Set(['engine-unavailable', 'engine-timeout'])
+const unreachableCodes: ReadonlySet<string> = new Set(['engine-unavailable', 'engine-timeout'])
 
 /** Resolves with the exit code. */
 export async function migrate(terminal: Terminal, flags: MigrateFlags, file: string | undefined): Promise<number> {
-  const { app, participants, others } = await givenDatabases(file, flags.url)
-  const chosen = chosenOf(participants, flags.only)
+  const { app, participants, others } = await resolveDatabases(file, flags.url)
+  const chosen = selectParticipants(participants, flags.only)
   const skipped = flags.only === undefined ? others.map(({ name, engine }) => ({ name, engine })) : []
-  const connect: ConnectOptions = { branchesMax: 1, app: app?.definition.name }
-  if (flags.print === true) return print(terminal, chosen, connect, skipped)
+  const connectOptions: ConnectOptions = { branchesMax: 1, app: app?.definition.name }
+  if (flags.print === true) return printSql(terminal, chosen, connectOptions, skipped)
   // One after the other: a person who reads along sees where it stands.
-  const databases: Migrated[] = []
-  const home = participants.some(({ name }) => name === app?.definition.home)
+  const databases: MigrationResult[] = []
+  const hasHome = participants.some(({ name }) => name === app?.definition.home)
   for (const handle of chosen) {
-    const done = await migrateOne(handle, connect, flags, home)
-    databases.push(done)
-    show(terminal, done)
+    const result = await migrateOne(handle, connectOptions, flags, hasHome)
+    databases.push(result)
+    printResult(terminal, result)
   }
-  for (const { name, engine } of skipped) terminal.print(`${terminal.style('bold', name)}  ${skippedWords(engine)}`)
+  for (const { name, engine } of skipped) terminal.print(`${terminal.style('bold', name)}  ${skippedMessage(engine)}`)
   const unreachable = databases.some(({ reached }) => !reached)
-  const errors = databases.reduce((sum, { error, findings }) => sum + (error === null ? 0 : 1) + countOf(findings, 'error'), 0)
-  const warnings = databases.reduce((sum, { findings }) => sum + countOf(findings, 'warning'), 0)
-  terminal.document({ ok: errors === 0, errors, warnings, databases, skipped })
+  const errors = databases.reduce((sum, { error, findings }) => sum + (error === null ? 0 : 1) + countByLevel(findings, 'error'), 0)
+  const warnings = databases.reduce((sum, { findings }) => sum + countByLevel(findings, 'warning'), 0)
+  terminal.printJson({ ok: errors === 0, errors, warnings, databases, skipped })
   if (chosen.length > 0) terminal.print()
-  terminal.print(summary(terminal, chosen.length, errors, warnings))
+  terminal.print(formatSummary(terminal, chosen.length, errors, warnings))
   return unreachable ? exitCodes.unavailable : errors > 0 ? exitCodes.failed : exitCodes.ok
 }
 
 /** `asHome`: the databases of the app are one, and its home. */
 async function migrateOne(
   handle: ParticipantHandle,
-  connect: ConnectOptions,
+  connectOptions: ConnectOptions,
   { check, schema }: MigrateFlags,
   asHome: boolean,
-): Promise<Migrated> {
+): Promise<MigrationResult> {
   const onlyCheck = check === true
-  const about = { name: handle.name, engine: handle.engine, address: addressOf(handle) }
+  const identity = { name: handle.name, engine: handle.engine, address: addressOf(handle) }
   let participant: Participant | null = null
-  let error: Migrated['error'] = null
+  let error: MigrationResult['error'] = null
   let moved: readonly string[] = []
   let findings: readonly Finding[] = []
   try {
-    participant = await handle.connect(connect)
-    if (schema !== undefined) moved = await move(participant, schema)
+    participant = await handle.connect(connectOptions)
+    if (schema !== undefined) moved = await moveTables(participant, schema)
     if (!onlyCheck) await participant.migrate()
   } catch (failure) {
-    error = told(failure)
+    error = describeError(failure)
   }
-  let reached = participant !== null && !silent.has(error?.code ?? '')
+  let reached = participant !== null && !unreachableCodes.has(error?.code ?? '')
   if (participant !== null && reached) {
     const found = await participant.check(asHome)
-    const refusal = refusalIn(found)
-    reached = refusal === null
-    if (refusal !== null) error ??= { code: 'engine-unavailable', message: refusal }
+    const connectionError = findConnectionError(found)
+    reached = connectionError === null
+    if (connectionError !== null) error ??= { code: 'engine-unavailable', message: connectionError }
     else findings = found
   }
   await participant?.close()
-  return { ...about, reached, migrated: onlyCheck ? null : error === null, moved, error, findings }
+  return { ...identity, reached, migrated: onlyCheck ? null : error === null, moved, error, findings }
 }
 
 /** In PostgreSQL the queue and the locks of the database go along. */
-async function move(participant: Participant, schema: string): Promise<string[]> {
+async function moveTables(participant: Participant, schema: string): Promise<string[]> {
   if (participant.engine === 'postgres')
-    return (await (participant as Partial<PostgresParticipant>).move?.(schema, [sharedQueue, sharedLocks])) ?? []
+    return (await (participant as Partial<PostgresParticipant>).move?.(schema, [sharedQueueTables, sharedLocks])) ?? []
   return (await participant.move?.(schema)) ?? []
 }
 
 /** A check that could not even connect says so as its only finding. */
-function refusalIn([only, ...more]: readonly Finding[]): string | null {
+function findConnectionError([only, ...more]: readonly Finding[]): string | null {
   if (only === undefined || more.length > 0 || only.level !== 'error') return null
   return only.name === 'connection' || only.name === 'reachable' ? only.message : null
 }
 
-function told(failure: unknown): { readonly code: string; readonly message: string } {
+function describeError(failure: unknown): { readonly code: string; readonly message: string } {
   if (!HeadraceError.is(failure)) throw failure
   return { code: failure.code, message: failure.message }
 }
 
-async function print(
+async function printSql(
   terminal: Terminal,
   chosen: readonly ParticipantHandle[],
-  connect: ConnectOptions,
+  connectOptions: ConnectOptions,
   skipped: readonly { readonly name: string; readonly engine: string }[],
 ): Promise<number> {
   const databases = []
   for (const handle of chosen) {
-    const participant = await handle.connect(connect)
+    const participant = await handle.connect(connectOptions)
     databases.push({ name: handle.name, engine: handle.engine, sql: participant.migration() })
     await participant.close()
   }
-  terminal.document({ databases, skipped })
+  terminal.printJson({ databases, skipped })
   for (const { name, engine, sql } of terminal.json ? [] : databases) {
     terminal.print(`-- ${name} (${engine})`)
-    terminal.verbatim(sql)
+    terminal.printRaw(sql)
   }
-  for (const { name, engine } of skipped) terminal.note(`${name}  ${skippedWords(engine)}`)
+  for (const { name, engine } of skipped) terminal.note(`${name}  ${skippedMessage(engine)}`)
   return exitCodes.ok
 }
 
-const skippedWords = (engine: string): string =>
+const skippedMessage = (engine: string): string =>
   engine === 'sqlite'
     ? 'SQLite: skipped, because the app creates its tables at startup'
     : `${engine}: skipped, because it needs no Headrace tables`
 
-const countOf = (findings: readonly Finding[], level: FindingLevel): number => findings.filter((each) => each.level === level).length
+const countByLevel = (findings: readonly Finding[], level: FindingLevel): number => findings.filter((each) => each.level === level).length
 
 const marks: Readonly<Record<FindingLevel, readonly ['green' | 'yellow' | 'red', string]>> = {
   ok: ['green', '✓'],
@@ -142,7 +142,7 @@ const marks: Readonly<Record<FindingLevel, readonly ['green' | 'yellow' | 'red',
   error: ['red', '✗'],
 }
 
-function show(terminal: Terminal, { name, engine, address, migrated, moved, error, findings }: Migrated): void {
+function printResult(terminal: Terminal, { name, engine, address, migrated, moved, error, findings }: MigrationResult): void {
   terminal.print(
     `${terminal.style('bold', name)}  ${terminal.style('dim', [engine, address].filter((part) => part !== null).join(' at '))}`,
   )
@@ -151,14 +151,14 @@ function show(terminal: Terminal, { name, engine, address, migrated, moved, erro
   if (error !== null) lines.push({ level: 'error', check: migrated === null ? 'check' : 'migrate', found: error.message })
   else if (migrated === true) lines.push({ level: 'ok', check: 'migrate', found: 'The tables exist and are up to date.' })
   for (const finding of findings) lines.push({ level: finding.level, check: finding.name, found: finding.message, remedy: finding.remedy })
-  const rows = table(lines.map(({ level, check, found }) => [terminal.style(...marks[level]), check, found]))
+  const rows = formatTable(lines.map(({ level, check, found }) => [terminal.style(...marks[level]), check, found]))
   lines.forEach(({ remedy }, index) => {
     terminal.print(rows[index])
     if (remedy !== undefined) terminal.print(`     ${terminal.style('dim', '→')} ${remedy}`)
   })
 }
 
-function summary(terminal: Terminal, databases: number, errors: number, warnings: number): string {
+function formatSummary(terminal: Terminal, databases: number, errors: number, warnings: number): string {
   if (databases === 0) return 'No database is on a server, so there is nothing to do.'
   if (errors > 0) return terminal.style('red', [pluralize(errors, 'error'), pluralize(warnings, 'warning')].join(', '))
   if (warnings > 0) return terminal.style('yellow', pluralize(warnings, 'warning'))

@@ -6,10 +6,10 @@
  * about, since nobody else would ever end it.
  */
 import type { Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
-import { claimOf } from '../../databases/sql/database-claim.ts'
-import { confirmed } from '../shell/confirm.ts'
+import { claimGidOf } from '../../databases/sql/database-claim.ts'
+import { confirmAction } from '../shell/confirm.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
-import { chosenOf, givenDatabases } from '../shell/database-arguments.ts'
+import { selectParticipants, resolveDatabases } from '../shell/database-arguments.ts'
 import type { Terminal } from '../shell/terminal.ts'
 
 export interface ReleaseFlags {
@@ -35,31 +35,31 @@ const warning = [
 ]
 
 /** Resolves with the exit code. */
-export async function release(terminal: Terminal, flags: ReleaseFlags, file: string | undefined): Promise<number> {
-  const { app, participants } = await givenDatabases(file, flags.url)
+export async function releaseDatabases(terminal: Terminal, flags: ReleaseFlags, file: string | undefined): Promise<number> {
+  const { app, participants } = await resolveDatabases(file, flags.url)
   if (app === null) throw new CliError(exitCodes.usage, 'usage', '--release needs the app file.', 'headrace migrate app.ts --release')
-  const gid = claimOf(app.name)
+  const gid = claimGidOf(app.name)
   const opened: Participant[] = []
   try {
     const claims: Claim[] = []
-    for (const handle of chosenOf(participants, flags.only)) claims.push(await claimOn(handle, gid, opened))
-    const left = claims.find(({ prepared }) => prepared > 0)
-    if (left !== undefined)
+    for (const handle of selectParticipants(participants, flags.only)) claims.push(await readClaim(handle, gid, opened))
+    const withPrepared = claims.find(({ prepared }) => prepared > 0)
+    if (withPrepared !== undefined)
       throw new CliError(
         exitCodes.failed,
         'release-refused',
-        `${left.participant.name} holds ${left.prepared} prepared transactions of ${left.owner}, which would never be resolved after a release.`,
+        `${withPrepared.participant.name} holds ${withPrepared.prepared} prepared transactions of ${withPrepared.owner}, which would never be resolved after a release.`,
         'Resolve them first: headrace tx ls.',
       )
     const owned = claims.filter(({ owner }) => owner !== null)
     const names = owned.map(({ participant, owner }) => `${participant.name} (of ${owner})`).join(', ')
     if (owned.length > 0) {
-      const what = `Let any home of ${app.name} take over ${names} (the current home must be permanently lost, or never be started again)`
+      const action = `Let any home of ${app.name} take over ${names} (the current home must be permanently lost, or never be started again)`
       for (const line of warning) terminal.note(line)
-      if (!(await confirmed(terminal, { what, yes: flags.yes }))) return exitCodes.failed
+      if (!(await confirmAction(terminal, { action, yes: flags.yes }))) return exitCodes.failed
     }
     for (const { participant } of owned) await participant.forget([gid])
-    terminal.document({ databases: claims.map(({ participant, owner }) => ({ name: participant.name, released: owner !== null, owner })) })
+    terminal.printJson({ databases: claims.map(({ participant, owner }) => ({ name: participant.name, released: owner !== null, owner })) })
     for (const { participant, owner } of claims)
       terminal.print(`${participant.name}  ${owner === null ? 'belonged to no home' : `released; it belonged to ${owner}`}`)
     return exitCodes.ok
@@ -68,7 +68,7 @@ export async function release(terminal: Terminal, flags: ReleaseFlags, file: str
   }
 }
 
-async function claimOn(handle: ParticipantHandle, gid: string, opened: Participant[]): Promise<Claim> {
+async function readClaim(handle: ParticipantHandle, gid: string, opened: Participant[]): Promise<Claim> {
   const participant = await handle.connect({ branchesMax: 1 })
   opened.push(participant)
   const [owner = null] = (await participant.decision(gid))?.participants ?? []

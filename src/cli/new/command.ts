@@ -1,6 +1,6 @@
 /** `headrace new shop`: makes a small project that runs. */
 import { type Command, Option } from 'commander'
-import { act } from '../shell/action.ts'
+import { wrapAction } from '../shell/action.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
 import type { ProjectFlags } from './project.ts'
 
@@ -27,6 +27,8 @@ export function addNew(program: Command): void {
     .option('--json', 'print a summary of the project as one JSON object')
     .addHelpText('after', help)
     .action(
-      act<ProjectFlags>(async ({ terminal, options, words }) => (await import('./project.ts')).make(terminal, options, words[0] ?? '')),
+      wrapAction<ProjectFlags>(async ({ terminal, options, args }) =>
+        (await import('./project.ts')).createProject(terminal, options, args[0] ?? ''),
+      ),
     )
 }

@@ -1,11 +1,11 @@
 /** `headrace outcomes get`: what became of a command. */
 import { Option, type Command } from 'commander'
-import { act } from '../shell/action.ts'
+import { wrapAction } from '../shell/action.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
-import { address, type HeaderFields, headerOption } from '../shell/flags.ts'
+import { parseAddress, type HeaderFields, headerOption } from '../shell/flags.ts'
 import { localOutcome } from '../shell/home-reader.ts'
-import { askNodeJson, defaultUrl, refuseTenant } from '../shell/node-requests.ts'
-import { table } from '../shell/terminal.ts'
+import { requestNodeJson, defaultUrl, refuseTenant } from '../shell/node-requests.ts'
+import { formatTable } from '../shell/terminal.ts'
 
 interface Options {
   readonly url: string
@@ -41,18 +41,19 @@ export function addOutcomes(program: Command): void {
     .description('show the outcome of one command')
     .argument('<command>', 'the name of the command, such as order.buy')
     .argument('<id>', 'the Idempotency-Key that the command was sent with')
-    .addOption(new Option('--url <address>', 'address of the node').env('HEADRACE_URL').default(defaultUrl).argParser(address))
+    .addOption(new Option('--url <address>', 'address of the node').env('HEADRACE_URL').default(defaultUrl).argParser(parseAddress))
     .addOption(headerOption())
     .option('--data <folder>', 'read this data directory instead of querying a node')
     .option('--tenant <name>', "with --data: the command's tenant")
     .option('--json', 'print the outcome document as it is stored')
     .addHelpText('after', help)
     .action(
-      act<Options>(async ({ terminal, options, words }) => {
-        const [command = '', id = ''] = words
+      wrapAction<Options>(async ({ terminal, options, args }) => {
+        const [command = '', id = ''] = args
         if (options.data === undefined) refuseTenant(options.tenant)
-        const outcome = options.data === undefined ? await ask(options, command, id) : await look(options.data, options, command, id)
-        terminal.document(outcome)
+        const outcome =
+          options.data === undefined ? await fetchOutcome(options, command, id) : await readLocalOutcome(options.data, options, command, id)
+        terminal.printJson(outcome)
         const style = outcome.status === 'committed' ? 'green' : outcome.status === 'failed' ? 'red' : 'yellow'
         const rows = [
           ['command', outcome.command],
@@ -63,17 +64,17 @@ export function addOutcomes(program: Command): void {
           ['detail', outcome.detail],
           ['result', outcome.result === undefined ? undefined : JSON.stringify(outcome.result)],
         ].filter((row): row is [string, string | number] => row[1] !== undefined)
-        for (const line of table(rows.map(([name, value]) => [terminal.style('dim', name), String(value)]))) terminal.print(line)
+        for (const line of formatTable(rows.map(([name, value]) => [terminal.style('dim', name), String(value)]))) terminal.print(line)
         return outcome.status === 'failed' ? exitCodes.failed : exitCodes.ok
       }),
     )
 }
 
-function ask({ url, header }: Options, command: string, id: string): Promise<OutcomeDocument> {
-  return askNodeJson<OutcomeDocument>({ url }, 'GET', `/outcomes/${encodeURIComponent(command)}/${encodeURIComponent(id)}`, header)
+function fetchOutcome({ url, header }: Options, command: string, id: string): Promise<OutcomeDocument> {
+  return requestNodeJson<OutcomeDocument>({ url }, 'GET', `/outcomes/${encodeURIComponent(command)}/${encodeURIComponent(id)}`, header)
 }
 
-async function look(dataDir: string, { tenant = 'default' }: Options, command: string, id: string): Promise<OutcomeDocument> {
+async function readLocalOutcome(dataDir: string, { tenant = 'default' }: Options, command: string, id: string): Promise<OutcomeDocument> {
   const outcome = await localOutcome(dataDir, command, tenant, id)
   if (outcome === null)
     throw new CliError(exitCodes.failed, 'outcome-missing', `${dataDir} has no outcome ${JSON.stringify(id)} of command '${command}'.`)

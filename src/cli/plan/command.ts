@@ -2,9 +2,9 @@
 import { type Command, InvalidArgumentError } from 'commander'
 import { limitTable } from '../../app/options.ts'
 import { smallResultBytes } from '../../models/storage.ts'
-import { act } from '../shell/action.ts'
+import { wrapAction } from '../shell/action.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
-import { lengthOfTime, share, wholeNumber } from '../shell/flags.ts'
+import { parseDuration, parseFraction, integerParser } from '../shell/flags.ts'
 import type { PlanFlags } from './run.ts'
 
 const help = `
@@ -34,23 +34,25 @@ export function addPlan(program: Command): void {
     .command('plan')
     .description('estimate the disk, memory and nodes that a command rate needs')
     .argument('[run]', 'a file with the output of headrace load --json; - is stdin')
-    .option('-r, --rate <n>', 'commands per second to plan for (default: the highest rate before wait times climb)', wholeNumber(1))
-    .option('--retention <time>', 'how long outcomes are kept, such as 6h or 7d (default: 1d)', retention)
+    .option('-r, --rate <n>', 'commands per second to plan for (default: the highest rate before wait times climb)', integerParser(1))
+    .option('--retention <time>', 'how long outcomes are kept, such as 6h or 7d (default: 1d)', parseRetention)
     .option(
       '--result-bytes <n>',
       `size of a command's result, as JSON (default: ${smallResultBytes})`,
-      wholeNumber(0, limitTable.resultBytesMax.max),
+      integerParser(0, limitTable.resultBytesMax.max),
     )
-    .option('--node-rate <n>', 'commands per second that one node can accept over HTTP; overrides the measured rate', wholeNumber(1))
-    .option('--owner-rate <n>', 'commands per second that the owner applies; overrides the measured rate', wholeNumber(1))
-    .option('--available <share>', 'fraction of the time that each database is available', share, 0.999)
+    .option('--node-rate <n>', 'commands per second that one node can accept over HTTP; overrides the measured rate', integerParser(1))
+    .option('--owner-rate <n>', 'commands per second that the owner applies; overrides the measured rate', integerParser(1))
+    .option('--available <share>', 'fraction of the time that each database is available', parseFraction, 0.999)
     .option('--json', 'print the result as one JSON object')
     .addHelpText('after', help)
-    .action(act<PlanFlags>(async ({ terminal, options, words: [run] }) => (await import('./run.ts')).plan(terminal, options, run ?? null)))
+    .action(
+      wrapAction<PlanFlags>(async ({ terminal, options, args: [run] }) => (await import('./run.ts')).plan(terminal, options, run ?? null)),
+    )
 }
 
-function retention(text: string): number {
-  const ms = lengthOfTime(text)
+function parseRetention(text: string): number {
+  const ms = parseDuration(text)
   const { min } = limitTable.outcomeRetentionMs
   if (ms < min) throw new InvalidArgumentError(`It must be at least ${min / 1_000}s.`)
   return ms

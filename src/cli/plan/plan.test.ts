@@ -1,19 +1,19 @@
 import { expect, it } from 'vitest'
-import { planOf } from './plan.ts'
+import { computePlan } from './plan.ts'
 
 const rates = { nodePerSecond: 4_000, ownerPerSecond: 15_000, batches: null }
 
 it('needs as many nodes as the HTTP of the load keeps busy', () => {
-  expect(planOf(rates, 2_800, 0.999).nodes.needed).toBe(1)
-  expect(planOf(rates, 2_801, 0.999).nodes.needed).toBe(2)
+  expect(computePlan(rates, 2_800, 0.999).nodes.needed).toBe(1)
+  expect(computePlan(rates, 2_801, 0.999).nodes.needed).toBe(2)
 })
 
 it('says when no number of nodes is enough, since one owner applies all commands', () => {
-  expect(planOf(rates, 14_999, 0.999).ok).toBe(true)
-  expect(planOf(rates, 15_000, 0.999).ok).toBe(false)
-  expect(planOf({ ...rates, ownerPerSecond: null }, 15_000, 0.999)).toMatchObject({ ok: true, owner: null })
+  expect(computePlan(rates, 14_999, 0.999).ok).toBe(true)
+  expect(computePlan(rates, 15_000, 0.999).ok).toBe(false)
+  expect(computePlan({ ...rates, ownerPerSecond: null }, 15_000, 0.999)).toMatchObject({ ok: true, owner: null })
 })
 
 it('multiplies the availability of databases', () => {
-  expect(planOf(rates, null, 0.9).databases.map(({ available }) => Number(available.toFixed(4)))).toEqual([0.9, 0.81, 0.729, 0.6561])
+  expect(computePlan(rates, null, 0.9).databases.map(({ available }) => Number(available.toFixed(4)))).toEqual([0.9, 0.81, 0.729, 0.6561])
 })

@@ -5,7 +5,7 @@
  * Every node takes HTTP, so HTTP grows with the nodes. Commands do not: the owner,
  * a process of one of them, applies them all.
  */
-import { type BatchTime, climbsFrom, predictLanes } from '../../models/batches.ts'
+import { type BatchTime, kneeRatePerSecond, predictLanes } from '../../models/batches.ts'
 import { successOfTry } from '../../models/transaction-success.ts'
 
 export interface Rates {
@@ -31,22 +31,22 @@ export interface Plan {
 }
 
 /** Share of its time that a node is planned for. The rest is for peaks. */
-export const nodeBusy = 0.7
+export const nodeUtilization = 0.7
 /** Where the time of batches is not known: the model comes to half of what is possible when batches may grow. */
-const climbsAtHalf = 0.5
-const shownShares = [0.1, 0.25, 0.5, 0.75, 0.9]
-const databasesShown = 4
+const defaultKneeFraction = 0.5
+const reportedLoadFractions = [0.1, 0.25, 0.5, 0.75, 0.9]
+const reportedDatabases = 4
 
 /** `rate` is null to plan for as much as can be done before waiting times climb. */
-export function planOf({ nodePerSecond, ownerPerSecond, batches }: Rates, wanted: number | null, available: number): Plan {
+export function computePlan({ nodePerSecond, ownerPerSecond, batches }: Rates, targetRate: number | null, available: number): Plan {
   const lane = batches === null ? null : { lanes: 1, batchCommandsMax: batches.commandsMax, time: batches.time, variation: 0 }
   const owner =
     ownerPerSecond === null
       ? null
-      : { mostPerSecond: ownerPerSecond, waitsClimbFrom: lane === null ? ownerPerSecond * climbsAtHalf : climbsFrom(lane) }
-  const eachPerSecond = nodePerSecond * nodeBusy
-  const rate = wanted ?? owner?.waitsClimbFrom ?? eachPerSecond
-  const rates = ownerPerSecond === null ? [] : [...shownShares.map((share) => share * ownerPerSecond), rate]
+      : { mostPerSecond: ownerPerSecond, waitsClimbFrom: lane === null ? ownerPerSecond * defaultKneeFraction : kneeRatePerSecond(lane) }
+  const eachPerSecond = nodePerSecond * nodeUtilization
+  const rate = targetRate ?? owner?.waitsClimbFrom ?? eachPerSecond
+  const rates = ownerPerSecond === null ? [] : [...reportedLoadFractions.map((fraction) => fraction * ownerPerSecond), rate]
   return {
     ok: owner === null || rate < owner.mostPerSecond,
     rate,
@@ -59,9 +59,9 @@ export function planOf({ nodePerSecond, ownerPerSecond, batches }: Rates, wanted
             .toSorted((a, b) => a - b)
             .map((perSecond) => ({ perSecond, ms: predictLanes({ ...lane, arrivalPerSecond: perSecond }).totalMs }))
             .filter(({ ms }) => ms !== Infinity),
-    databases: Array.from({ length: databasesShown }, (_, more) => ({
-      databases: more + 1,
-      available: successOfTry(new Array<number>(more + 1).fill(available)),
+    databases: Array.from({ length: reportedDatabases }, (_, index) => ({
+      databases: index + 1,
+      available: successOfTry(new Array<number>(index + 1).fill(available)),
     })),
   }
 }

@@ -6,13 +6,13 @@ import { predictLanes } from '../../models/batches.ts'
 import { smallResultBytes } from '../../models/storage.ts'
 import { utf8Of } from '../../std/json/encoding.ts'
 import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
-import { decoded, parseJson } from '../../std/json/json-input.ts'
+import { decodeUtf8, parseJson } from '../../std/json/json-input.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
-import type { NodesFigures } from '../load/node-distribution.ts'
-import { percent, table, type Terminal } from '../shell/terminal.ts'
+import type { NodeDistribution } from '../load/node-distribution.ts'
+import { formatPercent, formatTable, type Terminal } from '../shell/terminal.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
-import { nodeBusy, type Plan, planOf, type Rates } from './plan.ts'
-import { printRoom, type RoomPlan, roomPlanOf } from './storage.ts'
+import { nodeUtilization, type Plan, computePlan, type Rates } from './plan.ts'
+import { printStoragePlan, type StoragePlan, computeStoragePlan } from './storage.ts'
 
 export interface PlanFlags {
   readonly rate?: number
@@ -30,7 +30,7 @@ const monthMs = 30 * 86_400_000
 export async function plan(terminal: Terminal, flags: PlanFlags, file: string | null): Promise<number> {
   const { rate, nodeRate, ownerRate, retention = limitTable.outcomeRetentionMs.default, resultBytes = smallResultBytes } = flags
   if (rate !== undefined && file === null && nodeRate === undefined && ownerRate === undefined)
-    return planRoom(terminal, rate, roomPlanOf(rate, retention, resultBytes))
+    return planStorageOnly(terminal, rate, computeStoragePlan(rate, retention, resultBytes))
   if (file === null && (nodeRate === undefined || ownerRate === undefined))
     throw new CliError(
       exitCodes.usage,
@@ -38,30 +38,30 @@ export async function plan(terminal: Terminal, flags: PlanFlags, file: string | 
       'There is nothing to plan from. Pass the JSON output of a load run, or --node-rate and --owner-rate. For disk and memory, --rate alone is enough.',
       'headrace load order.buy … --json > run.json, then headrace plan run.json',
     )
-  const measured = file === null ? null : ratesOf(await documentIn(file), file)
+  const measured = file === null ? null : measuredRates(await readLoadDocument(file), file)
   const rates: Rates = {
     nodePerSecond: nodeRate ?? (measured as Rates).nodePerSecond,
     ownerPerSecond: ownerRate ?? (measured as Rates).ownerPerSecond,
     // A rate that is given says nothing of batches.
     batches: ownerRate === undefined ? (measured as Rates).batches : null,
   }
-  const found = planOf(rates, rate ?? null, flags.available)
+  const result = computePlan(rates, rate ?? null, flags.available)
   // Queries leave no outcomes.
-  const room = found.owner === null ? null : roomPlanOf(found.rate, retention, resultBytes)
-  terminal.document({ ...found, room })
-  print(terminal, found, flags)
-  if (room !== null) {
+  const storage = result.owner === null ? null : computeStoragePlan(result.rate, retention, resultBytes)
+  terminal.printJson({ ...result, room: storage })
+  printPlan(terminal, result, flags)
+  if (storage !== null) {
     printTitle(terminal, 'Disk and memory')
-    printRoom(terminal, room)
+    printStoragePlan(terminal, storage)
   }
-  return found.ok ? exitCodes.ok : exitCodes.failed
+  return result.ok ? exitCodes.ok : exitCodes.failed
 }
 
-function planRoom(terminal: Terminal, rate: number, room: RoomPlan): number {
-  terminal.document({ ok: true, rate, room })
+function planStorageOnly(terminal: Terminal, rate: number, storage: StoragePlan): number {
+  terminal.printJson({ ok: true, rate, room: storage })
   terminal.print(`For ${pluralize(Math.round(rate), 'command')} a second`)
   printTitle(terminal, 'Disk and memory')
-  printRoom(terminal, room)
+  printStoragePlan(terminal, storage)
   printTitle(terminal, 'Nodes')
   terminal.print('  A load run shows whether your app reaches this rate, and on how many nodes:')
   terminal.print(`  headrace load … --json | headrace plan - --rate ${rate}`)
@@ -78,38 +78,38 @@ interface LoadDocument {
   readonly commands: number
   readonly reads: { readonly requests: number } | null
   readonly queue: { readonly batchCommandsMax: number } | null
-  readonly nodes: NodesFigures | null
+  readonly nodes: NodeDistribution | null
 }
 
-async function documentIn(file: string): Promise<LoadDocument> {
-  const refuse = (message: string): CliError =>
+async function readLoadDocument(file: string): Promise<LoadDocument> {
+  const failure = (message: string): CliError =>
     new CliError(exitCodes.usage, 'run-unreadable', message, 'It must be the output of headrace load … --json.')
   let content: Buffer
   try {
     content = file === '-' ? await buffer(process.stdin) : readFileSync(file)
   } catch (error) {
-    throw refuse(`Cannot read ${file}: ${(error as NodeJS.ErrnoException).code ?? errorMessage(error)}.`)
+    throw failure(`Cannot read ${file}: ${(error as NodeJS.ErrnoException).code ?? errorMessage(error)}.`)
   }
   const name = file === '-' ? 'Standard input' : file
   let document: unknown
   try {
-    document = parseJson(decoded(utf8Of(content), { name }), { name })
+    document = parseJson(decodeUtf8(utf8Of(content), { name }), { name })
   } catch (error) {
-    throw refuse(errorMessage(error))
+    throw failure(errorMessage(error))
   }
   if (typeof document !== 'object' || document === null || !('nodes' in document) || !('commands' in document))
-    throw refuse(`${name} is not the JSON output of a load run.`)
+    throw failure(`${name} is not the JSON output of a load run.`)
   return document as LoadDocument
 }
 
-function ratesOf({ commands, reads, queue, nodes }: LoadDocument, file: string): Rates {
-  const refuse = (message: string): CliError =>
+function measuredRates({ commands, reads, queue, nodes }: LoadDocument, file: string): Rates {
+  const failure = (message: string): CliError =>
     new CliError(exitCodes.failed, 'run-incomplete', message, 'Run the load again, or give --node-rate and --owner-rate.')
-  if (nodes === null) throw refuse(`During the load run in ${file}, a node restarted or reported nothing at /metrics.`)
+  if (nodes === null) throw failure(`During the load run in ${file}, a node restarted or reported nothing at /metrics.`)
   const { edges, requestMs, batchMs, commandMs } = nodes.costs
   const requests = nodes.measured.reduce((sum, node) => sum + node.requests, 0)
   if (requestMs === null || requestMs === 0)
-    throw refuse(`The cost of HTTP is unknown: during the load run in ${file}, HTTP ran in the app's process or was idle.`)
+    throw failure(`The cost of HTTP is unknown: during the load run in ${file}, HTTP ran in the app's process or was idle.`)
   const units = commands > 0 ? commands : (reads?.requests ?? 0)
   const nodePerSecond = ((edges * 1_000) / requestMs) * (units / requests)
   if (queue === null || batchMs === null || commandMs === null) return { nodePerSecond, ownerPerSecond: null, batches: null }
@@ -124,10 +124,14 @@ function ratesOf({ commands, reads, queue, nodes }: LoadDocument, file: string):
   return { nodePerSecond, ownerPerSecond: capacityPerSecond, batches }
 }
 
-function print(terminal: Terminal, { ok, rate, nodes, owner, waits, databases }: Plan, { rate: wanted, available }: PlanFlags): void {
-  const what = owner === null ? 'queries' : 'commands'
-  const most = wanted === undefined ? ', the highest rate before wait times climb' : ''
-  terminal.print(`For ${formatCount(rate)} ${what} a second${owner === null ? '' : most}`)
+function printPlan(
+  terminal: Terminal,
+  { ok, rate, nodes, owner, waits, databases }: Plan,
+  { rate: targetRate, available }: PlanFlags,
+): void {
+  const unit = owner === null ? 'queries' : 'commands'
+  const rateRemark = targetRate === undefined ? ', the highest rate before wait times climb' : ''
+  terminal.print(`For ${formatCount(rate)} ${unit} a second${owner === null ? '' : rateRemark}`)
 
   printTitle(terminal, 'Nodes')
   if (owner !== null && !ok) {
@@ -135,7 +139,9 @@ function print(terminal: Terminal, { ok, rate, nodes, owner, waits, databases }:
     terminal.print(`  ${formatCount(owner.mostPerSecond)} a second at most. For more, speed up load and save or split the app.`)
   } else {
     terminal.print(`  ${terminal.style('bold', pluralize(nodes.needed, 'node'))}, plus one spare in case a node is down.`)
-    terminal.print(`  Each node accepts ${formatCount(nodes.eachPerSecond)} a second, with HTTP busy ${percent(nodeBusy)} of the time.`)
+    terminal.print(
+      `  Each node accepts ${formatCount(nodes.eachPerSecond)} a second, with HTTP busy ${formatPercent(nodeUtilization)} of the time.`,
+    )
   }
 
   if (owner !== null) {
@@ -145,19 +151,19 @@ function print(terminal: Terminal, { ok, rate, nodes, owner, waits, databases }:
     )
     terminal.print(`  one owner applies all commands, ${formatCount(owner.mostPerSecond)} a second at most.`)
     const rows = waits.map(({ perSecond, ms }) => [formatCount(perSecond), formatDuration(ms), perSecond === rate ? '← planned' : ''])
-    for (const line of table(rows, ['right', 'right'])) terminal.print(line)
+    for (const line of formatTable(rows, ['right', 'right'])) terminal.print(line)
   }
 
   printTitle(terminal, 'Databases')
   terminal.print('  A command needs all of its databases.')
-  terminal.print(`  If each is up ${share(available)} of the time, the app's availability is:`)
-  const rows = databases.map(({ databases: number, available: left }) => [
+  terminal.print(`  If each is up ${formatAvailability(available)} of the time, the app's availability is:`)
+  const rows = databases.map(({ databases: number, available: availability }) => [
     pluralize(number, 'database'),
-    share(left),
-    `${formatDuration((1 - left) * monthMs)} down per month`,
+    formatAvailability(availability),
+    `${formatDuration((1 - availability) * monthMs)} down per month`,
   ])
-  for (const line of table(rows, ['left', 'right', 'left'])) terminal.print(line)
+  for (const line of formatTable(rows, ['left', 'right', 'left'])) terminal.print(line)
 }
 
 /** With the digits that tell one nine from the next. */
-const share = (value: number): string => `${Number((value * 100).toPrecision(5))} %`
+const formatAvailability = (value: number): string => `${Number((value * 100).toPrecision(5))} %`

@@ -6,39 +6,39 @@ import { root } from '../../../test/structure/tree.ts'
 import { limitTable } from '../../app/options.ts'
 import { defaultPerSecond, homeKinds, outcomeCosts, outcomesWarnShare, smallResultBytes } from '../../models/storage.ts'
 import { formatCount } from '../../std/text/format.ts'
-import { homeTitles, type RoomPlan, roomPlanOf, roomRows } from './storage.ts'
+import { homeTitles, type StoragePlan, computeStoragePlan, storageRows } from './storage.ts'
 
 const dayMs = limitTable.outcomeRetentionMs.default
 
 test('the default options carry the rate that they are made for, on either home', () => {
-  expect(homeKinds.map((home) => roomPlanOf(defaultPerSecond, dayMs, 0)[home].options)).toEqual([{}, {}])
+  expect(homeKinds.map((home) => computeStoragePlan(defaultPerSecond, dayMs, 0)[home].options)).toEqual([{}, {}])
 })
 
 test('with the outcomesMax that is advised, no owner warns', () => {
   for (let rate = 100; rate < 100_000; rate *= 1.1)
-    for (const { outcomes, options } of homeKinds.map((home) => roomPlanOf(rate, dayMs, 0)[home]))
+    for (const { outcomes, options } of homeKinds.map((home) => computeStoragePlan(rate, dayMs, 0)[home]))
       expect(outcomes).toBeLessThan((options.outcomesMax ?? limitTable.outcomesMax.default) * outcomesWarnShare)
 })
 
 test('plans without a load run, and beside the plan of nodes', async () => {
   const flags = ['plan', '--rate', '10000', '--retention', '2d', '--result-bytes', String(smallResultBytes + 1_000)]
   const rates = ['--node-rate', '4000', '--owner-rate', '15000']
-  const [alone, beside, text, tooShort] = await Promise.all([
+  const [alone, withNodes, text, tooShort] = await Promise.all([
     headrace([...flags, '--json']),
     headrace([...flags, ...rates, '--json']),
     headrace(flags),
     headrace(['plan', '--rate', '1', '--retention', '5ms']),
   ])
-  const { room } = onlyDocument<{ room: RoomPlan }>(alone)
+  const { room: storage } = onlyDocument<{ room: StoragePlan }>(alone)
 
-  expect(room.sqlite).toMatchObject({
+  expect(storage.sqlite).toMatchObject({
     outcomes: 1_728e6,
     diskBytes: 1_728e6 * (outcomeCosts.sqlite.diskBytes + 1_000),
     server: null,
     options: { outcomesMax: 2_600e6, outcomeRetentionMs: 2 * dayMs },
   })
-  expect(room.postgres.server?.walBytesPerSecond).toBe(10_000 * (outcomeCosts.postgres.walBytes + 1_000))
-  expect(onlyDocument(beside)).toMatchObject({ ok: true, rate: 10_000, nodes: { needed: 4 }, room })
+  expect(storage.postgres.server?.walBytesPerSecond).toBe(10_000 * (outcomeCosts.postgres.walBytes + 1_000))
+  expect(onlyDocument(withNodes)).toMatchObject({ ok: true, rate: 10_000, nodes: { needed: 4 }, room: storage })
   expect(text.stdout).toMatch(/set outcomesMax +2600000000 /)
   expect(text.stdout.split('\n').filter((line) => line.length > 80)).toEqual([])
   expect(tooShort.stderr).toContain('at least 1s')
@@ -47,12 +47,15 @@ test('plans without a load run, and beside the plan of nodes', async () => {
 // After a change of the model: npm test -- src/cli/plan/room -u
 test('the table in docs/operate/capacity.md is what the model gives', async () => {
   const columns = homeKinds.flatMap((home) =>
-    [100, 1_000, 10_000].map((rate) => ({ title: `${homeTitles[home]}, ${formatCount(rate)}`, plan: roomPlanOf(rate, dayMs, 0)[home] })),
+    [100, 1_000, 10_000].map((rate) => ({
+      title: `${homeTitles[home]}, ${formatCount(rate)}`,
+      plan: computeStoragePlan(rate, dayMs, 0)[home],
+    })),
   )
   const rows = [
     ['home, commands per second', ...columns.map(({ title }) => title)],
     ['---', ...columns.map(() => '---:')],
-    ...roomRows.map(([title, cell]) => [title, ...columns.map(({ plan }) => cell(plan) ?? '–')]),
+    ...storageRows.map(([title, cell]) => [title, ...columns.map(({ plan }) => cell(plan) ?? '–')]),
     ['`outcomesMax`', ...columns.map(({ plan: { options } }) => (options.outcomesMax ? formatCount(options.outcomesMax) : 'default'))],
   ]
   const file = join(root, 'docs/operate/capacity.md')

@@ -1,38 +1,38 @@
 /** The room that a rate needs on each kind of home (`models/storage.ts`), and the options to set for it. */
 import { limitTable } from '../../app/options.ts'
-import { type HomeKind, homeKinds, outcomesMaxFor, outcomesWarnShare, type Room, roomFor } from '../../models/storage.ts'
+import { type HomeKind, homeKinds, outcomesMaxFor, outcomesWarnShare, type Capacity, capacityFor } from '../../models/storage.ts'
 import { formatBytes, formatCount, formatDuration, formatPeriod } from '../../std/text/format.ts'
-import { table, type Terminal } from '../shell/terminal.ts'
+import { formatTable, type Terminal } from '../shell/terminal.ts'
 
 const optionNames = ['outcomesMax', 'outcomeRetentionMs', 'resultBytesMax'] as const
 
-interface HomePlan extends Room {
+interface HomePlan extends Capacity {
   /** Those whose defaults do not do. */
   readonly options: { readonly [Name in (typeof optionNames)[number]]?: number }
 }
 
-export interface RoomPlan extends Readonly<Record<HomeKind, HomePlan>> {
+export interface StoragePlan extends Readonly<Record<HomeKind, HomePlan>> {
   readonly retentionMs: number
   readonly resultBytes: number
 }
 
-export function roomPlanOf(perSecond: number, retentionMs: number, resultBytes: number): RoomPlan {
-  const of = (home: HomeKind): HomePlan => {
-    const room = roomFor({ home, perSecond, retentionMs, resultBytes })
+export function computeStoragePlan(perSecond: number, retentionMs: number, resultBytes: number): StoragePlan {
+  const planFor = (home: HomeKind): HomePlan => {
+    const capacity = capacityFor({ home, perSecond, retentionMs, resultBytes })
     const options = {
-      ...(room.outcomes >= limitTable.outcomesMax.default * outcomesWarnShare && { outcomesMax: outcomesMaxFor(room.outcomes) }),
+      ...(capacity.outcomes >= limitTable.outcomesMax.default * outcomesWarnShare && { outcomesMax: outcomesMaxFor(capacity.outcomes) }),
       ...(retentionMs !== limitTable.outcomeRetentionMs.default && { outcomeRetentionMs: retentionMs }),
       ...(resultBytes > limitTable.resultBytesMax.default && { resultBytesMax: resultBytes }),
     }
-    return { ...room, options }
+    return { ...capacity, options }
   }
-  return { retentionMs, resultBytes, sqlite: of('sqlite'), postgres: of('postgres') }
+  return { retentionMs, resultBytes, sqlite: planFor('sqlite'), postgres: planFor('postgres') }
 }
 
 export const homeTitles: Readonly<Record<HomeKind, string>> = { sqlite: 'SQLite', postgres: 'PostgreSQL' }
 
 /** What is shown of a home, here and in the manual; null where a home has no such thing. */
-export const roomRows: readonly (readonly [title: string, cell: (plan: HomePlan) => string | null])[] = [
+export const storageRows: readonly (readonly [title: string, cell: (plan: HomePlan) => string | null])[] = [
   ['stored outcomes', ({ outcomes }) => formatCount(outcomes)],
   ['disk', ({ diskBytes }) => formatBytes(diskBytes)],
   ['memory per node', ({ memoryBytes }) => formatBytes(memoryBytes)],
@@ -44,19 +44,19 @@ export const roomRows: readonly (readonly [title: string, cell: (plan: HomePlan)
   ['server cache', ({ server }) => server && formatBytes(server.cacheBytes)],
 ]
 
-export function printRoom(terminal: Terminal, plan: RoomPlan): void {
+export function printStoragePlan(terminal: Terminal, plan: StoragePlan): void {
   const homes = homeKinds.map((home) => plan[home])
   const options = optionNames.filter((name) => homes.some((home) => name in home.options))
   const rows = [
     ['with a home in', ...homeKinds.map((home) => homeTitles[home])],
-    ...roomRows.map(([title, cell]) => [title, ...homes.map((home) => cell(home) ?? '–')]),
+    ...storageRows.map(([title, cell]) => [title, ...homes.map((home) => cell(home) ?? '–')]),
     ...options.map((name) => [terminal.style('bold', `set ${name}`), ...homes.map((home) => String(home.options[name] ?? 'default'))]),
   ]
   terminal.print(
     `  At this rate all day, with outcomes kept for ${formatPeriod(plan.retentionMs)} and results of ${formatBytes(plan.resultBytes)}:`,
   )
   terminal.print()
-  for (const line of table(rows, ['left', 'right', 'right'])) terminal.print(line)
+  for (const line of formatTable(rows, ['left', 'right', 'right'])) terminal.print(line)
   terminal.print()
   if (options.length === 0) terminal.print('  The default options sustain this rate.')
   terminal.print("  The app's own rows and their WAL are not included. On SQLite, startup waits")

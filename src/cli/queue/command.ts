@@ -1,10 +1,10 @@
 /** `headrace queue`: how deep message queues are, what waits and what died, and changing that. */
 import { type Command, Option } from 'commander'
-import { act } from '../shell/action.ts'
+import { wrapAction } from '../shell/action.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
 import { sharedPartitions } from '../../queue/contract.ts'
-import { lengthOfTime, wholeNumber } from '../shell/flags.ts'
-import { gathered } from '../shell/database-arguments.ts'
+import { parseDuration, integerParser } from '../shell/flags.ts'
+import { collectValues } from '../shell/database-arguments.ts'
 import type { CancelFlags, ChangeFlags, DelayFlags, PurgeFlags, RedriveFlags } from './change.ts'
 import type { ListFlags } from './list.ts'
 import type { PeekFlags } from './peek.ts'
@@ -140,127 +140,135 @@ export function addQueue(program: Command): void {
     .description('message queues: list, peek, publish, status, pause, resume, cancel, delay, purge, redrive, upgrade')
     .addHelpText('after', help + exitCodesHelp)
 
-  placed(group.command('ls').description('show queue depths and message rates').argument('[topic]', 'show only this topic'))
-    .option('--group <name>', 'show only this group; may be repeated (default: all groups)', gathered)
+  addEngineOptions(group.command('ls').description('show queue depths and message rates').argument('[topic]', 'show only this topic'))
+    .option('--group <name>', 'show only this group; may be repeated (default: all groups)', collectValues)
     .option('--partitions', 'print a row for each partition')
     .addOption(
       new Option('--interval <time>', 'time between the two samples that rates are computed from; 0 takes one sample')
-        .argParser(lengthOfTime)
+        .argParser(parseDuration)
         .default(1_000, '1s'),
     )
     .option('--ages', "has no effect: RabbitMQ cannot report a message's age without delivering the message")
     .option('--watch', 'refresh until interrupted')
     .addHelpText('after', listHelp)
-    .action(act<ListFlags>(async ({ terminal, options, words: [topic] }) => (await import('./list.ts')).list(terminal, options, topic)))
+    .action(
+      wrapAction<ListFlags>(async ({ terminal, options, args: [topic] }) => (await import('./list.ts')).list(terminal, options, topic)),
+    )
 
-  ofGroup(group.command('peek').description('show the next messages or the dead letters without consuming them'))
+  addGroupOptions(group.command('peek').description('show the next messages or the dead letters without consuming them'))
     .option('--partition <name>', 'show only this partition, as named by ls --partitions')
-    .option('--limit <n>', 'maximum number of messages to show', wholeNumber(1, 1_000), 10)
+    .option('--limit <n>', 'maximum number of messages to show', integerParser(1, 1_000), 10)
     .option('--dead', 'show dead letters, in the order in which they failed')
     .option('--delayed', 'show delayed messages and when they are due')
     .option('--after <letter>', 'with --dead: start after this dead letter')
     .addHelpText('after', peekHelp)
     .action(
-      act<PeekFlags>(async ({ terminal, options, words: [topic = ''] }) => (await import('./peek.ts')).peek(terminal, options, topic)),
+      wrapAction<PeekFlags>(async ({ terminal, options, args: [topic = ''] }) =>
+        (await import('./peek.ts')).peek(terminal, options, topic),
+      ),
     )
 
-  ofGroup(group.command('publish').description('publish a message'))
+  addGroupOptions(group.command('publish').description('publish a message'))
     .argument('<message>', 'the message body, as JSON')
     .option('--id <id>', "the message's permanent id; use the same id when you resend the message")
     .option('--key <key>', 'the ordering key; messages with the same key are handled in order')
     .addOption(new Option('--priority <priority>', 'delivery priority of a message without a key').choices(Object.keys(sharedPartitions)))
-    .addOption(new Option('--delay <time>', 'deliver the message only after this delay').argParser(lengthOfTime))
-    .addOption(new Option('--wait <time>', 'wait at most this long for the message to be handled').argParser(lengthOfTime))
+    .addOption(new Option('--delay <time>', 'deliver the message only after this delay').argParser(parseDuration))
+    .addOption(new Option('--wait <time>', 'wait at most this long for the message to be handled').argParser(parseDuration))
     .addHelpText('after', publishHelp)
     .action(
-      act<PublishFlags>(async ({ terminal, options, words: [topic = '', message = ''] }) =>
+      wrapAction<PublishFlags>(async ({ terminal, options, args: [topic = '', message = ''] }) =>
         (await import('./publish.ts')).publish(terminal, options, topic, message),
       ),
     )
 
-  ofGroup(group.command('status').description('show the status of a tracked message'))
+  addGroupOptions(group.command('status').description('show the status of a tracked message'))
     .requiredOption('--id <id>', 'the message id')
-    .addOption(new Option('--wait <time>', 'wait at most this long for the message to be handled').argParser(lengthOfTime))
+    .addOption(new Option('--wait <time>', 'wait at most this long for the message to be handled').argParser(parseDuration))
     .addHelpText('after', statusHelp)
     .action(
-      act<StatusFlags>(async ({ terminal, options, words: [topic = ''] }) =>
+      wrapAction<StatusFlags>(async ({ terminal, options, args: [topic = ''] }) =>
         (await import('./publish.ts')).status(terminal, options, topic),
       ),
     )
 
-  for (const verb of ['pause', 'resume'] as const) {
+  for (const action of ['pause', 'resume'] as const) {
     const description =
-      verb === 'pause' ? 'stop all consumers of a group from receiving messages' : 'let the consumers of a paused group continue'
-    ofGroup(group.command(verb).description(description))
+      action === 'pause' ? 'stop all consumers of a group from receiving messages' : 'let the consumers of a paused group continue'
+    addGroupOptions(group.command(action).description(description))
       .addHelpText('after', pauseHelp)
       .action(
-        act<ChangeFlags>(async ({ terminal, options, words: [topic = ''] }) =>
-          (await import('./change.ts')).setPaused(terminal, options, topic, verb === 'pause'),
+        wrapAction<ChangeFlags>(async ({ terminal, options, args: [topic = ''] }) =>
+          (await import('./change.ts')).setPaused(terminal, options, topic, action === 'pause'),
         ),
       )
   }
 
-  ofGroup(group.command('cancel').description('discard waiting or delayed messages, for every group'))
-    .requiredOption('--id <id>', 'the message id, as shown by peek; may be repeated', gathered)
+  addGroupOptions(group.command('cancel').description('discard waiting or delayed messages, for every group'))
+    .requiredOption('--id <id>', 'the message id, as shown by peek; may be repeated', collectValues)
     .addHelpText('after', cancelHelp)
     .action(
-      act<CancelFlags>(async ({ terminal, options, words: [topic = ''] }) =>
+      wrapAction<CancelFlags>(async ({ terminal, options, args: [topic = ''] }) =>
         (await import('./change.ts')).cancel(terminal, options, topic),
       ),
     )
 
-  ofGroup(group.command('delay').description('change when a delayed message is due, for every group'))
+  addGroupOptions(group.command('delay').description('change when a delayed message is due, for every group'))
     .requiredOption('--id <id>', 'the message id, as shown by peek --delayed')
-    .addOption(new Option('--for <time>', 'the new delay, counted from now').argParser(lengthOfTime).makeOptionMandatory())
+    .addOption(new Option('--for <time>', 'the new delay, counted from now').argParser(parseDuration).makeOptionMandatory())
     .addHelpText('after', exitCodesHelp)
     .action(
-      act<DelayFlags>(async ({ terminal, options, words: [topic = ''] }) => (await import('./change.ts')).delay(terminal, options, topic)),
+      wrapAction<DelayFlags>(async ({ terminal, options, args: [topic = ''] }) =>
+        (await import('./change.ts')).delay(terminal, options, topic),
+      ),
     )
 
-  ofGroup(group.command('purge').description("discard all of a group's waiting messages, or its dead letters"))
+  addGroupOptions(group.command('purge').description("discard all of a group's waiting messages, or its dead letters"))
     .option('--dead', 'drop the dead letters and keep the waiting messages')
-    .option('--id <letter>', 'with --dead: drop only this dead letter, as shown by peek --dead; may be repeated', gathered)
+    .option('--id <letter>', 'with --dead: drop only this dead letter, as shown by peek --dead; may be repeated', collectValues)
     .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', purgeHelp)
     .action(
-      act<PurgeFlags>(async ({ terminal, options, words: [topic = ''] }) => (await import('./change.ts')).purge(terminal, options, topic)),
+      wrapAction<PurgeFlags>(async ({ terminal, options, args: [topic = ''] }) =>
+        (await import('./change.ts')).purge(terminal, options, topic),
+      ),
     )
 
-  ofGroup(group.command('redrive').description('queue dead letters again, in order'))
-    .option('--id <letter>', 'redrive this dead letter, as shown by peek --dead; may be repeated', gathered)
+  addGroupOptions(group.command('redrive').description('queue dead letters again, in order'))
+    .option('--id <letter>', 'redrive this dead letter, as shown by peek --dead; may be repeated', collectValues)
     .option('--all', "redrive all of the group's dead letters")
     .addHelpText('after', redriveHelp)
     .action(
-      act<RedriveFlags>(async ({ terminal, options, words: [topic = ''] }) =>
+      wrapAction<RedriveFlags>(async ({ terminal, options, args: [topic = ''] }) =>
         (await import('./change.ts')).redrive(terminal, options, topic),
       ),
     )
 
-  placed(
+  addEngineOptions(
     group
       .command('upgrade')
       .description('RabbitMQ: replace queues that an earlier release created')
       .argument('<topic>', "the topic's name, as declared"),
   )
-    .option('--group <name>', "the group to upgrade; may be repeated (default: 'default')", gathered)
+    .option('--group <name>', "the group to upgrade; may be repeated (default: 'default')", collectValues)
     .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', upgradeHelp)
     .action(
-      act<UpgradeFlags>(async ({ terminal, options, words: [topic = ''] }) =>
+      wrapAction<UpgradeFlags>(async ({ terminal, options, args: [topic = ''] }) =>
         (await import('./upgrade.ts')).upgrade(terminal, options, topic),
       ),
     )
 }
 
-function placed(command: Command): Command {
+function addEngineOptions(command: Command): Command {
   return command
     .addOption(new Option('--url <place>', 'location of the queues: postgres://…, amqp://…, or a SQLite file').env('HEADRACE_QUEUE_URL'))
     .option('--schema <name>', 'postgres: the schema of the tables, if your program sets the schema option')
     .option('--json', 'print JSON to stdout, one object per line')
 }
 
-const ofGroup = (command: Command): Command =>
-  placed(command.argument('<topic>', "the topic's name, as shown by ls")).option(
+const addGroupOptions = (command: Command): Command =>
+  addEngineOptions(command.argument('<topic>', "the topic's name, as shown by ls")).option(
     '--group <name>',
     "the consumer group (default: the topic's only group, or 'default')",
   )

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import type { PartitionCounts } from '../../queue/contract.ts'
-import { groupRows, type Look, partitionRows } from './depth-sampling.ts'
+import { groupRows, type DepthSample, partitionRows } from './depth-sampling.ts'
 
 const counts = (fields: Partial<PartitionCounts>): PartitionCounts => ({
   partition: 0,
@@ -14,7 +14,7 @@ const counts = (fields: Partial<PartitionCounts>): PartitionCounts => ({
   ...fields,
 })
 
-const seen = (at: number, ...partitions: readonly PartitionCounts[]): Look => ({
+const seen = (at: number, ...partitions: readonly PartitionCounts[]): DepthSample => ({
   groups: [{ topic: 't', group: 'g', paused: false, at, partitions }],
 })
 
@@ -32,7 +32,7 @@ describe('rates', () => {
   })
 
   test('are growth alone where the engine shows no acknowledgements of others', () => {
-    const silent = ({ groups }: Look): Look => ({
+    const silent = ({ groups }: DepthSample): DepthSample => ({
       groups: groups.map((group) => ({ ...group, partitions: group.partitions.map((each) => ({ ...each, acknowledged: null })) })),
     })
     expect(groupRows(partitionRows(silent(after), silent(before)))).toMatchObject([

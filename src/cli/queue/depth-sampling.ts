@@ -2,11 +2,11 @@
 import type { GroupCounts, QueueEngine, QueueTopic } from '../../queue/contract.ts'
 
 /** One look at the groups of topics. */
-export interface Look {
-  readonly groups: readonly SeenGroup[]
+export interface DepthSample {
+  readonly groups: readonly GroupSample[]
 }
 
-interface SeenGroup extends Omit<GroupCounts, 'paused'> {
+interface GroupSample extends Omit<GroupCounts, 'paused'> {
   /** Null where the engine keeps no pauses. */
   readonly paused: boolean | null
   /** When it was counted, on the clock of `performance`. */
@@ -46,8 +46,8 @@ export interface GroupRow extends Omit<PartitionRow, 'partition' | 'leases' | 'e
   readonly leased: number
 }
 
-export async function look(engine: QueueEngine, topics: readonly QueueTopic[], only: readonly string[]): Promise<Look> {
-  const groups: SeenGroup[] = []
+export async function sampleDepths(engine: QueueEngine, topics: readonly QueueTopic[], only: readonly string[]): Promise<DepthSample> {
+  const groups: GroupSample[] = []
   for (const topic of topics) {
     for (const group of await topic.groups()) {
       if (only.length > 0 && !only.includes(group)) continue
@@ -60,15 +60,15 @@ export async function look(engine: QueueEngine, topics: readonly QueueTopic[], o
 }
 
 /** A row for each partition, with rates when there was a look before. */
-export function partitionRows(now: Look, before: Look | null): PartitionRow[] {
+export function partitionRows(now: DepthSample, before: DepthSample | null): PartitionRow[] {
   return now.groups.flatMap(({ topic, group, paused, partitions, at }) => {
     const earlier = before?.groups.find((each) => each.topic === topic && each.group === group)
     return partitions.map(({ partition, depth, delayed, dead, oldestPublishedAt, leases, epoch, acknowledged }): PartitionRow => {
-      const was = earlier?.partitions.find((each) => each.partition === partition)
+      const previous = earlier?.partitions.find((each) => each.partition === partition)
       const seconds = earlier === undefined ? 0 : (at - earlier.at) / 1_000
-      const per = (change: number): number => (seconds > 0 ? change / seconds : 0)
-      const known = was !== undefined && seconds > 0
-      const out = known && acknowledged !== null ? Math.max(0, acknowledged - (was.acknowledged ?? 0)) : null
+      const perSecond = (change: number): number => (seconds > 0 ? change / seconds : 0)
+      const hasPrevious = previous !== undefined && seconds > 0
+      const acknowledgedDelta = hasPrevious && acknowledged !== null ? Math.max(0, acknowledged - (previous.acknowledged ?? 0)) : null
       return {
         topic,
         group,
@@ -80,9 +80,10 @@ export function partitionRows(now: Look, before: Look | null): PartitionRow[] {
         oldestAgeMs: oldestPublishedAt === null ? null : Math.max(0, Date.now() - oldestPublishedAt),
         leases,
         epoch,
-        inPerSecond: out === null || was === undefined ? null : per(Math.max(0, depth - was.depth + out)),
-        outPerSecond: out === null ? null : per(out),
-        growthPerSecond: known ? per(depth - was.depth) : null,
+        inPerSecond:
+          acknowledgedDelta === null || previous === undefined ? null : perSecond(Math.max(0, depth - previous.depth + acknowledgedDelta)),
+        outPerSecond: acknowledgedDelta === null ? null : perSecond(acknowledgedDelta),
+        growthPerSecond: hasPrevious ? perSecond(depth - previous.depth) : null,
       }
     })
   })
@@ -90,7 +91,7 @@ export function partitionRows(now: Look, before: Look | null): PartitionRow[] {
 
 /** A row for each group, of the rows of its partitions. */
 export function groupRows(rows: readonly PartitionRow[]): GroupRow[] {
-  return grouped(rows).map((partitions): GroupRow => {
+  return groupPartitionRows(rows).map((partitions): GroupRow => {
     const [{ topic, group, paused }] = partitions as [PartitionRow]
     const ordered = partitions.filter(({ partition }) => partition >= 0)
     const sum = (read: (row: PartitionRow) => number): number => partitions.reduce((total, row) => total + read(row), 0)
@@ -114,13 +115,13 @@ export function groupRows(rows: readonly PartitionRow[]): GroupRow[] {
   })
 }
 
-function grouped(rows: readonly PartitionRow[]): PartitionRow[][] {
+function groupPartitionRows(rows: readonly PartitionRow[]): PartitionRow[][] {
   const groups = new Map<string, PartitionRow[]>()
   for (const row of rows) {
     const key = `${row.topic} ${row.group}`
-    const known = groups.get(key)
-    if (known === undefined) groups.set(key, [row])
-    else known.push(row)
+    const groupPartitions = groups.get(key)
+    if (groupPartitions === undefined) groups.set(key, [row])
+    else groupPartitions.push(row)
   }
   return [...groups.values()]
 }

@@ -3,9 +3,9 @@ import { partitionName, type QueueTopic } from '../../queue/contract.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
-import { type Align, isUnread, table, type Terminal } from '../shell/terminal.ts'
+import { type Align, isStdoutClosed, formatTable, type Terminal } from '../shell/terminal.ts'
 import { openTopics, type QueueFlags, withQueues } from './open.ts'
-import { type GroupRow, groupRows, type Look, look, type PartitionRow, partitionRows, type Rates } from './depth-sampling.ts'
+import { type GroupRow, groupRows, type DepthSample, sampleDepths, type PartitionRow, partitionRows, type Rates } from './depth-sampling.ts'
 
 export interface ListFlags extends QueueFlags {
   readonly group?: readonly string[]
@@ -26,26 +26,26 @@ export function list(terminal: Terminal, flags: ListFlags, name: string | undefi
     throw new CliError(exitCodes.usage, 'usage', `--watch needs an --interval of at least ${watchMsMin}ms.`)
   return withQueues(flags, async (engine) => {
     const topics = await openTopics(engine, name, only)
-    await mustHave(topics, only)
-    let before: Look | null = null
-    let now = await look(engine, topics, only)
+    await requireGroups(topics, only)
+    let before: DepthSample | null = null
+    let now = await sampleDepths(engine, topics, only)
     for (;;) {
       if (interval > 0 && now.groups.length > 0) {
         await pause(interval)
         before = now
-        now = await look(engine, topics, only)
+        now = await sampleDepths(engine, topics, only)
       }
       const rows = partitionRows(now, before)
       // In a pipe, one table comes after the other.
       if (watch && !terminal.json && process.stdout.isTTY) process.stdout.write(clearScreen)
-      show(terminal, rows, flags.partitions === true)
-      if (!watch || rows.length === 0 || isUnread()) return exitCodes.ok
+      printRows(terminal, rows, flags.partitions === true)
+      if (!watch || rows.length === 0 || isStdoutClosed()) return exitCodes.ok
       terminal.print()
     }
   })
 }
 
-async function mustHave(topics: readonly QueueTopic[], only: readonly string[]): Promise<void> {
+async function requireGroups(topics: readonly QueueTopic[], only: readonly string[]): Promise<void> {
   const known = new Set((await Promise.all(topics.map((topic) => topic.groups()))).flat())
   const unknown = only.find((group) => !known.has(group))
   if (unknown === undefined) return
@@ -57,10 +57,10 @@ async function mustHave(topics: readonly QueueTopic[], only: readonly string[]):
   )
 }
 
-function show(terminal: Terminal, rows: readonly PartitionRow[], perPartition: boolean): void {
+function printRows(terminal: Terminal, rows: readonly PartitionRow[], perPartition: boolean): void {
   const groups = groupRows(rows)
   // Of a partition, `leased` is the deprecated form of `leases`.
-  for (const row of perPartition ? rows.map((each) => ({ ...each, leased: each.leases > 0 })) : groups) terminal.document(row)
+  for (const row of perPartition ? rows.map((each) => ({ ...each, leased: each.leases > 0 })) : groups) terminal.printJson(row)
   if (rows.length === 0) {
     terminal.print('No topic has been declared.')
     return
@@ -75,7 +75,7 @@ function show(terminal: Terminal, rows: readonly PartitionRow[], perPartition: b
 }
 
 function groupLines(terminal: Terminal, rows: readonly GroupRow[]): string[] {
-  return columnsOf<GroupRow>(terminal, rows, [
+  return formatColumns<GroupRow>(terminal, rows, [
     ['topic', 'left', ({ topic }, index) => (rows[index - 1]?.topic === topic ? '' : topic)],
     ['group', 'left', ({ group }) => group],
     ...depthColumns(terminal),
@@ -88,12 +88,12 @@ function groupLines(terminal: Terminal, rows: readonly GroupRow[]): string[] {
         return leased === 0 && depth > 0 ? terminal.style('red', text) : text
       },
     ],
-    ['', 'left', (row) => remark(terminal, row, row.leased === 0)],
+    ['', 'left', (row) => formatRemark(terminal, row, row.leased === 0)],
   ])
 }
 
 function partitionLines(terminal: Terminal, rows: readonly PartitionRow[]): string[] {
-  return columnsOf<PartitionRow>(terminal, rows, [
+  return formatColumns<PartitionRow>(terminal, rows, [
     ['topic', 'left', ({ topic }, index) => (rows[index - 1]?.topic === topic ? '' : topic)],
     ['group', 'left', ({ topic, group }, index) => (rows[index - 1]?.topic === topic && rows[index - 1]?.group === group ? '' : group)],
     ['partition', 'right', ({ partition }) => partitionName(partition)],
@@ -101,17 +101,17 @@ function partitionLines(terminal: Terminal, rows: readonly PartitionRow[]): stri
     ...rateColumns(rows),
     ['epoch', 'right', ({ epoch }) => (epoch === 0 ? '–' : String(epoch))],
     ['consumers', 'right', ({ leases, depth }) => (leases === 0 && depth > 0 ? terminal.style('red', '0') : String(leases))],
-    ['', 'left', (row) => remark(terminal, row, row.leases === 0)],
+    ['', 'left', (row) => formatRemark(terminal, row, row.leases === 0)],
   ])
 }
 
 type Column<Row> = readonly [heading: string, align: Align, cell: (row: Row, index: number) => string]
 type Depths = Pick<PartitionRow, 'depth' | 'delayed' | 'dead' | 'oldestAgeMs' | 'paused'>
 
-function columnsOf<Row>(terminal: Terminal, rows: readonly Row[], columns: readonly Column<Row>[]): string[] {
+function formatColumns<Row>(terminal: Terminal, rows: readonly Row[], columns: readonly Column<Row>[]): string[] {
   const heading = columns.map(([name]) => terminal.style('dim', name))
   const cells = rows.map((row, index) => columns.map(([, , cell]) => cell(row, index)))
-  return table(
+  return formatTable(
     [heading, ...cells],
     columns.map(([, align]) => align),
   )
@@ -128,20 +128,20 @@ const depthColumns = (terminal: Terminal): Column<Depths>[] => [
 function rateColumns(rows: readonly Rates[]): Column<Rates>[] {
   if (rows.some(({ outPerSecond }) => outPerSecond !== null))
     return [
-      ['in/s', 'right', ({ inPerSecond }) => rate(inPerSecond)],
-      ['out/s', 'right', ({ outPerSecond }) => rate(outPerSecond)],
+      ['in/s', 'right', ({ inPerSecond }) => formatRate(inPerSecond)],
+      ['out/s', 'right', ({ outPerSecond }) => formatRate(outPerSecond)],
     ]
   if (rows.some(({ growthPerSecond }) => growthPerSecond !== null))
-    return [['growth/s', 'right', ({ growthPerSecond: growth }) => `${growth !== null && growth > 0 ? '+' : ''}${rate(growth)}`]]
+    return [['growth/s', 'right', ({ growthPerSecond: growth }) => `${growth !== null && growth > 0 ? '+' : ''}${formatRate(growth)}`]]
   return []
 }
 
-function rate(perSecond: number | null): string {
+function formatRate(perSecond: number | null): string {
   if (perSecond === null) return '–'
   return Math.abs(perSecond) >= 10 || Number.isInteger(perSecond) ? formatCount(perSecond) : perSecond.toFixed(1)
 }
 
-function remark(terminal: Terminal, { paused, depth }: Depths, unconsumed: boolean): string {
+function formatRemark(terminal: Terminal, { paused, depth }: Depths, unconsumed: boolean): string {
   if (paused === true) return terminal.style('yellow', 'paused')
   return unconsumed && depth > 0 ? terminal.style('red', 'no consumer') : ''
 }

@@ -1,5 +1,5 @@
 /** Opens the engine, the topics and the groups that a subcommand of `headrace queue` works on. Nothing is created or upgraded. */
-import { placeOf } from '../../engines/engine-url.ts'
+import { parseEngineUrl } from '../../engines/engine-url.ts'
 import { queueEngineFromUrl, queueEngines } from '../../engines/open-engine.ts'
 import type { QueueEngine, QueueTopic } from '../../queue/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -17,7 +17,7 @@ const callTimeoutMs = 10_000
 /** Opens the engine that the flags name, where it is there already, and closes it afterwards. */
 export async function withQueues(flags: QueueFlags, run: (engine: QueueEngine) => Promise<number>): Promise<number> {
   const { url, schema } = flags
-  const { engine: kind, file } = placeOf(url, 'queues', queueEngines)
+  const { engine: kind, file } = parseEngineUrl(url, 'queues', queueEngines)
   if (kind === 'sqlite') await requireCurrentQueue(file)
   const engine = await queueEngineFromUrl(url, { make: false, timeoutMs: callTimeoutMs, ...(schema === undefined ? {} : { schema }) })
   try {
@@ -70,11 +70,11 @@ function asCliError(error: unknown, schema: string): unknown {
 export async function openGroup(
   engine: QueueEngine,
   name: string,
-  given: string | undefined,
+  requestedGroup: string | undefined,
 ): Promise<{ readonly topic: QueueTopic; readonly group: string }> {
-  const [topic] = await openTopics(engine, name, given === undefined ? [] : [given])
+  const [topic] = await openTopics(engine, name, requestedGroup === undefined ? [] : [requestedGroup])
   const groups = await (topic as QueueTopic).groups()
-  const group = given ?? (groups.length === 1 ? (groups[0] as string) : 'default')
+  const group = requestedGroup ?? (groups.length === 1 ? (groups[0] as string) : 'default')
   if (groups.includes(group)) return { topic: topic as QueueTopic, group }
   throw new CliError(
     exitCodes.failed,

@@ -5,8 +5,8 @@ import { shellWord } from '../../std/text/shell-quoting.ts'
 import { type DeadMessage, partitionName, type QueueMessage, type QueueTopic } from '../../queue/contract.ts'
 import { allPartitions } from '../../queue/partition.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
-import { type Align, shortened, table, type Terminal, widthOf } from '../shell/terminal.ts'
-import { command } from './suggested-commands.ts'
+import { type Align, truncateText, formatTable, type Terminal, widthOf } from '../shell/terminal.ts'
+import { suggestCommand } from './suggested-commands.ts'
 import { openGroup, type QueueFlags, withQueues } from './open.ts'
 
 export interface PeekFlags extends QueueFlags {
@@ -24,7 +24,7 @@ const idCharacters = 36
 /** Narrowest column for bodies and reasons. */
 const bodyCharactersMin = 24
 /** Dead letters that are read at once while those of one partition are looked for. */
-const pageLetters = 500
+const deadLetterPageSize = 500
 
 /** Resolves with the exit code. */
 export function peek(terminal: Terminal, flags: PeekFlags, name: string): Promise<number> {
@@ -36,11 +36,11 @@ export function peek(terminal: Terminal, flags: PeekFlags, name: string): Promis
     const partition = known.find((each) => partitionName(each) === flags.partition)
     if (flags.partition !== undefined && partition === undefined)
       throw new CliError(exitCodes.usage, 'usage', `The partitions of '${name}' are ${known.map(partitionName).join(', ')}.`)
-    return (flags.dead === true ? deadLetters : messages)(terminal, flags, topic, group, partition)
+    return (flags.dead === true ? peekDeadLetters : peekMessages)(terminal, flags, topic, group, partition)
   })
 }
 
-async function messages(
+async function peekMessages(
   terminal: Terminal,
   { limit, delayed = false }: PeekFlags,
   topic: QueueTopic,
@@ -49,25 +49,25 @@ async function messages(
 ): Promise<number> {
   const next = await (delayed
     ? topic.delayed(group, limit)
-    : nextOf(topic, group, partition === undefined ? allPartitions(topic.partitions) : [partition], limit))
-  for (const message of next) terminal.document({ topic: topic.name, group, ...message })
+    : peekPartitions(topic, group, partition === undefined ? allPartitions(topic.partitions) : [partition], limit))
+  for (const message of next) terminal.printJson({ topic: topic.name, group, ...message })
   if (next.length === 0) {
     terminal.print(delayed ? 'No messages are delayed.' : 'No messages are waiting.')
     return exitCodes.ok
   }
-  const again = next.some(({ redriven }) => redriven > 0)
+  const hasRedriven = next.some(({ redriven }) => redriven > 0)
   const rows = next.map((message) => [
     partitionName(message.partition),
     delayed ? formatDuration(Math.max(0, (message.availableAt ?? 0) - Date.now())) : String(message.position),
-    shortened(message.key, keyCharacters),
-    shortened(message.id, idCharacters),
-    age(message.publishedAt),
-    ...(again ? [message.redriven === 0 ? '' : pluralize(message.redriven, 'time')] : []),
+    truncateText(message.key, keyCharacters),
+    truncateText(message.id, idCharacters),
+    formatAge(message.publishedAt),
+    ...(hasRedriven ? [message.redriven === 0 ? '' : pluralize(message.redriven, 'time')] : []),
   ])
   const bodies = next.map(({ body, malformed }) => (malformed === null ? body : `${malformed}: ${body}`))
-  print(
+  printTable(
     terminal,
-    ['partition', delayed ? 'due in' : 'position', 'key', 'id', 'age', ...(again ? ['redriven'] : [])],
+    ['partition', delayed ? 'due in' : 'position', 'key', 'id', 'age', ...(hasRedriven ? ['redriven'] : [])],
     rows,
     ['right', 'right'],
     'body',
@@ -79,28 +79,28 @@ async function messages(
 }
 
 /** The first of these partitions together, oldest first. */
-async function nextOf(topic: QueueTopic, group: string, partitions: readonly number[], limit: number): Promise<QueueMessage[]> {
+async function peekPartitions(topic: QueueTopic, group: string, partitions: readonly number[], limit: number): Promise<QueueMessage[]> {
   let next: QueueMessage[] = []
   const refusals: HeadraceError[] = []
   for (const partition of partitions) {
     try {
-      next = merged(next, await topic.peek(group, partition, limit)).slice(0, limit)
+      next = mergeByPublishTime(next, await topic.peek(group, partition, limit)).slice(0, limit)
     } catch (error) {
       if (!HeadraceError.is(error) || error.code !== 'queue-unsupported') throw error
       refusals.push(error)
     }
   }
-  if (refusals.length > 0) throw notShown(topic.name, group, refusals)
+  if (refusals.length > 0) throw peekUnsupportedError(topic.name, group, refusals)
   return next
 }
 
 /** What the refusals of several partitions tell, as one. */
-function notShown(topic: string, group: string, refusals: readonly HeadraceError[]): CliError {
-  const all = (name: string): number[] => refusals.map(({ details }) => Number(details?.[name] ?? 0))
-  const depth = all('depth').reduce((sum, each) => sum + each)
-  const consumed = all('consumers').filter((each) => each > 0).length
-  const intake = Math.max(...all('intake'))
-  const known = [
+function peekUnsupportedError(topic: string, group: string, refusals: readonly HeadraceError[]): CliError {
+  const detailValues = (name: string): number[] => refusals.map(({ details }) => Number(details?.[name] ?? 0))
+  const depth = detailValues('depth').reduce((sum, each) => sum + each)
+  const consumed = detailValues('consumers').filter((each) => each > 0).length
+  const intake = Math.max(...detailValues('intake'))
+  const facts = [
     `${pluralize(depth, 'message')} not yet delivered`,
     ...(intake === 0 ? [] : [`${pluralize(intake, 'message')} in the intake`]),
     consumed === 0 ? 'no consumer' : `the consumers of ${pluralize(consumed, 'partition')} may hold more`,
@@ -108,13 +108,13 @@ function notShown(topic: string, group: string, refusals: readonly HeadraceError
   return new CliError(
     exitCodes.failed,
     'queue-unsupported',
-    `RabbitMQ cannot show messages without consuming them. ${topic} for ${group}: ${known.join('; ')}.`,
+    `RabbitMQ cannot show messages without consuming them. ${topic} for ${group}: ${facts.join('; ')}.`,
     'headrace queue ls --partitions counts them by partition.',
   )
 }
 
 /** By time, but never against the order of a partition: what was redriven is older than what stands before it. */
-function merged(some: readonly QueueMessage[], others: readonly QueueMessage[]): QueueMessage[] {
+function mergeByPublishTime(some: readonly QueueMessage[], others: readonly QueueMessage[]): QueueMessage[] {
   const all: QueueMessage[] = []
   let [left, right] = [0, 0]
   for (;;) {
@@ -127,7 +127,7 @@ function merged(some: readonly QueueMessage[], others: readonly QueueMessage[]):
   }
 }
 
-async function deadLetters(
+async function peekDeadLetters(
   terminal: Terminal,
   flags: PeekFlags,
   topic: QueueTopic,
@@ -137,30 +137,30 @@ async function deadLetters(
   const { limit, after } = flags
   // One more than is shown tells whether there are more.
   const found: DeadMessage[] = []
-  const page = partition === undefined ? limit + 1 : pageLetters
+  const pageSize = partition === undefined ? limit + 1 : deadLetterPageSize
   for (let last = after; found.length <= limit; ) {
-    const some = await topic.deadLetters({ group, limit: page, ...(last === undefined ? {} : { after: last }) })
-    found.push(...some.filter(({ message }) => partition === undefined || message.partition === partition))
+    const pageItems = await topic.deadLetters({ group, limit: pageSize, ...(last === undefined ? {} : { after: last }) })
+    found.push(...pageItems.filter(({ message }) => partition === undefined || message.partition === partition))
     // Letters that another program has put there may share a name.
-    if (some.length < page || some.at(-1)?.letter === last) break
-    last = some.at(-1)?.letter
+    if (pageItems.length < pageSize || pageItems.at(-1)?.letter === last) break
+    last = pageItems.at(-1)?.letter
   }
-  const letters = found.slice(0, limit)
-  for (const letter of letters) terminal.document({ topic: topic.name, group, ...letter })
-  if (letters.length === 0) {
+  const listed = found.slice(0, limit)
+  for (const deadLetter of listed) terminal.printJson({ topic: topic.name, group, ...deadLetter })
+  if (listed.length === 0) {
     terminal.print(after === undefined ? 'No dead letters.' : 'No dead letters after that one.')
     return exitCodes.ok
   }
-  const rows = letters.map(({ letter, message, reason, diedAt }) => [
-    letter,
-    shortened(message.key, keyCharacters),
-    shortened(message.id, idCharacters),
-    terminal.style('red', shortened(reason.code, idCharacters)),
+  const rows = listed.map(({ letter: deadLetterId, message, reason, diedAt }) => [
+    deadLetterId,
+    truncateText(message.key, keyCharacters),
+    truncateText(message.id, idCharacters),
+    terminal.style('red', truncateText(reason.code, idCharacters)),
     String(reason.attempts),
-    age(diedAt),
+    formatAge(diedAt),
   ])
-  const reasons = letters.map(({ reason }: DeadMessage) => reason.message)
-  print(
+  const reasons = listed.map(({ reason }: DeadMessage) => reason.message)
+  printTable(
     terminal,
     ['letter', 'key', 'id', 'code', 'attempts', 'died ago'],
     rows,
@@ -172,28 +172,28 @@ async function deadLetters(
   if (found.length > limit)
     terminal.print(`Showing the first ${limit}. Continue with --after ${shellWord(found[limit - 1]?.letter ?? '')}.`)
   else {
-    terminal.print(`${pluralize(letters.length, 'dead letter')} of ${topic.name} for ${group}.`)
-    terminal.print(`To redrive one: ${command(flags, group, ['redrive', topic.name, '--id', letters[0]?.letter ?? ''])}`)
+    terminal.print(`${pluralize(listed.length, 'dead letter')} of ${topic.name} for ${group}.`)
+    terminal.print(`To redrive one: ${suggestCommand(flags, group, ['redrive', topic.name, '--id', listed[0]?.letter ?? ''])}`)
   }
   return exitCodes.ok
 }
 
 /** A table whose last column takes the width that is left. */
-function print(
+function printTable(
   terminal: Terminal,
   headings: readonly string[],
   rows: readonly (readonly string[])[],
   align: readonly Align[],
-  last: string,
+  lastHeading: string,
   texts: readonly string[],
 ): void {
-  const taken = Math.max(...table([headings, ...rows], align).map(widthOf))
-  const room = Math.max(bodyCharactersMin, terminal.columns - taken - 3)
-  const whole = [
-    [...headings, last].map((name) => terminal.style('dim', name)),
-    ...rows.map((row, index) => [...row, shortened(texts[index] ?? '', room)]),
+  const usedWidth = Math.max(...formatTable([headings, ...rows], align).map(widthOf))
+  const width = Math.max(bodyCharactersMin, terminal.columns - usedWidth - 3)
+  const allRows = [
+    [...headings, lastHeading].map((name) => terminal.style('dim', name)),
+    ...rows.map((row, index) => [...row, truncateText(texts[index] ?? '', width)]),
   ]
-  for (const line of table(whole, align)) terminal.print(line)
+  for (const line of formatTable(allRows, align)) terminal.print(line)
 }
 
-const age = (since: number): string => formatDuration(Math.max(0, Date.now() - since))
+const formatAge = (since: number): string => formatDuration(Math.max(0, Date.now() - since))

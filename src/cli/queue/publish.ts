@@ -1,13 +1,13 @@
 /** What `headrace queue publish` and `status` do. */
 import { type Priority, type QueueTopic, topicFull } from '../../queue/contract.ts'
-import { newMessage, publication } from '../../queue/message.ts'
+import { newMessage, withJobIdentity } from '../../queue/message.ts'
 import { queueLimitTable } from '../../queue/options.ts'
 import { statusOf } from '../../queue/status/status.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
 import { parseJson } from '../../std/json/json-input.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
-import { shortened, type Terminal } from '../shell/terminal.ts'
+import { truncateText, type Terminal } from '../shell/terminal.ts'
 import { openGroup, type QueueFlags, withQueues } from './open.ts'
 
 export interface PublishFlags extends QueueFlags {
@@ -34,14 +34,14 @@ export function publish(terminal: Terminal, flags: PublishFlags, name: string, b
   return withQueues(flags, async (engine) => {
     const { topic, group } = await openGroup(engine, name, flags.group)
     const { id, key, priority, delay, wait } = flags
-    const given = Object.entries({ id, key, priority, delay }).filter(([, value]) => value !== undefined)
-    const options = { ...Object.fromEntries(given), track: wait !== undefined }
-    const message = usable(() => newMessage(parsed(body), options, topic, queueLimitTable.messageBytesMax.default, Date.now()))
-    const [answer] = await topic.append([publication(message, topic)])
-    if (answer === 'full') throw topicFull(name)
-    if (wait !== undefined) return follow(terminal, topic, group, message.id, wait)
-    terminal.document({ topic: name, id: message.id, duplicate: answer === 'duplicate' })
-    terminal.print(answer === 'duplicate' ? `${message.id} is already queued in ${name}.` : `Published ${message.id} to ${name}.`)
+    const definedOptions = Object.entries({ id, key, priority, delay }).filter(([, value]) => value !== undefined)
+    const options = { ...Object.fromEntries(definedOptions), track: wait !== undefined }
+    const message = withUsageErrors(() => newMessage(parseBody(body), options, topic, queueLimitTable.messageBytesMax.default, Date.now()))
+    const [result] = await topic.append([withJobIdentity(message, topic)])
+    if (result === 'full') throw topicFull(name)
+    if (wait !== undefined) return reportStatus(terminal, topic, group, message.id, wait)
+    terminal.printJson({ topic: name, id: message.id, duplicate: result === 'duplicate' })
+    terminal.print(result === 'duplicate' ? `${message.id} is already queued in ${name}.` : `Published ${message.id} to ${name}.`)
     return exitCodes.ok
   })
 }
@@ -50,29 +50,29 @@ export function publish(terminal: Terminal, flags: PublishFlags, name: string, b
 export function status(terminal: Terminal, flags: StatusFlags, name: string): Promise<number> {
   return withQueues(flags, async (engine) => {
     const { topic, group } = await openGroup(engine, name, flags.group)
-    return follow(terminal, topic, group, flags.id, flags.wait ?? 0)
+    return reportStatus(terminal, topic, group, flags.id, flags.wait ?? 0)
   })
 }
 
-async function follow(terminal: Terminal, topic: QueueTopic, group: string, id: string, waitMs: number): Promise<number> {
-  const show = (value: unknown): string => shortened(JSON.stringify(value), valueCharacters)
+async function reportStatus(terminal: Terminal, topic: QueueTopic, group: string, id: string, waitMs: number): Promise<number> {
+  const formatValue = (value: unknown): string => truncateText(JSON.stringify(value), valueCharacters)
   const { state, progress, result, reason } = await statusOf(topic, group, id, {
     waitMs,
-    onProgress: (value) => terminal.note(`${id}: ${show(value)}`),
+    onProgress: (value) => terminal.note(`${id}: ${formatValue(value)}`),
   })
-  terminal.document({ topic: topic.name, group, id, state, progress, result, reason })
-  const words = {
-    done: show(result),
+  terminal.printJson({ topic: topic.name, group, id, state, progress, result, reason })
+  const stateMessages = {
+    done: formatValue(result),
     open: `${id} is queued or being handled.`,
-    dead: `${id} is a dead letter: ${shortened(reason?.message ?? '', valueCharacters)}`,
+    dead: `${id} is a dead letter: ${truncateText(reason?.message ?? '', valueCharacters)}`,
     cancelled: `${id} was cancelled or purged.`,
     unknown: `${id} has no status: it was not published with track or --wait, or its status has expired.`,
   }
-  terminal.print(words[state])
+  terminal.print(stateMessages[state])
   return state === 'done' ? exitCodes.ok : exitCodes.failed
 }
 
-function parsed(body: string): unknown {
+function parseBody(body: string): unknown {
   try {
     return parseJson(body, { name: 'The message' })
   } catch (error) {
@@ -81,7 +81,7 @@ function parsed(body: string): unknown {
 }
 
 /** What is wrong with a message is wrong with the command line. */
-function usable<T>(make: () => T): T {
+function withUsageErrors<T>(make: () => T): T {
   try {
     return make()
   } catch (error) {

@@ -1,7 +1,7 @@
 /** What `headrace queue upgrade` does. */
-import { standardGroup } from '../../queue/contract.ts'
+import { defaultGroup } from '../../queue/contract.ts'
 import { pluralize } from '../../std/text/format.ts'
-import { confirmed } from '../shell/confirm.ts'
+import { confirmAction } from '../shell/confirm.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import type { Terminal } from '../shell/terminal.ts'
 import { type QueueFlags, withQueues } from './open.ts'
@@ -13,7 +13,7 @@ export interface UpgradeFlags extends QueueFlags {
 
 /** Resolves with the exit code. */
 export function upgrade(terminal: Terminal, flags: UpgradeFlags, topic: string): Promise<number> {
-  const { group: groups = [standardGroup], yes } = flags
+  const { group: groups = [defaultGroup], yes } = flags
   return withQueues(flags, async (engine) => {
     if (engine.upgrade === undefined)
       throw new CliError(
@@ -22,15 +22,15 @@ export function upgrade(terminal: Terminal, flags: UpgradeFlags, topic: string):
         'Only RabbitMQ needs this step.',
         'This queue is upgraded when your program opens it.',
       )
-    const what = `Replace the queues of ${topic} (publishers must be stopped, and no policy may limit the queues)`
-    if (!(await confirmed(terminal, { what, yes }))) return exitCodes.failed
+    const action = `Replace the queues of ${topic} (publishers must be stopped, and no policy may limit the queues)`
+    if (!(await confirmAction(terminal, { action, yes }))) return exitCodes.failed
     const { queues, messages } = await engine.upgrade(topic, groups)
-    terminal.document({ topic, groups, queues, messages })
-    const whose = `${topic} for ${groups.join(', ')}`
+    terminal.printJson({ topic, groups, queues, messages })
+    const topicLabel = `${topic} for ${groups.join(', ')}`
     terminal.print(
       queues === 0
-        ? `The queues of ${whose} are up to date.`
-        : `Replaced ${pluralize(queues, 'queue')} of ${whose}, and moved ${pluralize(messages, 'message')}.`,
+        ? `The queues of ${topicLabel} are up to date.`
+        : `Replaced ${pluralize(queues, 'queue')} of ${topicLabel}, and moved ${pluralize(messages, 'message')}.`,
     )
     return exitCodes.ok
   })

@@ -2,12 +2,12 @@
 import { existsSync } from 'node:fs'
 import type { Command } from 'commander'
 import { pluralize } from '../../std/text/format.ts'
-import { act } from '../shell/action.ts'
+import { wrapAction } from '../shell/action.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
 import { dataOption } from '../shell/flags.ts'
 import { withCopyProgress } from '../shell/progress.ts'
 import { requireReadable, requireReadableData } from '../shell/file-permissions.ts'
-import { table, type Terminal } from '../shell/terminal.ts'
+import { formatTable, type Terminal } from '../shell/terminal.ts'
 
 interface Options {
   readonly data: string
@@ -38,7 +38,7 @@ export function addRestore(program: Command): void {
     .option('--replace', "delete the app's existing files")
     .option('--json', 'print a summary of the restore as one JSON object')
     .addHelpText('after', help)
-    .action(act<Options>(async ({ terminal, options, words: [folder = ''] }) => restore(terminal, options, folder)))
+    .action(wrapAction<Options>(async ({ terminal, options, args: [folder = ''] }) => restore(terminal, options, folder)))
 }
 
 async function restore(terminal: Terminal, { data, replace }: Options, folder: string): Promise<number> {
@@ -46,17 +46,17 @@ async function restore(terminal: Terminal, { data, replace }: Options, folder: s
   requireReadableData(folder)
   requireReadable(data)
   const files = filesOfCopy(folder, data)
-  const taken = files.filter(({ path }) => existsSync(path) || existsSync(`${path}-wal`)).map(({ path }) => path)
-  if (taken.length > 0 && replace !== true)
+  const existingFiles = files.filter(({ path }) => existsSync(path) || existsSync(`${path}-wal`)).map(({ path }) => path)
+  if (existingFiles.length > 0 && replace !== true)
     throw new CliError(
       exitCodes.usage,
       'files-taken',
-      `These files already exist: ${taken.join(', ')}. Nothing was changed.`,
+      `These files already exist: ${existingFiles.join(', ')}. Nothing was changed.`,
       'Copy them elsewhere and pass --replace, which deletes them. Or pass --data with another folder.',
     )
   const { outcomes, waiting, dead } = await withCopyProgress(terminal, (onProgress) => restoreApp(files, onProgress))
-  terminal.document({ files: files.map(({ name, path }) => ({ name, path })), outcomes, waiting, dead })
-  for (const line of table(files.map(({ name, path }) => [name, path]))) terminal.print(line)
+  terminal.printJson({ files: files.map(({ name, path }) => ({ name, path })), outcomes, waiting, dead })
+  for (const line of formatTable(files.map(({ name, path }) => [name, path]))) terminal.print(line)
   terminal.print()
   terminal.print(
     `${terminal.style('green', 'Restored')}: ${pluralize(outcomes, 'outcome')}, ${pluralize(waiting, 'waiting command')}, ${pluralize(dead, 'dead letter')}. Start the app now.`,

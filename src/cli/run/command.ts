@@ -1,10 +1,10 @@
 /** `headrace run worker.ts`: runs a program in TypeScript, as an app is run: without a build, on every Node. */
 import type { Command } from 'commander'
-import { existing, runProgram } from '../../process/app-file.ts'
-import { act, leave, report } from '../shell/action.ts'
+import { resolveExistingFile, runProgram } from '../../process/app-file.ts'
+import { wrapAction, flushAndExit, reportError } from '../shell/action.ts'
 import { signalWhenOrphaned } from '../shell/shutdown-signals.ts'
 import { createTerminal, withTimes } from '../shell/terminal.ts'
-import { watched } from '../watch/watched-process.ts'
+import { watchInfo } from '../watch/watched-process.ts'
 
 const help = `
 Arguments after the file are passed to the program. The program exits when it
@@ -37,14 +37,14 @@ export function addRun(program: Command): void {
     .option('--watch', 'restart when the program or a file that it imports changes')
     .option('--json', "print this command's own messages to stdout as JSON lines")
     .addHelpText('after', help)
-    .action(async (file: string, words: string[], _own: Flags, command: Command) => {
+    .action(async (file: string, args: string[], _own: Flags, command: Command) => {
       const { watch, json } = command.optsWithGlobals<Flags>()
-      if (watch === true && watched === null)
-        return act(async ({ terminal }) => (await import('../watch/watch.ts')).watch(terminal, file), { logs: true })(command)
+      if (watch === true && watchInfo === null)
+        return wrapAction(async ({ terminal }) => (await import('../watch/watch.ts')).watch(terminal, file), { logs: true })(command)
       try {
-        process.argv = [process.execPath, existing(file), ...words]
+        process.argv = [process.execPath, resolveExistingFile(file), ...args]
       } catch (error) {
-        await leave(report(withTimes(createTerminal(json === true)), error))
+        await flushAndExit(reportError(withTimes(createTerminal(json === true)), error))
       }
       // To a program, a reader that goes away is an error.
       for (const stream of [process.stdout, process.stderr]) stream.removeAllListeners('error')

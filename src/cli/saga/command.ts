@@ -1,8 +1,8 @@
 /** `headrace saga`: sagas, TCCs and three-phase commits in a durable log, and letting parked ones go on. */
 import { type Command, Option } from 'commander'
-import { act } from '../shell/action.ts'
+import { wrapAction } from '../shell/action.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
-import { lengthOfTime, wholeNumber } from '../shell/flags.ts'
+import { parseDuration, integerParser } from '../shell/flags.ts'
 import type { ListFlags, RedriveFlags, SagaFlags } from './actions.ts'
 
 const help = `
@@ -44,28 +44,34 @@ export function addSaga(program: Command): void {
     .description('sagas: list, show, redrive')
     .addHelpText('after', help + exitCodesHelp)
 
-  placed(group.command('ls').description('list runs and their progress'))
+  addLogOptions(group.command('ls').description('list runs and their progress'))
     .addOption(new Option('--status <status>', 'list only runs with this status').choices(['running', 'completed', 'undone', 'parked']))
     .option('--name <name>', 'only runs of this definition, such as trip')
     .option('--after <id>', 'with --status: only runs after this id')
-    .option('--limit <n>', 'maximum number of runs to list', wholeNumber(1, 1_000), 100)
+    .option('--limit <n>', 'maximum number of runs to list', integerParser(1, 1_000), 100)
     .addHelpText('after', listHelp)
-    .action(act<ListFlags>(async ({ terminal, options }) => (await import('./actions.ts')).list(terminal, options)))
+    .action(wrapAction<ListFlags>(async ({ terminal, options }) => (await import('./actions.ts')).list(terminal, options)))
 
-  placed(group.command('show').description('show one run, with its journal and its error').argument('<id>', "the run's id, as shown by ls"))
+  addLogOptions(
+    group.command('show').description('show one run, with its journal and its error').argument('<id>', "the run's id, as shown by ls"),
+  )
     .addHelpText('after', exitCodesHelp)
-    .action(act<SagaFlags>(async ({ terminal, options, words: [id = ''] }) => (await import('./actions.ts')).show(terminal, options, id)))
+    .action(
+      wrapAction<SagaFlags>(async ({ terminal, options, args: [id = ''] }) => (await import('./actions.ts')).show(terminal, options, id)),
+    )
 
-  placed(group.command('redrive').description('resume parked runs').argument('[id...]', 'the ids of the runs, as shown by ls'))
+  addLogOptions(group.command('redrive').description('resume parked runs').argument('[id...]', 'the ids of the runs, as shown by ls'))
     .option('--all', 'redrive all parked runs')
     .option('--name <name>', 'with --all: only runs of this definition')
-    .option('--wait <time>', 'wait at most this long for the runs to finish, such as 30s', lengthOfTime)
+    .option('--wait <time>', 'wait at most this long for the runs to finish, such as 30s', parseDuration)
     .option('--yes', 'with --all: skip the confirmation prompt')
     .addHelpText('after', redriveHelp)
-    .action(act<RedriveFlags>(async ({ terminal, options, words }) => (await import('./actions.ts')).redrive(terminal, options, words)))
+    .action(
+      wrapAction<RedriveFlags>(async ({ terminal, options, args }) => (await import('./actions.ts')).redrive(terminal, options, args)),
+    )
 }
 
-function placed(command: Command): Command {
+function addLogOptions(command: Command): Command {
   return command
     .addOption(new Option('--url <place>', 'location of the saga log: postgres://…, mysql://…, or a SQLite file').env('HEADRACE_SAGA_URL'))
     .option('--json', 'print JSON to stdout, one run per line')

@@ -4,8 +4,8 @@ import { recordTable, runTable } from '../../transaction/orchestrator/log-contra
 import type { SagaLog } from '../../transaction/orchestrator/log-contract.ts'
 import { participantSagaLog } from '../../transaction/orchestrator/participant-log.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
-import { givenDatabases } from '../shell/database-arguments.ts'
-import { placeOf } from '../../engines/engine-url.ts'
+import { resolveDatabases } from '../shell/database-arguments.ts'
+import { parseEngineUrl } from '../../engines/engine-url.ts'
 import { requireTables } from '../shell/existing-tables.ts'
 
 export interface SagaFlags {
@@ -14,7 +14,7 @@ export interface SagaFlags {
 
 /** Runs with the log, and closes it. */
 export async function withLog(flags: SagaFlags, run: (log: SagaLog) => Promise<number>): Promise<number> {
-  const { log, close } = await open(flags)
+  const { log, close } = await openLog(flags)
   try {
     return await run(log)
   } catch (error) {
@@ -35,15 +35,15 @@ function isMissingTable(message: string): boolean {
   return (message.includes(runTable) || message.includes(recordTable)) && /does not exist|doesn't exist/.test(message)
 }
 
-async function open(flags: SagaFlags): Promise<{ readonly log: SagaLog; close(): Promise<void> }> {
-  const { engine, url, file } = placeOf(flags.url, 'sagas', ['postgres', 'mysql', 'sqlite'])
+async function openLog(flags: SagaFlags): Promise<{ readonly log: SagaLog; close(): Promise<void> }> {
+  const { engine, url, file } = parseEngineUrl(flags.url, 'sagas', ['postgres', 'mysql', 'sqlite'])
   if (engine === 'sqlite') {
     await requireTables(file, [runTable], 'sagas', 'sqliteSagaLog({ file })')
     const { sqliteSagaLog } = await import('../../entries/sqlite.ts')
     const log = sqliteSagaLog({ file })
     return { log, close: () => log.close() }
   }
-  const { participants } = await givenDatabases(undefined, [`sagas=${url}`])
+  const { participants } = await resolveDatabases(undefined, [`sagas=${url}`])
   const [handle] = participants
   if (handle === undefined) throw new HeadraceError('internal', 'The saga log is not a participant.')
   const participant = await handle.connect({ branchesMax: 2 })

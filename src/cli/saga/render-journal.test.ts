@@ -6,7 +6,7 @@ const call = (branch: string, operation: string, attempt: number): RunRecord => 
 const done = (branch: string, operation: string, result?: unknown): RunRecord => ({ kind: 'done', branch, operation, result })
 const error = (branch: string, operation: string, code: string) => ({ branch, operation, code, message: code })
 
-const shown = (records: readonly RunRecord[]): string[] =>
+const render = (records: readonly RunRecord[]): string[] =>
   journalLines(records).map(({ number, step, operation, attempts, end }) =>
     [number, step, operation, attempts?.join('–') ?? '', end].filter((word) => word !== '').join(' '),
   )
@@ -14,7 +14,7 @@ const shown = (records: readonly RunRecord[]): string[] =>
 describe('the lines of a journal', () => {
   it('join the attempts of a call, also of calls that went side by side', () => {
     expect(
-      shown([
+      render([
         call('flight', 'do', 1),
         done('flight', 'do', 'f1'),
         call('hotel', 'do', 1),
@@ -35,7 +35,7 @@ describe('the lines of a journal', () => {
       { kind: 'redriven', at: 5 },
       call('flight', 'undo', 3),
     ] as const satisfies readonly RunRecord[]
-    expect(shown(lines)).toEqual(['1 flight undo 1–2 failed', '3 parked', '4 redriven', '5 flight undo 3–3 open'])
+    expect(render(lines)).toEqual(['1 flight undo 1–2 failed', '3 parked', '4 redriven', '5 flight undo 3–3 open'])
     expect(journalLines(lines)[2]).toMatchObject({ at: 5 })
   })
 

@@ -17,33 +17,33 @@ export interface JournalLine {
   readonly at?: number
 }
 
-type Mutable = { -readonly [K in keyof JournalLine]: JournalLine[K] }
+type MutableLine = { -readonly [K in keyof JournalLine]: JournalLine[K] }
 
 export function journalLines(records: readonly RunRecord[]): JournalLine[] {
-  const lines: Mutable[] = []
-  const open = new Map<string, Mutable>()
+  const lines: MutableLine[] = []
+  const openCalls = new Map<string, MutableLine>()
   for (const [index, record] of records.entries()) {
     const number = index + 1
-    const whole = { number, step: '', operation: '', attempts: null }
+    const runLevelLine = { number, step: '', operation: '', attempts: null }
     switch (record.kind) {
       case 'call': {
         const { branch, operation, attempt } = record
-        const known = open.get(`${branch}/${operation}`)
-        if (known?.attempts != null) {
-          known.attempts = [known.attempts[0], attempt]
+        const openLine = openCalls.get(`${branch}/${operation}`)
+        if (openLine?.attempts != null) {
+          openLine.attempts = [openLine.attempts[0], attempt]
           break
         }
-        const line: Mutable = { number, step: branch, operation, attempts: [attempt, attempt], end: 'open' }
-        open.set(`${branch}/${operation}`, line)
+        const line: MutableLine = { number, step: branch, operation, attempts: [attempt, attempt], end: 'open' }
+        openCalls.set(`${branch}/${operation}`, line)
         lines.push(line)
         break
       }
       case 'done':
       case 'failed': {
         const key = `${record.branch}/${record.operation}`
-        const line = open.get(key)
+        const line = openCalls.get(key)
         if (line === undefined) break
-        open.delete(key)
+        openCalls.delete(key)
         if (record.kind === 'done') {
           line.end = 'done'
           if (record.result !== undefined) line.result = record.result
@@ -54,19 +54,19 @@ export function journalLines(records: readonly RunRecord[]): JournalLine[] {
         break
       }
       case 'decided':
-        lines.push({ ...whole, end: record.decision, ...(record.error === undefined ? {} : { error: record.error }) })
+        lines.push({ ...runLevelLine, end: record.decision, ...(record.error === undefined ? {} : { error: record.error }) })
         break
       case 'parked': {
         const key = `${record.error.branch}/${record.error.operation}`
-        const line = open.get(key)
+        const line = openCalls.get(key)
         if (line !== undefined) Object.assign(line, { end: 'failed', error: record.error })
-        lines.push({ ...whole, end: 'parked', error: record.error })
+        lines.push({ ...runLevelLine, end: 'parked', error: record.error })
         break
       }
       case 'redriven':
         // What is called from here on is told on lines of its own.
-        open.clear()
-        lines.push({ ...whole, end: 'redriven', ...(record.at === undefined ? {} : { at: record.at }) })
+        openCalls.clear()
+        lines.push({ ...runLevelLine, end: 'redriven', ...(record.at === undefined ? {} : { at: record.at }) })
         break
     }
   }

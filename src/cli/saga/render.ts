@@ -1,7 +1,7 @@
 /** How runs look to a person. */
 import { formatDuration, pluralize } from '../../std/text/format.ts'
 import type { RunListing, RunStory } from '../../transaction/orchestrator/inspect.ts'
-import { shortened, type Style, table, type Terminal } from '../shell/terminal.ts'
+import { truncateText, type Style, formatTable, type Terminal } from '../shell/terminal.ts'
 import { shellOperand } from '../../std/text/shell-quoting.ts'
 import { type JournalLine, journalLines } from './render-journal.ts'
 
@@ -19,7 +19,7 @@ const endStyles: Readonly<Record<JournalLine['end'], Style>> = {
 }
 
 /** Longest text of an error or a result in a table. */
-const textMax = 72
+const cellCharactersMax = 72
 
 export function printRuns(terminal: Terminal, runs: readonly RunListing[]): void {
   const heading = ['id', 'name', 'status', 'age', 'idle for', 'step', 'attempts', 'error'].map((name) => terminal.style('dim', name))
@@ -27,33 +27,33 @@ export function printRuns(terminal: Terminal, runs: readonly RunListing[]): void
     id,
     kindName(kind, name),
     terminal.style(statusStyles[status], status),
-    ageOf(startedAt),
-    ageOf(changedAt),
+    formatAge(startedAt),
+    formatAge(changedAt),
     at.map(({ branch, operation }) => `${operation} ${branch}`).join(', ') || '–',
     at.map(({ attempts }) => String(attempts)).join(', ') || '–',
-    error === null ? '' : cut(`${error.code}  ${error.message}`),
+    error === null ? '' : truncateCell(`${error.code}  ${error.message}`),
   ])
-  for (const line of table([heading, ...rows], ['left', 'left', 'left', 'right', 'right', 'left', 'right'])) terminal.print(line)
+  for (const line of formatTable([heading, ...rows], ['left', 'left', 'left', 'right', 'right', 'left', 'right'])) terminal.print(line)
 }
 
 export function printRun(terminal: Terminal, run: RunStory): void {
   const dim = (text: string): string => terminal.style('dim', text)
   const { id, kind, name, gid, status, owner, startedAt, changedAt, error, calls } = run
-  const what = error === null || error.branch === '' ? '' : `${error.operation} of '${error.branch}': `
+  const failedCall = error === null || error.branch === '' ? '' : `${error.operation} of '${error.branch}': `
   const rows = [
     ['id', id],
     ['name', kindName(kind, name)],
     ['status', terminal.style(statusStyles[status], status)],
     ['worked on by', owner === '' ? (status === 'running' ? 'nobody yet' : 'nobody: the run has finished') : owner],
-    ['started', `${at(startedAt)}, ${ageOf(startedAt)} ago`],
-    ['last change', `${at(changedAt)}, ${ageOf(changedAt)} ago`],
+    ['started', `${formatTime(startedAt)}, ${formatAge(startedAt)} ago`],
+    ['last change', `${formatTime(changedAt)}, ${formatAge(changedAt)} ago`],
     ['external id', gid],
     ['calls', String(calls)],
-    ...(error === null ? [] : [['error', `${terminal.style('red', error.code)}  ${what}${error.message}`]]),
+    ...(error === null ? [] : [['error', `${terminal.style('red', error.code)}  ${failedCall}${error.message}`]]),
   ]
   // Who waits for a person is worked on by nobody, and has not ended.
   if (status === 'parked') rows[3] = ['worked on by', 'nobody: the run is waiting for a redrive']
-  for (const line of table(rows.map(([label = '', value = '']) => [dim(label), value]))) terminal.print(line)
+  for (const line of formatTable(rows.map(([label = '', value = '']) => [dim(label), value]))) terminal.print(line)
   terminal.print()
   terminal.print(`  ${dim('input')}`)
   for (const line of JSON.stringify(run.input, null, 2).split('\n')) terminal.print(`  ${line}`)
@@ -78,30 +78,30 @@ function printJournal(terminal: Terminal, { records, status }: RunStory): void {
     line.operation,
     line.attempts === null ? '' : line.attempts[0] === line.attempts[1] ? String(line.attempts[0]) : line.attempts.join('–'),
     terminal.style(endStyles[line.end], line.end === 'open' && status !== 'running' ? 'unknown' : line.end),
-    wordsOf(line, status),
+    describeLine(line, status),
   ])
-  for (const line of table([heading, ...rows], ['right', 'left', 'left', 'right'])) terminal.print(line)
+  for (const line of formatTable([heading, ...rows], ['right', 'left', 'left', 'right'])) terminal.print(line)
 }
 
-function wordsOf(line: JournalLine, status: RunStory['status']): string {
+function describeLine(line: JournalLine, status: RunStory['status']): string {
   switch (line.end) {
     case 'done':
-      return line.result === undefined ? '' : cut(JSON.stringify(line.result))
+      return line.result === undefined ? '' : truncateCell(JSON.stringify(line.result))
     case 'open':
       return status === 'running' ? 'in progress, or its response was lost' : 'its response was lost'
     case 'forward':
       return 'decided: from here on, the run only goes forward'
     case 'back':
-      return `decided: completed steps are undone${line.error === undefined ? '' : cut(`, because of ${line.error.code}  ${line.error.message}`)}`
+      return `decided: completed steps are undone${line.error === undefined ? '' : truncateCell(`, because of ${line.error.code}  ${line.error.message}`)}`
     case 'redriven':
-      return line.at === undefined ? 'by hand' : `by hand, at ${at(line.at)}`
+      return line.at === undefined ? 'by hand' : `by hand, at ${formatTime(line.at)}`
     default:
-      return line.error === undefined ? '' : cut(`${line.error.code}  ${line.error.message}`)
+      return line.error === undefined ? '' : truncateCell(`${line.error.code}  ${line.error.message}`)
   }
 }
 
 /** How many of each status: "2 runs parked, 1 running". */
-export function summaryOf(runs: readonly RunListing[]): string {
+export function formatSummary(runs: readonly RunListing[]): string {
   const statuses = ['parked', 'running', 'undone', 'completed'] as const
   const parts = statuses.flatMap((status) => {
     const count = runs.filter((run) => run.status === status).length
@@ -111,6 +111,6 @@ export function summaryOf(runs: readonly RunListing[]): string {
 }
 
 const kindName = (kind: string, name: string): string => (kind === 'saga' ? name : `${name} (${kind})`)
-const at = (ms: number): string => new Date(ms).toISOString()
-const ageOf = (since: number): string => formatDuration(Math.max(0, Date.now() - since))
-const cut = (text: string): string => shortened(text, textMax)
+const formatTime = (ms: number): string => new Date(ms).toISOString()
+const formatAge = (since: number): string => formatDuration(Math.max(0, Date.now() - since))
+const truncateCell = (text: string): string => truncateText(text, cellCharactersMax)

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { withoutPasswords } from './action.ts'
-import { command } from '../queue/suggested-commands.ts'
+import { suggestCommand } from '../queue/suggested-commands.ts'
 
 it.each([
   'postgres://app:hunter2@db/shop',
@@ -15,7 +15,7 @@ it.each([
   'postgres://db/shop?sslmode={"passphrase":"hunter2"}',
 ])('no message and no proposed command shows the password of %s', (url) => {
   expect(withoutPasswords(`unknown option '--ulr=${url}'`, [`--ulr=${url}`])).not.toContain('hunter2')
-  expect(command({ url }, 'mail', ['redrive'])).not.toContain('hunter2')
+  expect(suggestCommand({ url }, 'mail', ['redrive'])).not.toContain('hunter2')
 })
 
 it.each(['host=db password=hunter2', 'postgres://app:my?hunter2@db/shop', 'postgres://app:1/hunter2@db'])(
@@ -30,6 +30,6 @@ it('a url without a password is shown whole', () => {
   expect(withoutPasswords(url)).toBe(url)
   const words = 'Cannot reach http://127.0.0.1:8080: see node_modules/@scope/x'
   expect(withoutPasswords(words)).toBe(words)
-  expect(command({ url: 'sqlite:/tmp/a#1/q.sqlite' }, 'mail', ['redrive'])).toContain('/tmp/a#1/q.sqlite')
-  expect(command({ url: 'postgres://db:5432/shop?user=me@corp' }, 'mail', ['redrive'])).toContain('db:5432/shop?user=me@corp')
+  expect(suggestCommand({ url: 'sqlite:/tmp/a#1/q.sqlite' }, 'mail', ['redrive'])).toContain('/tmp/a#1/q.sqlite')
+  expect(suggestCommand({ url: 'postgres://db:5432/shop?user=me@corp' }, 'mail', ['redrive'])).toContain('db:5432/shop?user=me@corp')
 })

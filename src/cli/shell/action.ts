@@ -4,15 +4,15 @@ import { EngineUrlError } from '../../engines/engine-url.ts'
 import { showCrashes } from '../../process/uncaught-errors.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage, isInstance, textFieldOf } from '../../std/errors/thrown.ts'
-import { shownLines } from '../../std/text/escape.ts'
+import { escapeLines } from '../../std/text/escape.ts'
 import { CliError, exitCodes } from './exit-codes.ts'
-import { createTerminal, noteTrouble, type Terminal, withTimes } from './terminal.ts'
+import { createTerminal, printProblem, type Terminal, withTimes } from './terminal.ts'
 
 export interface Invocation<Options> {
   readonly terminal: Terminal
   readonly options: Options & { readonly json?: boolean }
   /** The arguments that are no options, in order. */
-  readonly words: readonly string[]
+  readonly args: readonly string[]
 }
 
 /** Resolves with the exit code. */
@@ -22,41 +22,41 @@ export type Action<Options> = (invocation: Invocation<Options>) => Promise<numbe
  * Makes an action of commander from one of ours. The process ends with the exit code, whatever handles are still open.
  * `logs`: the command goes on until it is stopped, and its JSON lines are a log.
  */
-export function act<Options>(action: Action<Options>, { logs = false } = {}): (...given: unknown[]) => Promise<void> {
-  return async (...given) => {
+export function wrapAction<Options>(action: Action<Options>, { logs = false } = {}): (...actionArgs: unknown[]) => Promise<void> {
+  return async (...actionArgs) => {
     showCrashes()
-    const command = given.at(-1) as Command
+    const command = actionArgs.at(-1) as Command
     const options = command.optsWithGlobals() as Options & { json?: boolean }
     const plain = createTerminal(options.json === true)
     const terminal = logs ? withTimes(plain) : plain
-    await leave(await attempt(terminal, () => action({ terminal, options, words: command.args })))
+    await flushAndExit(await runReportingErrors(terminal, () => action({ terminal, options, args: command.args })))
   }
 }
 
-async function attempt(terminal: Terminal, run: () => Promise<number>): Promise<number> {
+async function runReportingErrors(terminal: Terminal, run: () => Promise<number>): Promise<number> {
   try {
     return await run()
   } catch (error) {
-    return report(terminal, error)
+    return reportError(terminal, error)
   }
 }
 
 /** Shows an error to people and programs, and gives the exit code for it. */
-export function report(terminal: Terminal, error: unknown): number {
-  const { exitCode, code, hint: shownHint, message: shownMessage } = asCliError(error)
-  const message = withoutPasswords(shownMessage)
-  const hint = shownHint === undefined ? undefined : withoutPasswords(shownHint)
-  terminal.document({ error: { code, message, ...(hint === undefined ? {} : { hint }) } })
-  noteTrouble(terminal, 'error', message)
-  for (const line of hint === undefined ? [] : shownLines(hint)) terminal.note(line)
+export function reportError(terminal: Terminal, error: unknown): number {
+  const { exitCode, code, hint: rawHint, message: rawMessage } = asCliError(error)
+  const message = withoutPasswords(rawMessage)
+  const hint = rawHint === undefined ? undefined : withoutPasswords(rawHint)
+  terminal.printJson({ error: { code, message, ...(hint === undefined ? {} : { hint }) } })
+  printProblem(terminal, 'error', message)
+  for (const line of hint === undefined ? [] : escapeLines(hint)) terminal.note(line)
   return exitCode
 }
 
 /** A text without the passwords of the urls in it: messages of the parser repeat words of the command line. */
-export function withoutPasswords(text: string, words: readonly string[] = process.argv): string {
+export function withoutPasswords(text: string, args: readonly string[] = process.argv): string {
   // Only a whole word tells where a password with spaces ends.
-  const given = words.flatMap((word) => /:\/\/[^:/]*(:.*@)/s.exec(word)?.[1] ?? [])
-  return given
+  const passwords = args.flatMap((word) => /:\/\/[^:/]*(:.*@)/s.exec(word)?.[1] ?? [])
+  return passwords
     .reduce((rest, password) => rest.replaceAll(password, ':***@'), text)
     .replace(/(\w:\/\/[^\s:/]*:)\S*@/g, '$1***@')
     .replace(/(password\w*=)[^&\s]*/gi, '$1***')
@@ -84,7 +84,7 @@ function asCliError(error: unknown): CliError {
 }
 
 /** Ends the process once what was written has gone out. */
-export async function leave(code: number): Promise<never> {
+export async function flushAndExit(code: number): Promise<never> {
   for (const stream of [process.stdout, process.stderr]) await new Promise<void>((resolve) => stream.write('', () => resolve()))
   process.exit(code)
 }

@@ -1,12 +1,12 @@
 import { PassThrough } from 'node:stream'
 import { describe, expect, it } from 'vitest'
-import { confirmed } from './confirm.ts'
+import { confirmAction } from './confirm.ts'
 import { createTerminal, type Terminal } from './terminal.ts'
 
-function terminalOf({ json = false, tty = true } = {}): { readonly terminal: Terminal; said(): string } {
+function terminalOf({ json = false, tty = true } = {}): { readonly terminal: Terminal; stderrText(): string } {
   const stderr = Object.assign(new PassThrough(), { isTTY: tty })
   const terminal = createTerminal(json, { stdout: new PassThrough(), stderr, environment: {} })
-  return { terminal, said: () => String(stderr.read() ?? '') }
+  return { terminal, stderrText: () => String(stderr.read() ?? '') }
 }
 
 const typed = (text: string, isTTY = true): PassThrough & { isTTY: boolean } => {
@@ -23,24 +23,24 @@ describe('what cannot be taken back', () => {
     ['\n', false],
     ['yesterday\n', false],
     ['', false],
-  ])('is asked for on a terminal, and %j means %s', async (answer, meaning) => {
-    const { terminal, said } = terminalOf()
-    expect(await confirmed(terminal, { what: 'Undo it', yes: undefined }, typed(answer))).toBe(meaning)
-    expect(said()).toContain('Undo it?')
+  ])('is asked for on a terminal, and %j means %s', async (input, meaning) => {
+    const { terminal, stderrText } = terminalOf()
+    expect(await confirmAction(terminal, { action: 'Undo it', yes: undefined }, typed(input))).toBe(meaning)
+    expect(stderrText()).toContain('Undo it?')
   })
 
   it('is not asked for with --yes', async () => {
-    const { terminal, said } = terminalOf({ tty: false })
-    expect(await confirmed(terminal, { what: 'Undo it', yes: true }, typed('n\n', false))).toBe(true)
-    expect(said()).toBe('')
+    const { terminal, stderrText } = terminalOf({ tty: false })
+    expect(await confirmAction(terminal, { action: 'Undo it', yes: true }, typed('n\n', false))).toBe(true)
+    expect(stderrText()).toBe('')
   })
 
   it.each([
     ['with --json', { json: true }, true],
     ['when nobody sees the question', { tty: false }, true],
     ['when nobody can answer', {}, false],
-  ])('is refused %s', async (_, streams, canAnswer) => {
+  ])('is refused %s', async (_, streams, isInputTty) => {
     const { terminal } = terminalOf(streams)
-    await expect(confirmed(terminal, { what: 'Undo it', yes: undefined }, typed('y\n', canAnswer))).rejects.toThrow('Undo it')
+    await expect(confirmAction(terminal, { action: 'Undo it', yes: undefined }, typed('y\n', isInputTty))).rejects.toThrow('Undo it')
   })
 })

@@ -3,27 +3,31 @@ import { createInterface } from 'node:readline'
 import { CliError, exitCodes } from './exit-codes.ts'
 import type { Terminal } from './terminal.ts'
 
-export interface Question {
+export interface Confirmation {
   /** What is about to be done: "Roll back shop_n1_… in stock and wallet". */
-  readonly what: string
+  readonly action: string
   /** --yes. */
   readonly yes: boolean | undefined
 }
 
-type Answers = NodeJS.ReadableStream & { readonly isTTY?: boolean }
+type InputStream = NodeJS.ReadableStream & { readonly isTTY?: boolean }
 
 /** False when the person says no. Throws 'confirmation-missing' where nobody can be asked. */
-export async function confirmed(terminal: Terminal, { what, yes }: Question, input: Answers = process.stdin): Promise<boolean> {
+export async function confirmAction(
+  terminal: Terminal,
+  { action, yes }: Confirmation,
+  input: InputStream = process.stdin,
+): Promise<boolean> {
   if (yes === true) return true
-  if (terminal.json || !terminal.live || input.isTTY !== true)
+  if (terminal.json || !terminal.isInteractive || input.isTTY !== true)
     throw new CliError(
       exitCodes.usage,
       'confirmation-missing',
-      `${what}: this cannot be undone.`,
+      `${action}: this cannot be undone.`,
       'Pass --yes to skip the confirmation prompt.',
     )
   // The question is a notice, and goes where they go; standard output keeps the result alone.
-  terminal.note(`${what}? This cannot be undone. [y/N]`)
+  terminal.note(`${action}? This cannot be undone. [y/N]`)
   const lines = createInterface({ input })
   try {
     const line = await new Promise<string>((resolve) => lines.once('line', resolve).once('close', () => resolve('')))

@@ -12,7 +12,7 @@ import type { DecisionLog, ParticipantHandle } from '../../databases/participant
 import type { App } from '../../app/contract.ts'
 import { appOf, importFile } from '../../process/app-file.ts'
 import type { EtcdDecisions } from '../../transaction/etcd/decisions.ts'
-import { loaded } from '../../engines/load-driver.ts'
+import { loadDriver } from '../../engines/load-driver.ts'
 import { CliError, exitCodes } from './exit-codes.ts'
 
 export interface DatabaseFlags {
@@ -26,29 +26,29 @@ export interface DatabaseFlags {
 }
 
 /** A log of decisions outside of the databases. It connects with its first call. */
-export type GivenLog = DecisionLog & Partial<Pick<EtcdDecisions, 'prefix' | 'wasUsedBy' | 'close'>>
+export type SpecifiedLog = DecisionLog & Partial<Pick<EtcdDecisions, 'prefix' | 'wasUsedBy' | 'close'>>
 
-export interface GivenDatabases {
+export interface SpecifiedDatabases {
   /** Null when the file exports only databases, or none was given. */
   readonly app: App | null
   /** Those that take part in transactions over several databases. */
   readonly participants: readonly ParticipantHandle[]
   /** Those that do not: SQLite files of an app, which belong to the node that opens them. */
   readonly others: readonly DatabaseHandle[]
-  readonly logs: readonly GivenLog[]
+  readonly logs: readonly SpecifiedLog[]
 }
 
-/** The flag for urls. Its value is only gathered here, and read by `givenDatabases`. */
+/** The flag for urls. Its value is only gathered here, and read by `resolveDatabases`. */
 export function urlOption(): Option {
   return new Option(
     '--url <name=url>',
     "a database's name and URL, such as stock=postgres://… or stock=env:VARIABLE; overrides the app's database of that name",
-  ).argParser(gathered)
+  ).argParser(collectValues)
 }
 
 /** For a flag that may be given several times. */
-export function gathered(value: string, before: readonly string[] = []): readonly string[] {
-  return [...before, value]
+export function collectValues(value: string, previous: readonly string[] = []): readonly string[] {
+  return [...previous, value]
 }
 
 const engines: Readonly<Record<string, 'postgres' | 'mysql'>> = {
@@ -59,17 +59,17 @@ const engines: Readonly<Record<string, 'postgres' | 'mysql'>> = {
 }
 
 /** The options of the app that hold for another url of its database, too. */
-const ofTables: ReadonlySet<string> = new Set(['schema', 'headraceSchema'])
+const tableOptionNames: ReadonlySet<string> = new Set(['schema', 'headraceSchema'])
 
 /**
- * With `ofLogs`, a url may name a log of decisions, too. Throws 'usage' when neither names
+ * With `logFlags`, a url may name a log of decisions, too. Throws 'usage' when neither names
  * a database, and what is wrong with a file or a url; never with the url in it.
  */
-export async function givenDatabases(
+export async function resolveDatabases(
   file: string | undefined,
   urls: readonly string[] = [],
-  ofLogs?: Pick<DatabaseFlags, 'prefix'>,
-): Promise<GivenDatabases> {
+  logFlags?: Pick<DatabaseFlags, 'prefix'>,
+): Promise<SpecifiedDatabases> {
   if (file === undefined && urls.length === 0)
     throw new CliError(
       exitCodes.usage,
@@ -84,28 +84,36 @@ export async function givenDatabases(
       'Expected an app file, but got a URL.',
       "Pass the URL with the database's name: --url stock=postgres://…",
     )
-  const { app, handles, logs } = file === undefined ? { app: null, handles: [], logs: [] } : await handlesOf(file)
+  const { app, handles, logs } = file === undefined ? { app: null, handles: [], logs: [] } : await loadHandles(file)
   const logsByName = new Map(logs.map((log) => [log.name, log]))
   const byName = new Map(handles.map((handle) => [handle.name, handle]))
-  for (const given of urls) {
-    const { name, url } = splitUrl(given)
-    if (ofLogs !== undefined && /^\s*etcd:/i.test(url)) {
-      const prefix = ofLogs.prefix ?? logsByName.get(name)?.prefix
+  for (const argument of urls) {
+    const { name, url } = splitUrl(argument)
+    if (logFlags !== undefined && /^\s*etcd:/i.test(url)) {
+      const prefix = logFlags.prefix ?? logsByName.get(name)?.prefix
       logsByName.set(name, (await import('../../transaction/etcd/decisions.ts')).etcdDecisions(name, { url, prefix }))
       continue
     }
-    const kept = Object.entries(byName.get(name)?.options ?? {}).filter(
-      ([option, value]) => ofTables.has(option) && typeof value === 'string',
+    const tableOptions = Object.entries(byName.get(name)?.options ?? {}).filter(
+      ([option, value]) => tableOptionNames.has(option) && typeof value === 'string',
     )
-    byName.set(name, await handleOf(name, url, Object.fromEntries(kept)))
+    byName.set(name, await createHandle(name, url, Object.fromEntries(tableOptions)))
   }
   const all = [...byName.values()]
-  const takesPart = (handle: DatabaseHandle): handle is ParticipantHandle => isParticipant(handle, app !== null)
-  return { app, participants: all.filter(takesPart), others: all.filter((handle) => !takesPart(handle)), logs: [...logsByName.values()] }
+  const participates = (handle: DatabaseHandle): handle is ParticipantHandle => isParticipant(handle, app !== null)
+  return {
+    app,
+    participants: all.filter(participates),
+    others: all.filter((handle) => !participates(handle)),
+    logs: [...logsByName.values()],
+  }
 }
 
 /** Those that `only` names, or all. */
-export function chosenOf(participants: readonly ParticipantHandle[], only: readonly string[] | undefined): readonly ParticipantHandle[] {
+export function selectParticipants(
+  participants: readonly ParticipantHandle[],
+  only: readonly string[] | undefined,
+): readonly ParticipantHandle[] {
   if (only === undefined) return participants
   const known = participants.map(({ name }) => name)
   const unknown = only.find((name) => !known.includes(name))
@@ -128,7 +136,9 @@ export function addressOf({ options: { url, address } }: DatabaseHandle): string
 }
 
 /** The databases of the app that a file exports, or those that it exports itself; and the logs that it exports. */
-async function handlesOf(file: string): Promise<Pick<GivenDatabases, 'app' | 'logs'> & { readonly handles: readonly DatabaseHandle[] }> {
+async function loadHandles(
+  file: string,
+): Promise<Pick<SpecifiedDatabases, 'app' | 'logs'> & { readonly handles: readonly DatabaseHandle[] }> {
   const exported = await importFile(file)
   const app = appOf(exported)
   const handles = app === null ? Object.values(exported).filter(isHandle) : app.definition.databases
@@ -141,28 +151,28 @@ async function handlesOf(file: string): Promise<Pick<GivenDatabases, 'app' | 'lo
   )
 }
 
-function splitUrl(given: string): { readonly name: string; readonly url: string } {
-  const place = given.indexOf('=')
-  const name = given.slice(0, place)
-  if (place < 1 || name.includes(':'))
+function splitUrl(argument: string): { readonly name: string; readonly url: string } {
+  const separatorIndex = argument.indexOf('=')
+  const name = argument.slice(0, separatorIndex)
+  if (separatorIndex < 1 || name.includes(':'))
     throw new CliError(
       exitCodes.usage,
       'usage',
       "--url needs the database's name before the URL.",
       'Use the same name as the app: --url stock=postgres://user:password@host:port/database',
     )
-  return { name, url: fromEnvironment(name, given.slice(place + 1)) }
+  return { name, url: fromEnvironment(name, argument.slice(separatorIndex + 1)) }
 }
 
 /** Other users of the machine can read a command line, but not the environment. */
-function fromEnvironment(name: string, given: string): string {
-  const variable = /^env:(\w+)$/.exec(given)?.[1]
-  const url = variable === undefined ? given : (process.env[variable] ?? '')
+function fromEnvironment(name: string, argument: string): string {
+  const variable = /^env:(\w+)$/.exec(argument)?.[1]
+  const url = variable === undefined ? argument : (process.env[variable] ?? '')
   if (variable === undefined || url !== '') return url
   throw new CliError(exitCodes.usage, 'usage', `The variable ${variable} is not set.`, `Set it to the url of '${name}'.`)
 }
 
-async function handleOf(name: string, url: string, kept: object): Promise<ParticipantHandle> {
+async function createHandle(name: string, url: string, tableOptions: object): Promise<ParticipantHandle> {
   const engine = URL.canParse(url) ? engines[new URL(url).protocol] : undefined
   if (engine === undefined)
     throw new CliError(
@@ -171,21 +181,21 @@ async function handleOf(name: string, url: string, kept: object): Promise<Partic
       `The url of '${name}' is not the URL of a database server.`,
       'It must begin with postgres:// or mysql:// (mariadb:// is the same).',
     )
-  const options = { url: engine === 'mysql' ? withMysqlPassword(url) : url, ...kept }
-  if (engine === 'mysql') return (await loaded('mysql2', () => import('../../entries/mysql.ts'))).mysql(name, options)
-  return (await loaded('pg', () => import('../../entries/postgres.ts'))).postgres(name, options)
+  const options = { url: engine === 'mysql' ? withMysqlPassword(url) : url, ...tableOptions }
+  if (engine === 'mysql') return (await loadDriver('mysql2', () => import('../../entries/mysql.ts'))).mysql(name, options)
+  return (await loadDriver('pg', () => import('../../entries/postgres.ts'))).postgres(name, options)
 }
 
 function isHandle(value: unknown): value is DatabaseHandle {
   return typeof value === 'object' && value !== null && (value as { kind?: unknown }).kind === 'database'
 }
 
-function isLog(value: unknown): value is GivenLog {
+function isLog(value: unknown): value is SpecifiedLog {
   return typeof value === 'object' && value !== null && typeof (value as Partial<DecisionLog>).beginDecision === 'function'
 }
 
 /** Files of an app belong to its home; those that are exported without one, to a coordinator. */
-function isParticipant(handle: DatabaseHandle & Partial<ParticipantHandle>, ofApp: boolean): boolean {
+function isParticipant(handle: DatabaseHandle & Partial<ParticipantHandle>, belongsToApp: boolean): boolean {
   if (typeof handle.connect !== 'function') return false
-  return handle.embedded !== true || (!ofApp && typeof handle.options['file'] === 'string')
+  return handle.embedded !== true || (!belongsToApp && typeof handle.options['file'] === 'string')
 }

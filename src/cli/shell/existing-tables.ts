@@ -6,28 +6,28 @@ import { requireReadable } from './file-permissions.ts'
 
 /**
  * An engine makes its file and tables where they are missing; who only looks
- * must find them there. Throws 'file-missing'. `what` is kept there by `maker`.
+ * must find them there. Throws 'file-missing'. `purpose` is kept there by `factoryCall`.
  */
-export async function requireTables(file: string, names: readonly string[], what: string, maker: string): Promise<void> {
-  const missing = new CliError(
+export async function requireTables(file: string, names: readonly string[], purpose: string, factoryCall: string): Promise<void> {
+  const missingError = new CliError(
     exitCodes.usage,
     'file-missing',
-    `The file '${file}' does not exist or has no tables for ${what}.`,
-    `Specify the file that your program passes to ${maker}.`,
+    `The file '${file}' does not exist or has no tables for ${purpose}.`,
+    `Specify the file that your program passes to ${factoryCall}.`,
   )
   requireReadable(file)
-  if (!existsSync(file)) throw missing
+  if (!existsSync(file)) throw missingError
   const { openToRead } = await import('../../connections/sqlite/file.ts')
   try {
     const database = openToRead(file)
     try {
       const found = database.prepare('select name from sqlite_master').all() as { readonly name: string }[]
-      if (!names.every((name) => found.some((each) => each.name === name))) throw missing
+      if (!names.every((name) => found.some((each) => each.name === name))) throw missingError
     } finally {
       database.close()
     }
   } catch (error) {
-    if (error === missing) throw error
+    if (error === missingError) throw error
     throw new CliError(exitCodes.usage, 'file-failed', `${file} cannot be read: ${errorMessage(error)}.`)
   }
 }

@@ -6,7 +6,7 @@ import { CliError, exitCodes } from './exit-codes.ts'
 
 /** Throws 'data-unreadable' when this user may not read the file or the folder. */
 export function requireReadable(path: string): void {
-  if (!isClosed(path)) return
+  if (!isAccessDenied(path)) return
   throw new CliError(
     exitCodes.unavailable,
     'data-unreadable',
@@ -22,7 +22,7 @@ export function requireReadableData(path: string): void {
   for (const name of readdirSync(path)) if (name.endsWith('.sqlite')) requireReadable(join(path, name))
 }
 
-function isClosed(path: string): boolean {
+function isAccessDenied(path: string): boolean {
   try {
     accessSync(path, constants.R_OK)
     return false

@@ -12,30 +12,30 @@ export type LimitTable = Readonly<
 export function addLimitFlags(command: Command, heading: string, limits: LimitTable): void {
   for (const [name, { default: value, min, max, about }] of Object.entries(limits)) {
     command.addOption(
-      new Option(`${flagName(name)} <n>`, `${about} (default: ${value})`).argParser(wholeNumber(min, max)).helpGroup(heading),
+      new Option(`${flagName(name)} <n>`, `${about} (default: ${value})`).argParser(integerParser(min, max)).helpGroup(heading),
     )
   }
 }
 
 /** The limits of a table that the command line gave. */
-export function givenLimits<Table extends LimitTable>(
+export function pickLimits<Table extends LimitTable>(
   options: Readonly<Record<string, unknown>>,
   limits: Table,
 ): { [K in keyof Table]?: number } {
-  const given: Record<string, number> = {}
+  const picked: Record<string, number> = {}
   for (const name of Object.keys(limits)) {
     const value = options[name]
-    if (typeof value === 'number') given[name] = value
+    if (typeof value === 'number') picked[name] = value
   }
-  return given as { [K in keyof Table]?: number }
+  return picked as { [K in keyof Table]?: number }
 }
 
 /** Where the SQLite files of an app are. */
-export function dataOption(about: string): Option {
-  return new Option('--data <folder>', about).env('HEADRACE_DATA_DIR').default('data')
+export function dataOption(description: string): Option {
+  return new Option('--data <folder>', description).env('HEADRACE_DATA_DIR').default('data')
 }
 
-export function wholeNumber(min: number, max: number = Number.MAX_SAFE_INTEGER): (text: string) => number {
+export function integerParser(min: number, max: number = Number.MAX_SAFE_INTEGER): (text: string) => number {
   return (text) => {
     const value = Number(text.replace(/(?<=\d)_(?=\d)/g, ''))
     if (text.trim() === '' || !Number.isSafeInteger(value) || value < min || value > max) {
@@ -49,19 +49,19 @@ export function wholeNumber(min: number, max: number = Number.MAX_SAFE_INTEGER):
   }
 }
 
-export function share(text: string): number {
+export function parseFraction(text: string): number {
   const value = text.endsWith('%') ? Number(text.slice(0, -1)) / 100 : Number(text)
   if (text.trim() === '' || !(value >= 0 && value <= 1))
     throw new InvalidArgumentError('It must be a fraction from 0 to 1, such as 0.1 or 10%.')
   return value
 }
 
-const units: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000 }
+const unitMs: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000 }
 
 /** A length of time: 500ms, 10s, 2m, 1d; a plain number is seconds. Gives milliseconds. */
-export function lengthOfTime(text: string): number {
+export function parseDuration(text: string): number {
   const match = /^(\d+(?:\.\d+)?)\s*(ms|s|m|min|h|d)?$/.exec(text.trim())
-  const value = match === null ? Number.NaN : Math.round(Number(match[1]) * (units[match[2] ?? 's'] ?? 1000))
+  const value = match === null ? Number.NaN : Math.round(Number(match[1]) * (unitMs[match[2] ?? 's'] ?? 1000))
   if (!Number.isSafeInteger(value)) throw new InvalidArgumentError('It must be a duration, such as 500ms, 10s or 2m.')
   return value
 }
@@ -71,11 +71,11 @@ export type HeaderFields = Readonly<Record<string, string>>
 /** `--header 'Authorization: Bearer …'`, as often as needed: what the app knows its callers by. */
 export function headerOption(): Option {
   return new Option('-H, --header <field>', "header field to send, such as 'Authorization: Bearer …'; may be repeated").argParser(
-    headerField,
+    collectHeader,
   )
 }
 
-function headerField(text: string, before: HeaderFields = {}): HeaderFields {
+function collectHeader(text: string, previous: HeaderFields = {}): HeaderFields {
   const [, name = '', value = ''] = /^([^:]*):\s*(.*)$/.exec(text) ?? []
   try {
     validateHeaderName(name)
@@ -83,11 +83,11 @@ function headerField(text: string, before: HeaderFields = {}): HeaderFields {
   } catch {
     throw new InvalidArgumentError("It must be a header field, such as 'Authorization: Bearer …'.")
   }
-  return { ...before, [name.toLowerCase()]: value }
+  return { ...previous, [name.toLowerCase()]: value }
 }
 
 /** The address of a node: http://host:port, host:port, or :port on this machine. */
-export function address(text: string): string {
+export function parseAddress(text: string): string {
   const withHost = text.startsWith(':') ? `127.0.0.1${text}` : text
   const withScheme = /^[a-z]+:\/\//i.test(withHost) ? withHost : `http://${withHost}`
   if (!URL.canParse(withScheme)) throw new InvalidArgumentError('It must be an address, such as http://127.0.0.1:8080.')

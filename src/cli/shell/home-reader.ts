@@ -1,52 +1,52 @@
 /** Reads dead letters and outcomes straight from home in a data directory, read-only, for when no node runs. */
 import { statSync } from 'node:fs'
-import { type LetterDocument, letterDocument } from '../../edge/routes/admin.ts'
+import { type DeadLetterDocument, deadLetterDocument } from '../../edge/routes/admin.ts'
 import type { DeadLetter, StoredOutcome } from '../../home/contract.ts'
-import type { SeenHome } from '../../home/sqlite/inspect.ts'
+import type { ReadOnlyHome } from '../../home/sqlite/inspect.ts'
 import { scopedId } from '../../owner/outcome.ts'
 import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
 import { CliError, exitCodes } from './exit-codes.ts'
 import { requireReadable, requireReadableData } from './file-permissions.ts'
 
-interface Kept {
+interface HomeReader {
   deadLetters(after: number, limit: number): DeadLetter[]
   deadEvents(after: number, limit: number): DeadItem[]
   outcome(id: string): StoredOutcome | null
   /** The position of the command that waits under an id. */
-  waiting(id: string): number | null
+  waitingPosition(id: string): number | null
   close(): void
 }
 
 export async function localDeadLetters(
   dataDir: string,
   { after, limit }: { readonly after: number; readonly limit: number },
-): Promise<{ deadLetters: LetterDocument[]; more: boolean }> {
-  const letters = await read(dataDir, (kept) => kept.deadLetters(after, limit))
-  return { deadLetters: letters.map(letterDocument), more: letters.length === limit }
+): Promise<{ deadLetters: DeadLetterDocument[]; more: boolean }> {
+  const deadLetters = await withReader(dataDir, (reader) => reader.deadLetters(after, limit))
+  return { deadLetters: deadLetters.map(deadLetterDocument), more: deadLetters.length === limit }
 }
 
 export async function localDeadEvents(
   dataDir: string,
   { after, limit }: { readonly after: number; readonly limit: number },
 ): Promise<{ deadEvents: DeadItem[]; more: boolean }> {
-  const deadEvents = await read(dataDir, (kept) => kept.deadEvents(after, limit))
+  const deadEvents = await withReader(dataDir, (reader) => reader.deadEvents(after, limit))
   return { deadEvents, more: deadEvents.length === limit }
 }
 
 /** The stored outcome document, or that the command waits; null when neither is known. */
 export async function localOutcome(dataDir: string, command: string, tenant: string, id: string): Promise<unknown> {
   const scoped = scopedId(command, tenant, id)
-  const look = (kept: Kept): unknown => {
-    const outcome = kept.outcome(scoped)
+  const query = (reader: HomeReader): unknown => {
+    const outcome = reader.outcome(scoped)
     if (outcome !== null) return JSON.parse(outcome.body)
-    const position = kept.waiting(scoped)
+    const position = reader.waitingPosition(scoped)
     return position === null ? null : { id, command, status: 'pending', position }
   }
-  return read(dataDir, look, true)
+  return withReader(dataDir, query, true)
 }
 
 /** The file that is home, in a data directory or named itself. Throws 'data-missing' and 'data-ambiguous'. */
-export async function homeFile(data: string): Promise<string> {
+export async function findHomeFile(data: string): Promise<string> {
   requireReadable(data)
   const { homesIn } = await import('../../home/sqlite/inspect.ts')
   const [home, ...others] = homesIn(data)
@@ -59,7 +59,7 @@ export async function homeFile(data: string): Promise<string> {
       'Specify one of these files instead of the directory.',
     )
   requireReadableData(data)
-  const journal = await journalAlone(data)
+  const journal = await openLegacyJournal(data)
   journal?.close()
   if (journal !== null)
     throw new CliError(
@@ -76,45 +76,45 @@ export async function homeFile(data: string): Promise<string> {
   )
 }
 
-async function read<Result>(data: string, look: (kept: Kept) => Result, forOutcomes = false): Promise<Result> {
+async function withReader<Result>(data: string, query: (reader: HomeReader) => Result, forOutcomes = false): Promise<Result> {
   requireReadable(data)
-  const kept = (await journalAlone(data)) ?? (await homeIn(data, forOutcomes))
+  const reader = (await openLegacyJournal(data)) ?? (await openHomeReader(data, forOutcomes))
   try {
-    return look(kept)
+    return query(reader)
   } finally {
-    kept.close()
+    reader.close()
   }
 }
 
-async function homeIn(data: string, forOutcomes: boolean): Promise<Kept> {
-  const path = await homeFile(data)
-  const { lookAtHome } = await import('../../home/sqlite/inspect.ts')
-  const { records, close } = lookAtHome(path, forOutcomes) as SeenHome
+async function openHomeReader(data: string, forOutcomes: boolean): Promise<HomeReader> {
+  const path = await findHomeFile(data)
+  const { openHomeReadOnly } = await import('../../home/sqlite/inspect.ts')
+  const { records, close } = openHomeReadOnly(path, forOutcomes) as ReadOnlyHome
   return {
     deadLetters: (after, limit) => records.dead.list(after, limit),
-    deadEvents: (after, limit) => records.events.dead(after, limit),
+    deadEvents: (after, limit) => records.events.listDead(after, limit),
     outcome: (id) => records.outcomes.find([id]).get(id) ?? null,
-    waiting: (id) => records.commands.find(id)?.position ?? null,
+    waitingPosition: (id) => records.commands.find(id)?.position ?? null,
     close,
   }
 }
 
 /** The journal of the first release, in a directory where no home has taken a command yet. */
-async function journalAlone(data: string): Promise<Kept | null> {
-  const [{ glanceAt, homesIn }, { untaken }] = await Promise.all([
+async function openLegacyJournal(data: string): Promise<HomeReader | null> {
+  const [{ readHomeSummary, homesIn }, { openPendingJournal }] = await Promise.all([
     import('../../home/sqlite/inspect.ts'),
     import('../../home/journal/open.ts'),
   ])
   const journal =
-    statSync(data, { throwIfNoEntry: false })?.isDirectory() === true && !homesIn(data).some((path) => glanceAt(path)?.isUsed)
-      ? untaken(data)
+    statSync(data, { throwIfNoEntry: false })?.isDirectory() === true && !homesIn(data).some((path) => readHomeSummary(path)?.isUsed)
+      ? openPendingJournal(data)
       : null
   if (journal === null) return null
   return {
     deadLetters: (after, limit) => [...journal.deadLetters(after, limit)].flat(),
     deadEvents: () => [],
     outcome: (id) => journal.outcome(id),
-    waiting: (id) => journal.waiting(id),
+    waitingPosition: (id) => journal.waiting(id),
     close: () => journal.close(),
   }
 }

@@ -4,9 +4,9 @@ import type { AddressInfo } from 'node:net'
 import { expect, test } from 'vitest'
 import { startShop } from '../../../test/http/fixture.ts'
 import { afterTest } from '../../../test/support/apps.ts'
-import { probe } from '../load/preflight.ts'
+import { runPreflight } from '../load/preflight.ts'
 import { createTransport } from '../load/transport.ts'
-import { askNode } from './node-requests.ts'
+import { requestNode } from './node-requests.ts'
 
 test('a redirect that spoils a request is named with the right address, and any other is followed', async () => {
   const shop = await startShop()
@@ -17,7 +17,7 @@ test('a redirect that spoils a request is named with the right address, and any 
   afterTest(() => server.close().closeAllConnections())
   afterTest(() => transport.close())
   const advice = `Use ${shop.url} as the url.`
-  expect(await askNode({ url }, 'GET', '/livez')).toMatchObject({ status: 200 })
-  await expect(askNode({ url }, 'POST', '/commands/echo.any')).rejects.toThrow(advice)
-  await expect(probe(transport, url, { command: 'echo.any', query: null })).rejects.toThrow(advice)
+  expect(await requestNode({ url }, 'GET', '/livez')).toMatchObject({ status: 200 })
+  await expect(requestNode({ url }, 'POST', '/commands/echo.any')).rejects.toThrow(advice)
+  await expect(runPreflight(transport, url, { command: 'echo.any', query: null })).rejects.toThrow(advice)
 })

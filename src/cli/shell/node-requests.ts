@@ -1,7 +1,7 @@
 /** Asks a running node over HTTP, for commands of the command line that look and repair. */
-import { askAdmin } from '../../admin/request.ts'
+import { fetchAdmin } from '../../admin/request.ts'
 import { reasonOf as networkReasonOf } from '../../client/network-error.ts'
-import { type Redirect, redirectAdvice, redirectOf, spoils } from '../../client/redirect.ts'
+import { type Redirect, redirectAdvice, redirectOf, isCausedByRedirect } from '../../client/redirect.ts'
 import { certificateTimeRemedy } from '../../connections/tls.ts'
 import { fieldOf, textFieldOf } from '../../std/errors/thrown.ts'
 import { CliError, exitCodes } from './exit-codes.ts'
@@ -25,24 +25,24 @@ const replyTimeoutMs = 10_000
 export const defaultUrl = 'http://127.0.0.1:8080'
 
 /** Sends one request. Ends the command with 'unavailable' when the node cannot be reached, or a redirect has spoilt the request. */
-export async function askNode(
+export async function requestNode(
   options: RemoteOptions,
   method: 'GET' | 'POST',
   path: string,
   headers: Readonly<Record<string, string>> = {},
 ): Promise<RemoteReply> {
-  const reply = await replyOf(options, method, path, headers)
+  const reply = await fetchReply(options, method, path, headers)
   const hadCredentials = path.startsWith('/admin/') || Object.keys(headers).some((name) => /^(authorization|cookie)$/i.test(name))
-  if (reply.redirect !== undefined && spoils(reply.redirect, options.url, reply.status, hadCredentials))
-    throw redirected(reply.redirect, options.url, path)
+  if (reply.redirect !== undefined && isCausedByRedirect(reply.redirect, options.url, reply.status, hadCredentials))
+    throw redirectError(reply.redirect, options.url, path)
   return reply
 }
 
-export function redirected(redirect: Redirect, url: string, path: string): CliError {
+export function redirectError(redirect: Redirect, url: string, path: string): CliError {
   return new CliError(exitCodes.unavailable, 'url-redirected', redirectAdvice(redirect, url, path))
 }
 
-async function replyOf(
+async function fetchReply(
   options: RemoteOptions,
   method: 'GET' | 'POST',
   path: string,
@@ -51,7 +51,7 @@ async function replyOf(
   try {
     const signal = AbortSignal.timeout(replyTimeoutMs)
     const response = path.startsWith('/admin/')
-      ? await askAdmin(options.url + path, { method, token: options.adminToken, body: options.body, signal })
+      ? await fetchAdmin(options.url + path, { method, token: options.adminToken, body: options.body, signal })
       : await fetch(options.url + path, { method, headers, signal })
     return { status: response.status, text: await response.text(), redirect: redirectOf(response, options.url + path) }
   } catch (error) {
@@ -80,18 +80,18 @@ export function unreachableHint(error: unknown): string {
 }
 
 /** The same, with the reply as JSON; a problem document ends the command with its code and words. */
-export async function askNodeJson<T>(
+export async function requestNodeJson<T>(
   options: RemoteOptions,
   method: 'GET' | 'POST',
   path: string,
   headers: Readonly<Record<string, string>> = {},
 ): Promise<T> {
-  const { status, text, redirect } = await askNode(options, method, path, headers)
+  const { status, text, redirect } = await requestNode(options, method, path, headers)
   let document: unknown
   try {
     document = JSON.parse(text)
   } catch {
-    if (redirect !== undefined) throw redirected(redirect, options.url, path)
+    if (redirect !== undefined) throw redirectError(redirect, options.url, path)
     throw new CliError(
       exitCodes.unavailable,
       'answer-unreadable',

@@ -1,5 +1,5 @@
 import { afterEach, expect, test, vi } from 'vitest'
-import { copyLine, withCopyProgress } from './progress.ts'
+import { formatCopyProgress, withCopyProgress } from './progress.ts'
 import { createTerminal, type Terminal, type TerminalStreams, widthOf } from './terminal.ts'
 
 const gib = 1024 ** 3
@@ -37,7 +37,9 @@ test('a copy tells a log now and then how far it is, and the time that is left o
 test('the line of a copy has its bar within 80 columns, and keeps its width', () => {
   const { terminal } = terminalOf(true)
   const total = 900 * gib
-  const lines = [0, 1000 * 1024, 20 * gib, total].map((done) => copyLine(terminal, { phase: 'copying', bytes: { done, total } }, 59_000))
+  const lines = [0, 1000 * 1024, 20 * gib, total].map((done) =>
+    formatCopyProgress(terminal, { phase: 'copying', bytes: { done, total } }, 59_000),
+  )
   expect(lines.map(widthOf)).toEqual([79, 79, 79, 79])
   expect(lines.at(-1)).toMatch(/100 % .* ━+$/)
 })

@@ -2,7 +2,7 @@
 import type { CopyProgress, OnProgress } from '../../home/sqlite/backup/progress.ts'
 import { formatBytes, formatCount, formatDuration } from '../../std/text/format.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { rendered, type Terminal, widthOf } from './terminal.ts'
+import { renderLine, type Terminal, widthOf } from './terminal.ts'
 
 export interface ProgressState {
   readonly done: number
@@ -18,23 +18,23 @@ export interface Progress {
   stop(): void
 }
 
-const drawMs = 100
+const redrawMs = 100
 /** Between two lines when nobody watches. */
-const lineMs = 5_000
+const logLineMs = 5_000
 /** The shown rate is that of the last seconds, so that a stall can be seen. */
 const rateWindowMs = 2_000
 /** Before this, a phase has said too little for a guess at the time that is left. */
-const guessAfterMs = 1_000
+const estimateAfterMs = 1_000
 /** Columns of the bar; a narrower terminal gets a shorter one, or none. */
 const barColumnsMax = 30
 const barColumnsMin = 5
 
 /** Back to the first column, and what is written there cut at the edge instead of wrapped. */
-const again = '\r\u001b[2K\u001b[?7l'
-const wrapped = '\u001b[?7h'
-const up = (lines: number): string => (lines === 0 ? '' : `\u001b[${lines}A`)
+const resetLine = '\r\u001b[2K\u001b[?7l'
+const enableWrap = '\u001b[?7h'
+const cursorUp = (lines: number): string => (lines === 0 ? '' : `\u001b[${lines}A`)
 /** From here to the end of the screen. */
-const erased = '\r\u001b[J'
+const eraseBelow = '\r\u001b[J'
 
 /** Shows `read()` until stopped. `total` is null when the end is not known. */
 export function showProgress(terminal: Terminal, label: string, total: number | null, read: () => ProgressState): Progress {
@@ -44,7 +44,7 @@ export function showProgress(terminal: Terminal, label: string, total: number | 
     const parts = [counted, `${formatCount(rate(done))}/s`, `p99 ${formatDuration(p99Ms)}`, remark].filter((part) => part !== '')
     return withBar(terminal, `  ${terminal.style('dim', label.padEnd(7))}  ${parts.join('  ')}`, total === null ? null : done / total)
   }
-  return show(terminal, () => {
+  return startDrawing(terminal, () => {
     const state = read()
     return [line(state), ...(state.lines ?? [])]
   })
@@ -54,7 +54,7 @@ export function showProgress(terminal: Terminal, label: string, total: number | 
 export async function withCopyProgress<T>(terminal: Terminal, work: (onProgress: OnProgress) => Promise<T>): Promise<T> {
   let last: CopyProgress | null = null
   let phaseAt = 0
-  const progress = show(terminal, () => (last === null ? [] : [copyLine(terminal, last, performance.now() - phaseAt)]))
+  const progress = startDrawing(terminal, () => (last === null ? [] : [formatCopyProgress(terminal, last, performance.now() - phaseAt)]))
   try {
     return await work((next) => {
       if (next.phase !== last?.phase) phaseAt = performance.now()
@@ -66,42 +66,46 @@ export async function withCopyProgress<T>(terminal: Terminal, work: (onProgress:
 }
 
 /** `phaseMs`: how long the phase has lasted. Columns keep their width, so that the line stands still. */
-export function copyLine(terminal: Terminal, { phase, bytes: counts }: CopyProgress, phaseMs: number): string {
+export function formatCopyProgress(terminal: Terminal, { phase, bytes: counts }: CopyProgress, phaseMs: number): string {
   const label = `  ${terminal.style('dim', phase.padEnd(7))}`
-  if (counts === null) return `${label}  for ${seconds(phaseMs)}`
+  if (counts === null) return `${label}  for ${formatSeconds(phaseMs)}`
   const { done, total } = counts
-  const share = total === 0 ? 1 : done / total
-  const left = share === 0 || phaseMs < guessAfterMs ? '' : `${seconds((phaseMs * (1 - share)) / share)} left`
-  const parts = [`${formatBytes(done).padStart(10)} of ${formatBytes(total)}`, `${Math.floor(share * 100)} %`.padStart(5), left.padEnd(16)]
-  return withBar(terminal, `${label}${parts.join('  ')}`, share).trimEnd()
+  const fraction = total === 0 ? 1 : done / total
+  const remainingText = fraction === 0 || phaseMs < estimateAfterMs ? '' : `${formatSeconds((phaseMs * (1 - fraction)) / fraction)} left`
+  const parts = [
+    `${formatBytes(done).padStart(10)} of ${formatBytes(total)}`,
+    `${Math.floor(fraction * 100)} %`.padStart(5),
+    remainingText.padEnd(16),
+  ]
+  return withBar(terminal, `${label}${parts.join('  ')}`, fraction).trimEnd()
 }
 
-function seconds(ms: number): string {
-  const whole = Math.ceil(ms / 1000)
-  return whole < 120 ? `${whole} s` : formatDuration(whole * 1000)
+function formatSeconds(ms: number): string {
+  const wholeSeconds = Math.ceil(ms / 1000)
+  return wholeSeconds < 120 ? `${wholeSeconds} s` : formatDuration(wholeSeconds * 1000)
 }
 
-function withBar(terminal: Terminal, text: string, share: number | null): string {
-  const room = Math.min(barColumnsMax, terminal.columns - widthOf(text) - 3)
-  if (!terminal.live || share === null || room < barColumnsMin) return text
-  const full = Math.round(room * Math.min(1, share))
-  return `${text}  ${'━'.repeat(full)}${'─'.repeat(room - full)}`
+function withBar(terminal: Terminal, text: string, fraction: number | null): string {
+  const barColumns = Math.min(barColumnsMax, terminal.columns - widthOf(text) - 3)
+  if (!terminal.isInteractive || fraction === null || barColumns < barColumnsMin) return text
+  const filledColumns = Math.round(barColumns * Math.min(1, fraction))
+  return `${text}  ${'━'.repeat(filledColumns)}${'─'.repeat(barColumns - filledColumns)}`
 }
 
 /** Only a terminal shows more than the first line. */
-function show(terminal: Terminal, read: () => readonly string[]): Progress {
+function startDrawing(terminal: Terminal, read: () => readonly string[]): Progress {
   const draw = (): void => {
     const lines = read()
     if (lines[0] === undefined) return
-    if (!terminal.live) return terminal.note(lines[0])
-    process.stderr.write(`${lines.map((each) => again + rendered(each)).join('\n')}${wrapped}${up(lines.length - 1)}`)
+    if (!terminal.isInteractive) return terminal.note(lines[0])
+    process.stderr.write(`${lines.map((each) => resetLine + renderLine(each)).join('\n')}${enableWrap}${cursorUp(lines.length - 1)}`)
   }
-  const life = new Lifetime()
-  life.every(terminal.live ? drawMs : lineMs, 'busy', draw)
+  const lifetime = new Lifetime()
+  lifetime.every(terminal.isInteractive ? redrawMs : logLineMs, 'busy', draw)
   return {
     stop() {
-      life.end()
-      if (terminal.live) process.stderr.write(erased)
+      lifetime.end()
+      if (terminal.isInteractive) process.stderr.write(eraseBelow)
     },
   }
 }

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { formatBytes, formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
-import { amount, createTerminal, percent, shortened, table, type TerminalStreams, widthOf } from './terminal.ts'
+import { formatCents, createTerminal, formatPercent, truncateText, formatTable, type TerminalStreams, widthOf } from './terminal.ts'
 
 function streams(isTTY: boolean, environment: Record<string, string> = {}): TerminalStreams & { out: string; err: string } {
   const written = { out: '', err: '' }
@@ -41,15 +41,15 @@ describe('the terminal', () => {
   })
 
   it('aligns columns with escapes, accents and wide letters in them', () => {
-    const lines = table(['a\n', 'e\u0301', '東京', '🙂', 'abcde'].map((cell) => [cell, '|']))
+    const lines = formatTable(['a\n', 'e\u0301', '東京', '🙂', 'abcde'].map((cell) => [cell, '|']))
     expect(lines).toEqual(['  a\\n    |', '  e\u0301      |', '  東京   |', '  🙂     |', '  abcde  |'])
   })
 
   it('cuts a long text, and says so', () => {
-    expect(shortened('x'.repeat(50), 10)).toBe(`${'x'.repeat(9)}…`)
-    expect(shortened('x'.repeat(10), 10)).toBe('x'.repeat(10))
-    expect(shortened('🙂'.repeat(50), 4)).toBe('🙂🙂🙂…')
-    expect([...shortened('\u0000'.repeat(5_000_000), 10)]).toHaveLength(10)
+    expect(truncateText('x'.repeat(50), 10)).toBe(`${'x'.repeat(9)}…`)
+    expect(truncateText('x'.repeat(10), 10)).toBe('x'.repeat(10))
+    expect(truncateText('🙂'.repeat(50), 4)).toBe('🙂🙂🙂…')
+    expect([...truncateText('\u0000'.repeat(5_000_000), 10)]).toHaveLength(10)
   })
 
   it('keeps standard output for JSON with --json, and for results without it', () => {
@@ -57,14 +57,14 @@ describe('the terminal', () => {
     const terminal = createTerminal(true, json)
     terminal.print('words')
     terminal.note('passing')
-    terminal.document({ a: 1 })
+    terminal.printJson({ a: 1 })
     expect(json.out).toBe('{"a":1}\n')
     expect(json.err).toBe('words\npassing\n')
 
     const plain = streams(false)
     const other = createTerminal(false, plain)
     other.print('words')
-    other.document({ a: 1 })
+    other.printJson({ a: 1 })
     expect(plain.out).toBe('words\n')
   })
 
@@ -72,7 +72,7 @@ describe('the terminal', () => {
     const red = createTerminal(false, streams(true)).style('red', 'ab')
     expect(widthOf(red)).toBe(2)
     expect(
-      table(
+      formatTable(
         [
           ['a', '1'],
           ['bcd', '100'],
@@ -81,7 +81,7 @@ describe('the terminal', () => {
       ),
     ).toEqual(['  a      1', '  bcd  100'])
     expect(
-      table([
+      formatTable([
         [red, 'x'],
         ['abc', 'y'],
       ])[0],
@@ -103,8 +103,8 @@ describe('the terminal', () => {
       '5 d 2 h',
       '–',
     ])
-    expect(percent(0.1234)).toBe('12.3 %')
+    expect(formatPercent(0.1234)).toBe('12.3 %')
     expect([512, 2048, 5 * 1024 ** 3].map(formatBytes)).toEqual(['512 bytes', '2.0 KiB', '5.0 GiB'])
-    expect([123456, 5, -250].map(amount)).toEqual(['1,234.56', '0.05', '-2.50'])
+    expect([123456, 5, -250].map(formatCents)).toEqual(['1,234.56', '0.05', '-2.50'])
   })
 })

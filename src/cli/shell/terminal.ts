@@ -11,13 +11,13 @@
  */
 import { randomUUID } from 'node:crypto'
 import { formatCount } from '../../std/text/format.ts'
-import { shown, shownLines } from '../../std/text/escape.ts'
+import { escapeForDisplay, escapeLines } from '../../std/text/escape.ts'
 import { exitCodes } from './exit-codes.ts'
 
 export type Style = 'bold' | 'dim' | 'red' | 'green' | 'yellow' | 'cyan'
 
 /** The numbers by which a terminal begins and ends each style. */
-const codes: Readonly<Record<Style, readonly [number, number]>> = {
+const ansiCodes: Readonly<Record<Style, readonly [number, number]>> = {
   bold: [1, 22],
   dim: [2, 22],
   red: [31, 39],
@@ -26,28 +26,28 @@ const codes: Readonly<Record<Style, readonly [number, number]>> = {
   cyan: [36, 39],
 }
 
-const markName = randomUUID()
-const marks = new RegExp(`<${markName}:(\\d+)>`, 'g')
+const markerId = randomUUID()
+const styleMarkers = new RegExp(`<${markerId}:(\\d+)>`, 'g')
 
 /** A line as it is written: with its colours, and with no other order to the terminal. */
-export function rendered(line: string): string {
-  return shown(line).replace(marks, '\u001b[$1m')
+export function renderLine(line: string): string {
+  return escapeForDisplay(line).replace(styleMarkers, '\u001b[$1m')
 }
 
 export interface Terminal {
   readonly json: boolean
   /** True when a person watches: standard error is a terminal. */
-  readonly live: boolean
+  readonly isInteractive: boolean
   readonly columns: number
   /** A line of the result, for people. */
   print(line?: string): void
   /** A line that passes by: progress, notices. */
   note(line: string): void
   /** Text for another program, such as SQL, byte for byte. Nothing in it may come from callers. */
-  verbatim(text: string): void
+  printRaw(text: string): void
   /** One JSON document on a line of standard output; only with --json. */
-  document(value: unknown): void
-  /** Only for `print`, `note` and `table`. */
+  printJson(value: unknown): void
+  /** Only for `print`, `note` and `formatTable`. */
   style(style: Style, text: string): string
 }
 
@@ -66,69 +66,69 @@ export function createTerminal(
   const coloured = results.isTTY === true && !environment['NO_COLOR'] && environment['TERM'] !== 'dumb'
   return {
     json,
-    live: stderr.isTTY === true,
+    isInteractive: stderr.isTTY === true,
     columns: results.columns ?? 100,
-    print: (line = '') => void results.write(`${rendered(line)}\n`),
-    note: (line) => void stderr.write(`${rendered(line)}\n`),
-    verbatim: (text) => void results.write(`${text}\n`),
-    document(value) {
-      if (json) stdout.write(`${shown(JSON.stringify(value))}\n`)
+    print: (line = '') => void results.write(`${renderLine(line)}\n`),
+    note: (line) => void stderr.write(`${renderLine(line)}\n`),
+    printRaw: (text) => void results.write(`${text}\n`),
+    printJson(value) {
+      if (json) stdout.write(`${escapeForDisplay(JSON.stringify(value))}\n`)
     },
-    style: (style, text) => (coloured ? codes[style].map((code) => `<${markName}:${code}>`).join(text) : text),
+    style: (style, text) => (coloured ? ansiCodes[style].map((code) => `<${markerId}:${code}>`).join(text) : text),
   }
 }
 
 /** For a command whose JSON lines are a log: each has `time`, in milliseconds since 1970, like the lines of the server's logger. */
 export function withTimes(terminal: Terminal): Terminal {
-  return { ...terminal, document: (value) => terminal.document({ ...(value as object), time: Date.now() }) }
+  return { ...terminal, printJson: (value) => terminal.printJson({ ...(value as object), time: Date.now() }) }
 }
 
-let hasLostReader = false
+let hasStdoutFailed = false
 
 /** For a command that only prints, and has no end of its own. */
-export const isUnread = (): boolean => hasLostReader
+export const isStdoutClosed = (): boolean => hasStdoutFailed
 
 /**
  * A reader that goes away early is no error, and ends no command: `| head` must leave no
  * work half done, and Ctrl-C ends `| tee` while a node still finishes what is in flight.
  */
-export function outliveReaders(): void {
+export function ignoreBrokenPipes(): void {
   process.stdout.on('error', () => {
-    hasLostReader = true
+    hasStdoutFailed = true
   })
   for (const stream of [process.stdout, process.stderr])
     stream.on('error', (error: NodeJS.ErrnoException) => error.code === 'EPIPE' || process.exit(exitCodes.failed))
 }
 
 /** Notes an error or a warning, whose message may have lines: a stack, or what another program said. */
-export function noteTrouble(terminal: Terminal, kind: 'error' | 'warning', message: string): void {
-  const [first, ...more] = shownLines(message)
+export function printProblem(terminal: Terminal, kind: 'error' | 'warning', message: string): void {
+  const [first, ...more] = escapeLines(message)
   terminal.note(`${terminal.style(kind === 'error' ? 'red' : 'yellow', kind)}: ${first}`)
   for (const line of more) terminal.note(line)
 }
 
 /** Accents and joiners take no column; East Asian letters and emoji take two. */
-const widthless = /[\p{Mn}\p{Me}\p{Cf}]/gu
+const zeroWidth = /[\p{Mn}\p{Me}\p{Cf}]/gu
 const wide = /[\u3000-\u9fff\uac00-\ud7a3\uff01-\uff60\p{Ideographic}]|(?!\p{Regional_Indicator})\p{Emoji_Presentation}/gu
 
 /** How many columns a text takes as it is written; colours take none. */
 export function widthOf(text: string): number {
-  return [...shown(text).replace(marks, '').replace(widthless, '').replace(wide, '  ')].length
+  return [...escapeForDisplay(text).replace(styleMarkers, '').replace(zeroWidth, '').replace(wide, '  ')].length
 }
 
 /** A text without colours as it is written, cut to `max` characters. */
-export function shortened(text: string, max: number): string {
+export function truncateText(text: string, max: number): string {
   // Cut first: a body may have megabytes.
   const start = text.slice(0, max * 2)
-  const characters = [...shown(start)]
-  const isWhole = characters.length <= max && start.length === text.length
-  return isWhole ? characters.join('') : `${characters.slice(0, Math.max(0, max - 1)).join('')}…`
+  const characters = [...escapeForDisplay(start)]
+  const fits = characters.length <= max && start.length === text.length
+  return fits ? characters.join('') : `${characters.slice(0, Math.max(0, max - 1)).join('')}…`
 }
 
 export type Align = 'left' | 'right'
 
 /** Rows as aligned columns with two spaces between them and an indent of two. */
-export function table(rows: readonly (readonly string[])[], align: readonly Align[] = []): string[] {
+export function formatTable(rows: readonly (readonly string[])[], align: readonly Align[] = []): string[] {
   const widths: number[] = []
   for (const row of rows) {
     row.forEach((cell, column) => {
@@ -138,18 +138,18 @@ export function table(rows: readonly (readonly string[])[], align: readonly Alig
   return rows.map((row) => {
     const cells = row.map((cell, column) => {
       const gap = ' '.repeat((widths[column] ?? 0) - widthOf(cell))
-      return align[column] === 'right' ? gap + shown(cell) : shown(cell) + gap
+      return align[column] === 'right' ? gap + escapeForDisplay(cell) : escapeForDisplay(cell) + gap
     })
     return `  ${cells.join('  ')}`.trimEnd()
   })
 }
 
 /** 0.1234 → 12.3 % */
-export function percent(share: number): string {
-  return Number.isFinite(share) ? `${(share * 100).toFixed(1)} %` : '–'
+export function formatPercent(fraction: number): string {
+  return Number.isFinite(fraction) ? `${(fraction * 100).toFixed(1)} %` : '–'
 }
 
 /** Cents as an amount: 123456 → 1,234.56 */
-export function amount(cents: number): string {
+export function formatCents(cents: number): string {
   return `${cents < 0 ? '-' : ''}${formatCount(Math.floor(Math.abs(cents) / 100))}.${String(Math.abs(cents) % 100).padStart(2, '0')}`
 }

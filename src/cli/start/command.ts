@@ -3,12 +3,12 @@ import { type Command, Option } from 'commander'
 import { limitTable } from '../../app/options.ts'
 import { addOldFlags } from '../../deprecated/cli/flags.ts'
 import { edgeTable, serverTable } from '../../edge/options.ts'
-import { act } from '../shell/action.ts'
+import { wrapAction } from '../shell/action.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
-import { addLimitFlags, wholeNumber } from '../shell/flags.ts'
+import { addLimitFlags, integerParser } from '../shell/flags.ts'
 import { logLevels } from './console-log.ts'
 import type { StartOptions } from './serve-app.ts'
-import { watched } from '../watch/watched-process.ts'
+import { watchInfo } from '../watch/watched-process.ts'
 
 const help = `
 The file must export an app: export default defineApp({ … }). TypeScript runs
@@ -45,11 +45,11 @@ export function addStart(program: Command): void {
     .description('serve an app over HTTP')
     .argument('<app>', 'the app file, such as app.ts')
     .option('--host <address>', 'address to listen on; 0.0.0.0 for all addresses (default: 127.0.0.1)')
-    .option('--port <n>', `${portLimit.about} (default: ${portLimit.default})`, wholeNumber(portLimit.min, portLimit.max))
+    .option('--port <n>', `${portLimit.about} (default: ${portLimit.default})`, integerParser(portLimit.min, portLimit.max))
     .addOption(
       new Option('--operations-port <n>', 'serve /admin, /metrics, /openapi.json and the probes on this port instead')
         .env('HEADRACE_OPERATIONS_PORT')
-        .argParser(wholeNumber(portLimit.min, portLimit.max)),
+        .argParser(integerParser(portLimit.min, portLimit.max)),
     )
     .addOption(
       new Option('--operations-host <address>', 'address that the operations port listens on (default: 127.0.0.1)').env(
@@ -74,7 +74,7 @@ export function addStart(program: Command): void {
         'open /admin to any client that sends this token; without a token, only the current user has access',
       ).env('HEADRACE_ADMIN_TOKEN'),
     )
-    .option('--edges <n>', 'number of HTTP processes, for machines with more cores (default: 1)', wholeNumber(1, edgesMax))
+    .option('--edges <n>', 'number of HTTP processes, for machines with more cores (default: 1)', integerParser(1, edgesMax))
     .option(
       '--no-short-way',
       "turn off the fast path, and parse all requests with Node's HTTP parser, which is slower (env: HEADRACE_NO_SHORT_WAY=1)",
@@ -83,13 +83,13 @@ export function addStart(program: Command): void {
     .option('--json', 'print events and the log to stdout as JSON lines')
     .addHelpText('after', help)
   for (const [heading, limits] of Object.entries(limitTables)) addLimitFlags(command, heading, limits)
-  addOldFlags(command, wholeNumber(0))
+  addOldFlags(command, integerParser(0))
   command.action(
-    act<StartOptions>(
-      async ({ terminal, options, words: [file = ''] }) =>
-        options.watch === true && watched === null
+    wrapAction<StartOptions>(
+      async ({ terminal, options, args: [file = ''] }) =>
+        options.watch === true && watchInfo === null
           ? (await import('../watch/watch.ts')).watch(terminal, file)
-          : (await import('./serve-app.ts')).start(terminal, options, file),
+          : (await import('./serve-app.ts')).serveApp(terminal, options, file),
       { logs: true },
     ),
   )

@@ -1,22 +1,27 @@
 /** The log of `start` for people: a line per event on standard error, in the interface that Fastify asks of a logger. */
 import type { FastifyBaseLogger } from 'fastify'
 import { errorMessage, isError } from '../../std/errors/thrown.ts'
-import { shortened, type Terminal } from '../shell/terminal.ts'
+import { truncateText, type Terminal } from '../shell/terminal.ts'
 
 export const logLevels = ['fatal', 'error', 'warn', 'info', 'debug', 'trace', 'silent'] as const
 export type LogLevel = (typeof logLevels)[number]
 
-const nothing = (): void => {}
+const noop = (): void => {}
 
-export function createLog(terminal: Terminal, level: LogLevel): FastifyBaseLogger {
-  const writer = (own: Exclude<LogLevel, 'silent'>): ((...given: readonly unknown[]) => void) => {
-    if (level === 'silent' || logLevels.indexOf(own) > logLevels.indexOf(level)) return nothing
-    const style = own === 'warn' ? 'yellow' : own === 'error' || own === 'fatal' ? 'red' : 'dim'
-    return (...given) => {
-      const [fields, message] = typeof given[0] === 'string' ? [{}, given[0]] : [given[0] as object, String(given[1] ?? '')]
+export function createConsoleLog(terminal: Terminal, level: LogLevel): FastifyBaseLogger {
+  const writer = (writerLevel: Exclude<LogLevel, 'silent'>): ((...args: readonly unknown[]) => void) => {
+    if (level === 'silent' || logLevels.indexOf(writerLevel) > logLevels.indexOf(level)) return noop
+    const style = writerLevel === 'warn' ? 'yellow' : writerLevel === 'error' || writerLevel === 'fatal' ? 'red' : 'dim'
+    return (...args) => {
+      const [fields, message] = typeof args[0] === 'string' ? [{}, args[0]] : [args[0] as object, String(args[1] ?? '')]
       const time = new Date().toISOString().slice(11, 23)
       terminal.note(
-        [`  ${terminal.style('dim', time)}`, terminal.style(style, own.padEnd(5)), message, terminal.style('dim', fieldsText(fields))]
+        [
+          `  ${terminal.style('dim', time)}`,
+          terminal.style(style, writerLevel.padEnd(5)),
+          message,
+          terminal.style('dim', formatFields(fields)),
+        ]
           .join('  ')
           .trimEnd(),
       )
@@ -24,7 +29,7 @@ export function createLog(terminal: Terminal, level: LogLevel): FastifyBaseLogge
   }
   const log = {
     level,
-    silent: nothing,
+    silent: noop,
     fatal: writer('fatal'),
     error: writer('error'),
     warn: writer('warn'),
@@ -39,14 +44,14 @@ export function createLog(terminal: Terminal, level: LogLevel): FastifyBaseLogge
 /** Characters of one field; the rest is in the log with --json. */
 const fieldLengthMax = 300
 
-function fieldsText(fields: object): string {
+function formatFields(fields: object): string {
   return Object.entries(fields)
     .filter(([name]) => name !== 'app')
-    .map(([name, value]) => `${name}=${fieldText(value)}`)
+    .map(([name, value]) => `${name}=${formatField(value)}`)
     .join(' ')
 }
 
-function fieldText(value: unknown): string {
+function formatField(value: unknown): string {
   const text = isError(value) ? errorMessage(value) : typeof value === 'string' ? value : JSON.stringify(value)
-  return shortened(String(text), fieldLengthMax)
+  return truncateText(String(text), fieldLengthMax)
 }

@@ -1,13 +1,13 @@
 /** The process of one of several edges: speaks HTTP on the port of the node, and sends everything on to its owner. */
 import { edgeTable, serverTable } from '../../edge/options.ts'
 import { linkTo } from '../../process/node-processes.ts'
-import { obey } from '../../process/child-runtime.ts'
+import { runAsChild } from '../../process/child-runtime.ts'
 import type { NodePaths } from '../../process/paths.ts'
-import { lastSign } from '../../process/heartbeat-file.ts'
+import { readLastHeartbeat } from '../../process/heartbeat-file.ts'
 import { serveEdge } from './edge-server.ts'
-import { logOf, type ServerFlags } from './server-flags.ts'
+import { createLogger, type ServerFlags } from './server-flags.ts'
 
-export interface EdgeOrder {
+export interface EdgeLaunchConfig {
   readonly paths: NodePaths
   readonly flags: ServerFlags
   /** How many edges share the limits of the node. */
@@ -15,14 +15,14 @@ export interface EdgeOrder {
 }
 
 /** Limits that count what is open at once: each edge has its share. */
-const shared = {
+const sharedLimits = {
   bulkRequestsMax: edgeTable.bulkRequestsMax,
   eventStreamsMax: edgeTable.eventStreamsMax,
   connectionsMax: serverTable.connectionsMax,
 }
 
-obey<EdgeOrder>(async ({ paths, flags, edges }) => {
-  const shares = Object.entries(shared).map(([name, { default: value }]) => [name, Math.ceil(Number(flags[name] ?? value) / edges)])
+runAsChild<EdgeLaunchConfig>(async ({ paths, flags, edges }) => {
+  const shares = Object.entries(sharedLimits).map(([name, { default: value }]) => [name, Math.ceil(Number(flags[name] ?? value) / edges)])
   const link = linkTo(paths)
   const { limits } = await link.describe()
   const server = await serveEdge(
@@ -37,13 +37,13 @@ obey<EdgeOrder>(async ({ paths, flags, edges }) => {
       release: async () => link.close(),
       // The process that started the edges tells.
       listens: () => {},
-      ownerSign: () => lastSign(paths.batchSigns),
+      ownerSign: () => readLastHeartbeat(paths.batchSigns),
       counts: (figures) => {
-        link.figures = figures
+        link.metrics = figures
       },
     },
     { ...flags, ...Object.fromEntries(shares) },
-    await logOf(flags),
+    await createLogger(flags),
   )
   return { url: server.url, operationsUrl: server.operationsUrl, stop: () => server.close() }
 })

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { inputSchema } from '../../app/openapi/document.ts'
-import { sampleOf } from './sample-input.ts'
+import { sampleInput } from './sample-input.ts'
 
 describe('a sample input', () => {
   it.each([
@@ -24,17 +24,17 @@ describe('a sample input', () => {
     ],
     ['a default', z.object({ size: z.string().default('large') })],
   ])('fits its schema: %s', (_name, schema) => {
-    expect(schema.safeParse(sampleOf(inputSchema(schema))).error).toBeUndefined()
+    expect(schema.safeParse(sampleInput(inputSchema(schema))).error).toBeUndefined()
   })
 
   it('tells which field a text is', () => {
-    expect(sampleOf({ type: 'object', required: ['sku'], properties: { sku: { type: 'string' } } })).toEqual({ sku: 'sku-1' })
+    expect(sampleInput({ type: 'object', required: ['sku'], properties: { sku: { type: 'string' } } })).toEqual({ sku: 'sku-1' })
   })
 
   it('ends for a schema that holds itself, and for one that says nothing', () => {
     const tree: Record<string, unknown> = { type: 'object', required: ['child'] }
     tree['properties'] = { child: tree }
-    expect(JSON.stringify(sampleOf(tree))).toContain('null')
-    expect(sampleOf(undefined)).toBe(null)
+    expect(JSON.stringify(sampleInput(tree))).toContain('null')
+    expect(sampleInput(undefined)).toBe(null)
   })
 })

@@ -4,24 +4,24 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { FastifyBaseLogger } from 'fastify'
 import { environmentName, limitTable } from '../../app/options.ts'
-import { shownUrl } from '../../connections/url.ts'
+import { redactUrl } from '../../connections/url.ts'
 import { withoutOldFlags } from '../../deprecated/cli/flags.ts'
 import { resolveServerOptions, serverTable } from '../../edge/options.ts'
-import { Child } from '../../process/child-supervisor.ts'
-import { Node } from '../../process/node-processes.ts'
+import { ChildSupervisor } from '../../process/child-supervisor.ts'
+import { NodeProcesses } from '../../process/node-processes.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 import { formatDuration, pluralize } from '../../std/text/format.ts'
-import { aborted, unless } from '../../std/async/timeout.ts'
-import type { EdgeOrder } from './edge-main.ts'
-import { endOfLife } from '../shell/shutdown-signals.ts'
+import { aborted, withAbort } from '../../std/async/timeout.ts'
+import type { EdgeLaunchConfig } from './edge-main.ts'
+import { listenForShutdown } from '../shell/shutdown-signals.ts'
 import { exitCodes } from '../shell/exit-codes.ts'
-import { givenLimits } from '../shell/flags.ts'
-import { type InputSchemas, invitation } from './curl-examples.ts'
+import { pickLimits } from '../shell/flags.ts'
+import { type InputSchemas, curlExamples } from './curl-examples.ts'
 import { packageRoot, version } from '../../process/package.ts'
-import { checkServerFlags, logOf, type ServerFlags } from './server-flags.ts'
-import { noteTrouble, table, type Terminal } from '../shell/terminal.ts'
-import { watched } from '../watch/watched-process.ts'
+import { checkServerFlags, createLogger, type ServerFlags } from './server-flags.ts'
+import { printProblem, formatTable, type Terminal } from '../shell/terminal.ts'
+import { watchInfo } from '../watch/watched-process.ts'
 
 export interface StartOptions extends ServerFlags {
   readonly data?: string
@@ -32,23 +32,23 @@ export interface StartOptions extends ServerFlags {
 }
 
 /** What callers reach, and the way to close it. */
-interface Door {
+interface Listener {
   readonly url: string
   readonly operationsUrl?: string | undefined
   close(): Promise<void>
 }
 
 /** Resolves with the exit code, when the node has stopped. */
-export async function start(terminal: Terminal, flags: StartOptions, file: string): Promise<number> {
+export async function serveApp(terminal: Terminal, flags: StartOptions, file: string): Promise<number> {
   const options = withoutOldFlags(flags, process.env)
   checkServerFlags(options)
-  const end = endOfLife()
+  const shutdown = listenForShutdown()
   const { data, queue, edges = 1 } = options
-  const limits = givenLimits(options, limitTable)
+  const limits = pickLimits(options, limitTable)
   // The processes of the node read them when the app is defined there.
   for (const [name, value] of Object.entries(limits)) process.env[environmentName(name)] = String(value)
-  const log = await logOf(options)
-  const node = new Node({
+  const log = await createLogger(options)
+  const node = new NodeProcesses({
     file,
     limits,
     ...(data === undefined ? {} : { dataDir: data }),
@@ -58,25 +58,28 @@ export async function start(terminal: Terminal, flags: StartOptions, file: strin
   const failure = deferred<HeadraceError>()
   node.failure.then(failure.resolve, failure.reject)
   // A start may wait for long, for its file or its database: it is ended by a signal, too.
-  const opening: Promise<Door> = edges === 1 ? openEdge(node, options, log) : openEdges(node, options, edges, log, failure.resolve)
-  const opened = await unless(opening, end.first)
-  const door = opened === aborted ? { close: () => node.stop() } : opened
+  const opening: Promise<Listener> = edges === 1 ? openEdge(node, options, log) : openEdges(node, options, edges, log, failure.resolve)
+  const opened = await withAbort(opening, shutdown.graceful)
+  const listener = opened === aborted ? { close: () => node.stop() } : opened
   if (opened !== aborted)
-    await unless(announce(terminal, node, opened, queue === undefined || queue === 'none' ? null : shownUrl(queue), log), end.first)
+    await withAbort(
+      announce(terminal, node, opened, queue === undefined || queue === 'none' ? null : redactUrl(queue), log),
+      shutdown.graceful,
+    )
 
-  const reason = await unless(failure.promise, end.first, () => String(end.first.reason))
-  terminal.document({ event: 'stopping', reason: typeof reason === 'string' ? reason : reason.message })
-  if (typeof reason !== 'string') noteTrouble(terminal, 'error', reason.message)
-  else if (watched === null)
+  const reason = await withAbort(failure.promise, shutdown.graceful, () => String(shutdown.graceful.reason))
+  terminal.printJson({ event: 'stopping', reason: typeof reason === 'string' ? reason : reason.message })
+  if (typeof reason !== 'string') printProblem(terminal, 'error', reason.message)
+  else if (watchInfo === null)
     terminal.note(terminal.style('dim', `${reason}: finishing the work in flight; a second signal stops immediately`))
-  const stopped = (await unless(door.close(), end.second)) !== aborted
-  terminal.document({ event: 'stopped', graceful: stopped })
+  const stopped = (await withAbort(listener.close(), shutdown.immediate)) !== aborted
+  terminal.printJson({ event: 'stopped', graceful: stopped })
   if (typeof reason !== 'string') return exitCodes.failed
   return stopped ? exitCodes.ok : exitCodes.interrupted
 }
 
 /** The only edge, in this process. The server is loaded here so that the owner starts in the meantime. */
-async function openEdge(node: Node, flags: ServerFlags, log: FastifyBaseLogger): Promise<Door> {
+async function openEdge(node: NodeProcesses, flags: ServerFlags, log: FastifyBaseLogger): Promise<Listener> {
   const { serveEdge } = await import('./edge-server.ts')
   return serveEdge(node, flags, log)
 }
@@ -87,36 +90,36 @@ async function openEdge(node: Node, flags: ServerFlags, log: FastifyBaseLogger):
  * `failed` hears when the last of them cannot be started anew.
  */
 async function openEdges(
-  node: Node,
+  node: NodeProcesses,
   { json, host, port, logLevel, adminToken, ...rest }: StartOptions,
   edges: number,
   log: FastifyBaseLogger,
-  failed: (error: HeadraceError) => void,
-): Promise<Door> {
+  onAllFailed: (error: HeadraceError) => void,
+): Promise<Listener> {
   await node.start()
   cluster.schedulingPolicy = cluster.SCHED_NONE
   cluster.setupPrimary({ exec: join(packageRoot, 'dist/bundle/cli/edge-main.js'), args: [] })
   const flags = { json, host, port, logLevel, adminToken, ...rest } as ServerFlags
-  const { host: given, drainDelayMs } = resolveServerOptions(
-    { ...givenLimits(flags, { drainDelayMs: serverTable.drainDelayMs }), ...(host === undefined ? {} : { host }) },
+  const { host: resolvedHost, drainDelayMs } = resolveServerOptions(
+    { ...pickLimits(flags, { drainDelayMs: serverTable.drainDelayMs }), ...(host === undefined ? {} : { host }) },
     process.env,
   )
-  let left = edges
+  let remainingEdges = edges
   let hasServed = false
   const children = Array.from(
     { length: edges },
     (_, index) =>
-      new Child<EdgeOrder>({
+      new ChildSupervisor<EdgeLaunchConfig>({
         name: `edge ${index + 1}`,
         fork: () => cluster.fork().process,
-        signs: [],
+        heartbeatFiles: [],
         log,
-        order: () => ({ paths: node.paths, flags, edges }),
-        failed: (error) => {
+        launchConfig: () => ({ paths: node.paths, flags, edges }),
+        onFailure: (error) => {
           // Of a first start the caller hears.
           if (hasServed) log.error({}, `Edge ${index + 1} cannot be restarted and stays down: ${error.message}`)
-          left -= 1
-          if (left === 0) failed(error)
+          remainingEdges -= 1
+          if (remainingEdges === 0) onAllFailed(error)
         },
       }),
   )
@@ -127,9 +130,9 @@ async function openEdges(
   try {
     const [{ url = '', operationsUrl } = {}] = await Promise.all(children.map(({ ready }) => ready))
     hasServed = true
-    const told = given === '0.0.0.0' || given === '::' ? url.replace(/\/\/.*:/, '//0.0.0.0:') : url
-    if (operationsUrl === undefined) node.listens(told)
-    else node.listens(told, operationsUrl, true)
+    const advertisedUrl = resolvedHost === '0.0.0.0' || resolvedHost === '::' ? url.replace(/\/\/.*:/, '//0.0.0.0:') : url
+    if (operationsUrl === undefined) node.listens(advertisedUrl)
+    else node.listens(advertisedUrl, operationsUrl, true)
     return { url, operationsUrl, close }
   } catch (error) {
     await close()
@@ -139,16 +142,16 @@ async function openEdges(
 
 async function announce(
   terminal: Terminal,
-  { link }: Node,
-  { url, operationsUrl }: Door,
+  { link }: NodeProcesses,
+  { url, operationsUrl }: Listener,
   queue: string | null,
   log: FastifyBaseLogger,
 ): Promise<void> {
   const description = await link.describe()
-  const { name, commands, queries, dataDir, recovered, room } = description
+  const { name, commands, queries, dataDir, recovered, room: capacitySummary } = description
   // The monotonic clock starts with the process.
   const readyMs = performance.now()
-  terminal.document({
+  terminal.printJson({
     event: 'ready',
     app: name,
     url,
@@ -165,7 +168,7 @@ async function announce(
   })
   if (terminal.json) return
   const dim = (text: string): string => terminal.style('dim', text)
-  if (watched?.again === true) {
+  if (watchInfo?.again === true) {
     const operators = operationsUrl === undefined ? '' : `, operators at ${terminal.style('cyan', operationsUrl)}`
     return terminal.print(`${terminal.style('bold', name)} is ready again at ${terminal.style('cyan', url)}${operators}`)
   }
@@ -185,19 +188,19 @@ async function announce(
     ['commands', commands.join(', ')],
     ['queries', queries.join(', ') || '–'],
   ]
-  for (const line of table(rows.map(([label = '', value = '']) => [dim(label), value]))) terminal.print(line)
+  for (const line of formatTable(rows.map(([label = '', value = '']) => [dim(label), value]))) terminal.print(line)
   terminal.print()
   // A log that tells more than warnings has it already.
-  if (room !== undefined && log.level === 'warn') {
-    terminal.print(dim(room))
+  if (capacitySummary !== undefined && log.level === 'warn') {
+    terminal.print(dim(capacitySummary))
     terminal.print()
   }
   // The owner may be on its way back from the first command: that is no reason to end.
   const openapi = await link.operations.openapi('').catch(() => null)
   if (openapi !== null) {
     terminal.print('Try:')
-    for (const line of invitation(description, JSON.parse(openapi) as InputSchemas, url, operationsUrl)) terminal.print(`  ${line}`)
+    for (const line of curlExamples(description, JSON.parse(openapi) as InputSchemas, url, operationsUrl)) terminal.print(`  ${line}`)
     terminal.print()
   }
-  terminal.print(dim(watched === null ? 'Ctrl-C stops it.' : 'The app restarts when its files change. Ctrl-C stops it.'))
+  terminal.print(dim(watchInfo === null ? 'Ctrl-C stops it.' : 'The app restarts when its files change. Ctrl-C stops it.'))
 }

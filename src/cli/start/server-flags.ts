@@ -1,8 +1,8 @@
 /** The flags of the server of `headrace start`, and the log that they select. This file does not load the server. */
 import type { FastifyBaseLogger } from 'fastify'
-import { shownLogHooks } from '../../std/text/escape.ts'
+import { escapingLogHooks } from '../../std/text/escape.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
-import { createLog, type LogLevel, logLevels } from './console-log.ts'
+import { createConsoleLog, type LogLevel, logLevels } from './console-log.ts'
 import { createTerminal } from '../shell/terminal.ts'
 
 /** Flags of `headrace start` that a server needs: plain data, so that they reach another process. */
@@ -17,11 +17,11 @@ export interface ServerFlags extends Readonly<Record<string, unknown>> {
   readonly shortWay?: boolean
 }
 
-export async function logOf({ json = false, logLevel }: ServerFlags): Promise<FastifyBaseLogger> {
+export async function createLogger({ json = false, logLevel }: ServerFlags): Promise<FastifyBaseLogger> {
   const level = logLevel ?? logLevels.find((known) => known === process.env['HEADRACE_LOG_LEVEL']) ?? (json ? 'info' : 'warn')
-  if (!json) return createLog(createTerminal(json), level)
+  if (!json) return createConsoleLog(createTerminal(json), level)
   const { pino } = await import('pino')
-  return pino({ level, hooks: shownLogHooks }) as FastifyBaseLogger
+  return pino({ level, hooks: escapingLogHooks }) as FastifyBaseLogger
 }
 
 /** Throws 'usage'. */

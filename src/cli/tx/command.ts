@@ -1,8 +1,8 @@
 /** `headrace tx`: what is in doubt in the databases, and ending it by the will of a person. */
 import { type Command, Option } from 'commander'
-import { act } from '../shell/action.ts'
+import { wrapAction } from '../shell/action.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
-import { address, lengthOfTime, wholeNumber } from '../shell/flags.ts'
+import { parseAddress, parseDuration, integerParser } from '../shell/flags.ts'
 import { type DatabaseFlags, urlOption } from '../shell/database-arguments.ts'
 import { defaultUrl } from '../shell/node-requests.ts'
 import type { StatsFlags } from './stats.ts'
@@ -73,17 +73,17 @@ export function addTx(program: Command): void {
     .description('transactions: list, show and resolve those in doubt, or print statistics')
     .addHelpText('after', help + exitCodesHelp)
 
-  databases(group.command('ls').description('list transactions in doubt, oldest first').argument('[app]', 'the app file'))
+  addDatabaseOptions(group.command('ls').description('list transactions in doubt, oldest first').argument('[app]', 'the app file'))
     .option('--deployment <name>', "list only this deployment's transactions (default: all deployments)")
-    .option('--still-after <time>', 'check twice, this far apart, and list only transactions found both times', lengthOfTime)
+    .option('--still-after <time>', 'check twice, this far apart, and list only transactions found both times', parseDuration)
     .addHelpText('after', listHelp)
     .action(
-      act<ListFlags>(async ({ terminal, options, words: [app] }) =>
-        (await import('./actions.ts')).list(terminal, { ...options, ...named(app) }),
+      wrapAction<ListFlags>(async ({ terminal, options, args: [app] }) =>
+        (await import('./actions.ts')).list(terminal, { ...options, ...appFlag(app) }),
       ),
     )
 
-  databases(
+  addDatabaseOptions(
     group
       .command('show')
       .description("show a transaction's evidence")
@@ -92,12 +92,12 @@ export function addTx(program: Command): void {
   )
     .addHelpText('after', exitCodesHelp)
     .action(
-      act<DatabaseFlags>(async ({ terminal, options, words: [gid = '', app] }) =>
-        (await import('./actions.ts')).show(terminal, { ...options, ...named(app) }, gid),
+      wrapAction<DatabaseFlags>(async ({ terminal, options, args: [gid = '', app] }) =>
+        (await import('./actions.ts')).show(terminal, { ...options, ...appFlag(app) }, gid),
       ),
     )
 
-  databases(
+  addDatabaseOptions(
     group
       .command('resolve')
       .description('commit or abort a transaction, or forget one that was ended manually')
@@ -108,22 +108,22 @@ export function addTx(program: Command): void {
     .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', resolveHelp)
     .action(
-      act<ResolveFlags>(async ({ terminal, options, words: [gid = '', verdict = '', app] }) =>
-        (await import('./actions.ts')).resolve(terminal, { ...options, ...named(app) }, gid, verdict),
+      wrapAction<ResolveFlags>(async ({ terminal, options, args: [gid = '', verdict = '', app] }) =>
+        (await import('./actions.ts')).resolve(terminal, { ...options, ...appFlag(app) }, gid, verdict),
       ),
     )
 
   group
     .command('stats')
     .description("compare measured transaction success rates with a model's predictions")
-    .addOption(new Option('--url <address>', 'address of the node').env('HEADRACE_URL').default(defaultUrl).argParser(address))
-    .option('--retries <n>', "number of retries in the model: the coordinator's retriesMax", wholeNumber(0, 100), 5)
+    .addOption(new Option('--url <address>', 'address of the node').env('HEADRACE_URL').default(defaultUrl).argParser(parseAddress))
+    .option('--retries <n>', "number of retries in the model: the coordinator's retriesMax", integerParser(0, 100), 5)
     .option('--json', 'print the result as one JSON object')
     .addHelpText('after', statsHelp)
-    .action(act<StatsFlags>(async ({ terminal, options }) => (await import('./stats.ts')).stats(terminal, options)))
+    .action(wrapAction<StatsFlags>(async ({ terminal, options }) => (await import('./stats.ts')).stats(terminal, options)))
 }
 
-function databases(command: Command): Command {
+function addDatabaseOptions(command: Command): Command {
   return command
     .addOption(urlOption())
     .option('--prefix <text>', 'etcd: key prefix of a log specified with --url (default: the prefix in the file, or headrace/)')
@@ -131,4 +131,4 @@ function databases(command: Command): Command {
     .option('--json', 'print the result as one JSON object')
 }
 
-const named = (app: string | undefined): DatabaseFlags => (app === undefined ? {} : { app })
+const appFlag = (app: string | undefined): DatabaseFlags => (app === undefined ? {} : { app })

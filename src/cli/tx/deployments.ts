@@ -10,18 +10,18 @@
 import { resolve } from 'node:path'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
-import { spareNotedMarkers } from '../../home/servers/lost-batches.ts'
+import { protectNotedMarkers } from '../../home/servers/lost-batches.ts'
 import { type Deployment, openDeployment } from '../../transaction/coordinator/deployment.ts'
 import { type Doubt, listDoubts } from '../../transaction/coordinator/in-doubt.ts'
 import { gidPrefix, homeTag, parseGid } from '../../transaction/coordinator/gid.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
-import { type DatabaseFlags, type GivenDatabases, type GivenLog, givenDatabases } from '../shell/database-arguments.ts'
-import { type AppHome, ownHome, readHome } from './home.ts'
+import { type DatabaseFlags, type SpecifiedDatabases, type SpecifiedLog, resolveDatabases } from '../shell/database-arguments.ts'
+import { type AppHome, acquireHome, readHome } from './home.ts'
 
 /** Decisions of one database that are looked through for names of deployments. */
 const decisionsMax = 10_000
 
-export interface Away {
+export interface UnavailableDatabase {
   readonly name: string
   readonly code: string
   readonly message: string
@@ -33,11 +33,11 @@ export interface Deployments {
   /** Names of all databases. */
   readonly databases: readonly string[]
   /** Databases that could not be asked. */
-  readonly away: readonly Away[]
+  readonly unavailable: readonly UnavailableDatabase[]
   /** The app has SQLite files, or was not given. */
   readonly mayHaveFiles: boolean
   /** Everything in doubt, of all deployments, oldest first. */
-  doubts(): Promise<Doubt[]>
+  listDoubts(): Promise<Doubt[]>
   close(): Promise<void>
 }
 
@@ -45,13 +45,13 @@ export interface OpenOptions {
   /** Default: all that have left something. */
   readonly deployment?: string | undefined
   /** To write to the home of the app; refused while a node runs. */
-  readonly toWrite?: boolean
+  readonly writable?: boolean
 }
 
 /** Opens what the command line names. Throws 'databases-missing' when none of it is on a server, and 'log-unused' for a wrong log. */
-export async function openDeployments(flags: DatabaseFlags, { deployment, toWrite = false }: OpenOptions = {}): Promise<Deployments> {
-  const given = await givenDatabases(flags.app, flags.url, flags)
-  const { participants: handles, others } = given
+export async function openDeployments(flags: DatabaseFlags, { deployment, writable = false }: OpenOptions = {}): Promise<Deployments> {
+  const specified = await resolveDatabases(flags.app, flags.url, flags)
+  const { participants: handles, others } = specified
   if (handles.length === 0)
     throw new CliError(
       exitCodes.usage,
@@ -59,23 +59,23 @@ export async function openDeployments(flags: DatabaseFlags, { deployment, toWrit
       `No database is on a server. Other databases: ${others.map(({ name, engine }) => `${name} (${engine})`).join(', ') || 'none'}.`,
       'With only SQLite files, no transaction is in doubt after startup, because home decides.',
     )
-  const closers: (() => Promise<void>)[] = given.logs.map((log) => async () => log.close?.())
+  const closers: (() => Promise<void>)[] = specified.logs.map((log) => async () => log.close?.())
   const close = async (): Promise<void> => {
     await Promise.allSettled(closers.map((closer) => closer()))
   }
   try {
-    const home = await homeOf(given, flags, toWrite ? deployment : undefined)
+    const home = await openAppHome(specified, flags, writable ? deployment : undefined)
     if (home !== null) closers.push(() => home.close())
     const opened = await openAll(handles)
     closers.push(...opened.map((each) => () => each.close()))
-    if (home !== null) for (const each of opened) spareNotedMarkers(each, home.deployment, home.log)
-    const [looked, logs] = await Promise.all([Promise.all(opened.map(look)), Promise.all(given.logs.map(lookAtLog))])
-    const prepared = looked.flatMap((each) => each.prepared)
-    for (const { log } of logs) await mustBeUsed(log, prepared, deployment)
-    const away = [...looked, ...logs].flatMap(({ away: each }) => (each === null ? [] : [each]))
-    const found = [...looked, ...logs].flatMap(({ deployments }) => deployments)
+    if (home !== null) for (const each of opened) protectNotedMarkers(each, home.deployment, home.log)
+    const [probed, logs] = await Promise.all([Promise.all(opened.map(probeParticipant)), Promise.all(specified.logs.map(probeLog))])
+    const prepared = probed.flatMap((each) => each.prepared)
+    for (const { log } of logs) await requireLogInUse(log, prepared, deployment)
+    const unavailable = [...probed, ...logs].flatMap(({ unavailable: each }) => (each === null ? [] : [each]))
+    const found = [...probed, ...logs].flatMap(({ deployments }) => deployments)
     if (home !== null && (await home.log.decisions(gidPrefix(home.deployment), 1)).length > 0) found.push(home.deployment)
-    const databases = looked.map(({ participant }) => participant)
+    const databases = probed.map(({ participant }) => participant)
     const deployments = await Promise.all(
       (deployment === undefined ? [...new Set(found)].sort() : [deployment]).map((name) =>
         openDeployment({
@@ -88,9 +88,9 @@ export async function openDeployments(flags: DatabaseFlags, { deployment, toWrit
     return {
       deployments,
       databases: handles.map(({ name }) => name),
-      away,
-      mayHaveFiles: given.app === null || others.length > 0,
-      async doubts() {
+      unavailable,
+      mayHaveFiles: specified.app === null || others.length > 0,
+      async listDoubts() {
         const lists = await Promise.all(deployments.map((opened) => listDoubts(opened)))
         return lists.flat().sort((a, b) => (a.since ?? Infinity) - (b.since ?? Infinity))
       },
@@ -103,19 +103,23 @@ export async function openDeployments(flags: DatabaseFlags, { deployment, toWrit
 }
 
 /** The home of the app: read, or taken over when it is home of the deployment to write for. */
-async function homeOf({ app }: GivenDatabases, flags: DatabaseFlags, toWriteFor: string | undefined): Promise<AppHome | null> {
+async function openAppHome(
+  { app }: SpecifiedDatabases,
+  flags: DatabaseFlags,
+  writableDeployment: string | undefined,
+): Promise<AppHome | null> {
   if (app === null) return null
   const dataDir = resolve(flags.data ?? app.definition.options.dataDir)
   const home = await readHome(app, dataDir)
-  if (home === null || home.deployment !== toWriteFor) return home
+  if (home === null || home.deployment !== writableDeployment) return home
   await home.close()
-  return ownHome(app, dataDir, home)
+  return acquireHome(app, dataDir, home)
 }
 
 async function openAll(handles: readonly ParticipantHandle[]): Promise<Participant[]> {
-  const ends = await Promise.allSettled(handles.map((handle) => handle.connect({ branchesMax: 2 })))
-  const opened = ends.flatMap((end) => (end.status === 'fulfilled' ? [end.value] : []))
-  const failed = ends.find((end) => end.status === 'rejected')
+  const results = await Promise.allSettled(handles.map((handle) => handle.connect({ branchesMax: 2 })))
+  const opened = results.flatMap((result) => (result.status === 'fulfilled' ? [result.value] : []))
+  const failed = results.find((result) => result.status === 'rejected')
   if (failed === undefined) return opened
   await closeAll(opened)
   throw failed.reason
@@ -125,29 +129,34 @@ async function closeAll(participants: readonly Participant[]): Promise<void> {
   await Promise.allSettled(participants.map((each) => each.close()))
 }
 
-interface Look {
+interface ProbeResult {
   /** As it is, or one that says at once that it is away. */
   readonly participant: Participant
   /** The gids of its prepared branches. */
   readonly prepared: readonly string[]
   readonly deployments: readonly string[]
-  readonly away: Away | null
+  readonly unavailable: UnavailableDatabase | null
 }
 
-async function look(participant: Participant): Promise<Look> {
+async function probeParticipant(participant: Participant): Promise<ProbeResult> {
   try {
     const [prepared, decisions] = await Promise.all([participant.prepared(''), participant.decisions('', decisionsMax)])
-    return { participant, prepared: prepared.map(({ gid }) => gid), deployments: deploymentsOf([...prepared, ...decisions]), away: null }
+    return {
+      participant,
+      prepared: prepared.map(({ gid }) => gid),
+      deployments: deploymentsOf([...prepared, ...decisions]),
+      unavailable: null,
+    }
   } catch (error) {
     if (!HeadraceError.is(error)) throw error
-    const away = { name: participant.name, code: error.code, message: error.message }
-    return { participant: awayParticipant(participant, error), prepared: [], deployments: [], away }
+    const unavailable = { name: participant.name, code: error.code, message: error.message }
+    return { participant: unavailableParticipant(participant, error), prepared: [], deployments: [], unavailable }
   }
 }
 
-async function lookAtLog(log: GivenLog): Promise<Pick<Look, 'deployments' | 'away'> & { readonly log: GivenLog }> {
+async function probeLog(log: SpecifiedLog): Promise<Pick<ProbeResult, 'deployments' | 'unavailable'> & { readonly log: SpecifiedLog }> {
   try {
-    return { log, deployments: deploymentsOf(await log.decisions('', decisionsMax)), away: null }
+    return { log, deployments: deploymentsOf(await log.decisions('', decisionsMax)), unavailable: null }
   } catch (error) {
     if (!HeadraceError.is(error)) throw error
     const { name } = log
@@ -155,13 +164,13 @@ async function lookAtLog(log: GivenLog): Promise<Pick<Look, 'deployments' | 'awa
     return {
       log: { name, decision: fail, decideAbort: fail, decisions: fail, forget: fail },
       deployments: [],
-      away: { name, code: error.code, message: error.message },
+      unavailable: { name, code: error.code, message: error.message },
     }
   }
 }
 
 /** A deployment enters its log before it prepares, so the log is asked after the branches were listed. `only`: the deployment that was asked for. */
-async function mustBeUsed(log: GivenLog, prepared: readonly string[], only: string | undefined): Promise<void> {
+async function requireLogInUse(log: SpecifiedLog, prepared: readonly string[], only: string | undefined): Promise<void> {
   const home = homeTag(log.name)
   const names = prepared.map(parseGid).flatMap((parts) => (parts?.home === home ? [parts.deployment] : []))
   for (const name of new Set(names)) {
@@ -178,7 +187,7 @@ async function mustBeUsed(log: GivenLog, prepared: readonly string[], only: stri
 const deploymentsOf = (found: readonly { readonly gid: string }[]): string[] => found.flatMap(({ gid }) => parseGid(gid)?.deployment ?? [])
 
 /** The same by name; every call fails as the first one did, without waiting for it again. */
-function awayParticipant({ name, engine, canPrepare, canDecide }: Participant, error: HeadraceError): Participant {
+function unavailableParticipant({ name, engine, canPrepare, canDecide }: Participant, error: HeadraceError): Participant {
   const known = { name, engine, canPrepare, canDecide }
   const fail = (): Promise<never> => Promise.reject(error)
   return new Proxy(known as Participant, {

@@ -2,10 +2,10 @@
 import { formatDuration } from '../../std/text/format.ts'
 import type { Doubt, DoubtBranch, DoubtState, DoubtVerdict } from '../../transaction/coordinator/in-doubt.ts'
 import { parseGid } from '../../transaction/coordinator/gid.ts'
-import { type Style, table, type Terminal } from '../shell/terminal.ts'
+import { type Style, formatTable, type Terminal } from '../shell/terminal.ts'
 import { shellWord } from '../../std/text/shell-quoting.ts'
 import { type Advice, mayHaveEnded } from './resolution-advice.ts'
-import type { Away } from './deployments.ts'
+import type { UnavailableDatabase } from './deployments.ts'
 
 const stateStyles: Readonly<Record<DoubtState, Style>> = {
   'undecided': 'cyan',
@@ -24,7 +24,7 @@ const branchStyles: Readonly<Record<DoubtBranch['state'], Style>> = {
   unknown: 'yellow',
 }
 
-const branchWords: Readonly<Record<DoubtBranch['state'], string>> = {
+const branchDescriptions: Readonly<Record<DoubtBranch['state'], string>> = {
   prepared: 'holds its locks until it is ended',
   committed: 'proven by its marker',
   aborted: 'proven by its marker',
@@ -38,17 +38,17 @@ export function printDoubts(terminal: Terminal, doubts: readonly Doubt[]): void 
   const rows = doubts.map((doubt) => [
     doubt.gid,
     terminal.style(stateStyles[doubt.state], doubt.state),
-    ageOf(doubt.since),
+    formatAge(doubt.since),
     doubt.decision?.verdict ?? '–',
     doubt.branches.map(({ participant, state }) => `${participant} ${state}`).join(', '),
   ])
   const heading = ['gid', 'state', 'age', 'decision', 'databases'].map((name) => terminal.style('dim', name))
-  const [first, ...lines] = table([heading, ...rows], ['left', 'left', 'right'])
+  const [first, ...lines] = formatTable([heading, ...rows], ['left', 'left', 'right'])
   terminal.print(first)
   lines.forEach((line, index) => {
     terminal.print(line)
     const doubt = doubts[index] as Doubt
-    for (const words of [doubt.message, remedy(doubt)]) if (words !== null) terminal.print(`     ${terminal.style('dim', '→')} ${words}`)
+    for (const text of [doubt.message, remedy(doubt)]) if (text !== null) terminal.print(`     ${terminal.style('dim', '→')} ${text}`)
   })
 }
 
@@ -56,18 +56,21 @@ export function printDoubts(terminal: Terminal, doubts: readonly Doubt[]): void 
 export function printDoubt(terminal: Terminal, doubt: Doubt, advice: Advice | null): void {
   const { gid, state, message, since, home, decision, branches } = doubt
   const parts = parseGid(gid)
-  const made =
+  const origin =
     parts === null ? gid : `deployment ${parts.deployment}, node ${parts.node}, incarnation ${parts.incarnation}, number ${parts.number}`
   const rows = [
     ['gid', gid],
     ['state', terminal.style(stateStyles[state], state)],
     ['meaning', message],
-    ['since', since === null ? 'unknown: its databases do not record the time' : `${at(since)}, ${ageOf(since)} ago`],
-    ['started by', made],
+    ['since', since === null ? 'unknown: its databases do not record the time' : `${formatTime(since)}, ${formatAge(since)} ago`],
+    ['started by', origin],
     ['home', home ?? 'not among the specified databases'],
-    ['decision', decision === null ? 'none' : `${decision.verdict}, at ${at(decision.decidedAt)}, for ${decision.participants.join(', ')}`],
+    [
+      'decision',
+      decision === null ? 'none' : `${decision.verdict}, at ${formatTime(decision.decidedAt)}, for ${decision.participants.join(', ')}`,
+    ],
   ]
-  for (const line of table(rows.map(([name = '', value = '']) => [terminal.style('dim', name), value]))) terminal.print(line)
+  for (const line of formatTable(rows.map(([name = '', value = '']) => [terminal.style('dim', name), value]))) terminal.print(line)
   terminal.print()
   printBranches(terminal, branches)
   terminal.print()
@@ -85,14 +88,14 @@ export function printBranches(terminal: Terminal, branches: readonly DoubtBranch
   const rows = branches.map(({ participant, state, preparedAt }) => [
     participant,
     terminal.style(branchStyles[state], state),
-    preparedAt === null ? branchWords[state] : `since ${at(preparedAt)}; ${branchWords[state]}`,
+    preparedAt === null ? branchDescriptions[state] : `since ${formatTime(preparedAt)}; ${branchDescriptions[state]}`,
   ])
-  for (const line of table(rows)) terminal.print(line)
+  for (const line of formatTable(rows)) terminal.print(line)
 }
 
 /** Databases that could not be asked: what is missing above may be there. */
-export function printAway(terminal: Terminal, away: readonly Away[]): void {
-  for (const { message } of away) terminal.print(`${terminal.style('red', 'not checked')}: ${message}`)
+export function printUnavailable(terminal: Terminal, unavailable: readonly UnavailableDatabase[]): void {
+  for (const { message } of unavailable) terminal.print(`${terminal.style('red', 'not checked')}: ${message}`)
 }
 
 /** Beside what it means: what there is to do. */
@@ -119,9 +122,9 @@ function possibleVerdicts(doubt: Doubt): readonly DoubtVerdict[] {
   return home === null || state === 'away' ? ['commit', 'abort'] : ['abort']
 }
 
-const at = (ms: number): string => new Date(ms).toISOString()
+const formatTime = (ms: number): string => new Date(ms).toISOString()
 
 /** By the clock of this machine against that of the database. */
-function ageOf(since: number | null): string {
+function formatAge(since: number | null): string {
   return since === null ? '–' : formatDuration(Math.max(0, Date.now() - since))
 }

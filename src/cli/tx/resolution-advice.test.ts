@@ -2,14 +2,14 @@ import { expect, it } from 'vitest'
 import type { Deployment } from '../../transaction/coordinator/deployment.ts'
 import type { Doubt } from '../../transaction/coordinator/in-doubt.ts'
 import type { Terminal } from '../shell/terminal.ts'
-import { adviceOn } from './resolution-advice.ts'
+import { resolutionAdvice } from './resolution-advice.ts'
 import { printDoubt } from './render.ts'
 
 const claimed = { decisions: async () => [{ participants: ['shop'] }] }
 const deployment = { name: 'shop', participants: new Map([['stock', claimed]]) } as unknown as Deployment
 
 /** What `tx show` says of a transaction that is prepared in 'stock', and in other states elsewhere. */
-async function shown(others: Record<string, 'away' | 'committed'>, { home = null as string | null, mayHaveFiles = false } = {}) {
+async function render(others: Record<string, 'away' | 'committed'>, { home = null as string | null, mayHaveFiles = false } = {}) {
   const states = Object.entries({ stock: 'prepared' as const, ...others })
   const doubt: Doubt = {
     ...{ gid: 'g', node: 'n', incarnation: 'i', decision: null, since: null, message: '', home },
@@ -19,7 +19,7 @@ async function shown(others: Record<string, 'away' | 'committed'>, { home = null
   }
   const lines: string[] = []
   const terminal = { print: (line = '') => void lines.push(line), style: (_: unknown, text: string) => text } as unknown as Terminal
-  const advice = await adviceOn(deployment, doubt, mayHaveFiles)
+  const advice = await resolutionAdvice(deployment, doubt, mayHaveFiles)
   printDoubt(terminal, doubt, advice)
   for (const line of advice?.why ?? []) expect(`  ${line}`.length).toBeLessThanOrEqual(80)
   const text = lines.join('\n')
@@ -27,26 +27,26 @@ async function shown(others: Record<string, 'away' | 'committed'>, { home = null
 }
 
 it('calls no verdict safe while home may only not have been found', async () => {
-  const { advice, text, offered } = await shown({})
+  const { advice, text, offered } = await render({})
   expect(advice).toMatchObject({ verdict: null, ifHomeIsLost: 'abort' })
   expect(text).toMatch(/No verdict is safe while home may exist.*Only if home is lost for good:\n/s)
   expect(offered).toEqual(['abort'])
 })
 
 it('leaves the verdict open where a SQLite file of the app may have committed its part', async () => {
-  const { advice, text, offered } = await shown({}, { mayHaveFiles: true })
+  const { advice, text, offered } = await render({}, { mayHaveFiles: true })
   expect(advice).toMatchObject({ verdict: null, ifHomeIsLost: null })
   expect(text).toContain('SQLite file')
   expect(offered).toEqual(['commit', 'abort'])
 })
 
 it('names the verdict that a database proves', async () => {
-  expect(await shown({ wallet: 'committed' })).toMatchObject({ advice: { verdict: 'commit' }, offered: ['commit'] })
+  expect(await render({ wallet: 'committed' })).toMatchObject({ advice: { verdict: 'commit' }, offered: ['commit'] })
 })
 
 it('offers no verdict that would be refused since a database does not answer', async () => {
   const text = expect.stringContaining('No verdict is safe: the transaction may have ended in an unreachable database') as string
-  expect(await shown({ wallet: 'away' })).toMatchObject({ text, offered: [] })
-  expect(await shown({ wallet: 'away', orders: 'away' }, { home: 'orders' })).toMatchObject({ text, offered: [] })
-  expect(await shown({ orders: 'away' }, { home: 'orders' })).toMatchObject({ offered: ['commit', 'abort'] })
+  expect(await render({ wallet: 'away' })).toMatchObject({ text, offered: [] })
+  expect(await render({ wallet: 'away', orders: 'away' }, { home: 'orders' })).toMatchObject({ text, offered: [] })
+  expect(await render({ orders: 'away' }, { home: 'orders' })).toMatchObject({ offered: ['commit', 'abort'] })
 })

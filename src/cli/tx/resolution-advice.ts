@@ -24,7 +24,7 @@ export interface Advice {
 }
 
 /** Null where home is known, or nothing is left to end. `mayHaveFiles`: the app may have SQLite files, which nobody asks here. */
-export async function adviceOn(deployment: Deployment, doubt: Doubt, mayHaveFiles: boolean): Promise<Advice | null> {
+export async function resolutionAdvice(deployment: Deployment, doubt: Doubt, mayHaveFiles: boolean): Promise<Advice | null> {
   const { state, verdict, branches } = doubt
   const advice = (...why: readonly string[]): Advice => ({ verdict, ifHomeIsLost: verdict, why })
   if (!branches.some((branch) => branch.state === 'prepared')) return null
@@ -32,11 +32,12 @@ export async function adviceOn(deployment: Deployment, doubt: Doubt, mayHaveFile
   if (state !== 'home-unknown') return null
   if (verdict === 'abort') return advice("Only 'abort' is safe: a database has rolled the transaction back.")
   const isOfApp = await isHomeOfApp(deployment)
-  if (verdict === 'commit') return advice("Only 'commit' is safe: a database has committed the transaction.", ...(isOfApp ? retried : []))
-  if (!isOfApp) return advice(...unproven)
+  if (verdict === 'commit')
+    return advice("Only 'commit' is safe: a database has committed the transaction.", ...(isOfApp ? retryWarningLines : []))
+  if (!isOfApp) return advice(...unprovenLines)
   return mayHaveFiles
-    ? advice(...unfound, ...inFiles, ...unanswered)
-    : { ...advice(...unfound, ...inNone, ...unanswered), ifHomeIsLost: 'abort' }
+    ? advice(...homeNotFoundLines, ...inspectFilesLines, ...noOutcomeLines)
+    : { ...advice(...homeNotFoundLines, ...noFilesLines, ...noOutcomeLines), ifHomeIsLost: 'abort' }
 }
 
 /** Whether nothing proves a verdict, and a database other than home does not answer: `resolve` then refuses both. */
@@ -44,31 +45,31 @@ export function mayHaveEnded({ home, verdict, branches }: Doubt): boolean {
   return verdict === null && branches.some(({ participant, state }) => state === 'away' && participant !== home)
 }
 
-const unfound = [
+const homeNotFoundLines = [
   'No verdict is safe while home may exist. Home may have decided to commit, and',
   'a node that starts on it resolves the transaction. Find home first (--data).',
   '',
 ]
 
-const inNone = ["If home is lost for good and you specified every app database, use 'abort':"]
+const noFilesLines = ["If home is lost for good and you specified every app database, use 'abort':"]
 
-const inFiles = [
+const inspectFilesLines = [
   "If home is lost for good, inspect the app's remaining SQLite files.",
   "If a file has this batch's rows, only 'commit' keeps the databases consistent.",
   "If no file has them and you specified all other databases, use 'abort':",
 ]
 
-const unanswered = [
+const noOutcomeLines = [
   'no caller has an outcome of this batch, and a retry is then applied once.',
   "After 'commit', a retry is applied twice, because the ids were lost with home.",
 ]
 
-const retried = [
+const retryWarningLines = [
   'No caller has an outcome of this batch. If home is lost for good, so are its',
   'ids, and a retry is applied twice. Stop the retries, or repair the rows later.',
 ]
 
-const unproven = [
+const unprovenLines = [
   'No verdict is safe on this evidence. First find out whether the transaction',
   'committed in a database that you did not specify, and resolve it the same way.',
 ]

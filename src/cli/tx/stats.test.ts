@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
-import { samplesIn } from '../shell/prometheus-text.ts'
-import { figuresOf } from './stats.ts'
+import { parseSamples } from '../shell/prometheus-text.ts'
+import { computeStatistics } from './stats.ts'
 
 const scrape = `# HELP headrace_transaction_attempts_total Attempts.
 # TYPE headrace_transaction_attempts_total counter
@@ -18,7 +18,7 @@ not a sample
 `
 
 describe('the figures of a scrape', () => {
-  const { databases, sets, protocols } = figuresOf(samplesIn(scrape, 'headrace_transaction_'), 1)
+  const { databases, sets, protocols } = computeStatistics(parseSamples(scrape, 'headrace_transaction_'), 1)
 
   it('count what each database ended, over all tries it took part in', () => {
     expect(databases).toEqual([
@@ -37,6 +37,6 @@ describe('the figures of a scrape', () => {
   })
 
   it('read labels as they were written', () => {
-    expect(samplesIn(scrape, 'headrace_other')).toEqual([{ name: 'headrace_other', labels: { quoted: 'a"b\\c\nd' }, value: 1 }])
+    expect(parseSamples(scrape, 'headrace_other')).toEqual([{ name: 'headrace_other', labels: { quoted: 'a"b\\c\nd' }, value: 1 }])
   })
 })

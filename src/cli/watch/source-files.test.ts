@@ -3,7 +3,7 @@ import { dirname, join, relative } from 'node:path'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { temporaryFolder } from '../../../test/support/apps.ts'
-import { namesIn, Sources } from './source-files.ts'
+import { findReferences, SourceFiles } from './source-files.ts'
 
 function project(files: Readonly<Record<string, string>>) {
   const folder = temporaryFolder()
@@ -13,8 +13,8 @@ function project(files: Readonly<Record<string, string>>) {
     writeFileSync(at(file), text)
   }
   for (const [file, text] of Object.entries(files)) write(file, text)
-  const sources = new Sources(at('app.ts'))
-  return { at, write, changed: () => sources.look().map((file) => relative(folder, file)) }
+  const sources = new SourceFiles(at('app.ts'))
+  return { at, write, changed: () => sources.detectChanges().map((file) => relative(folder, file)) }
 }
 
 test.each([
@@ -80,7 +80,7 @@ test('finds an import whatever stands before and after its line', () => {
   const text = fc.string({ unit: fc.constantFrom('from', 'import', 'require', '(', ' ', '\n', '"', "'", '`', '\0', '.sql', './', 'ä') })
   fc.assert(
     fc.property(text, text, (before, after) => {
-      expect(namesIn(`${before};\nimport a from './a.ts'\n${after}`).imports).toContain('./a.ts')
+      expect(findReferences(`${before};\nimport a from './a.ts'\n${after}`).imports).toContain('./a.ts')
     }),
     { seed: 22 },
   )

@@ -20,62 +20,66 @@ const filesMax = 5_000
 /** A larger file is a bundle or data, and is not searched for imports. */
 const searchedBytesMax = 2 * 1024 ** 2
 
-const imported = /\b(?:from|import|require)\s{0,80}(?:\(\s{0,80})?["'`]([^"'`\n\0]{1,500})["'`]/g
-const sqlFile = /["'`]([^"'`\n\0]{1,500}\.sql)["'`]/g
-const writesFiles = /\b(?:writeFile|appendFile|createWriteStream)/
+const importPattern = /\b(?:from|import|require)\s{0,80}(?:\(\s{0,80})?["'`]([^"'`\n\0]{1,500})["'`]/g
+const sqlFilePattern = /["'`]([^"'`\n\0]{1,500}\.sql)["'`]/g
+const fileWritePattern = /\b(?:writeFile|appendFile|createWriteStream)/
 
 /** What a text imports, and the .sql files that it names, unless it may write them. */
-export function namesIn(text: string): { readonly imports: string[]; readonly sql: string[] } {
+export function findReferences(text: string): { readonly imports: string[]; readonly sql: string[] } {
   const all = (pattern: RegExp): string[] => [...new Set(Array.from(text.matchAll(pattern), ([, name = '']) => name))]
-  return { imports: all(imported), sql: writesFiles.test(text) ? [] : all(sqlFile) }
+  return { imports: all(importPattern), sql: fileWritePattern.test(text) ? [] : all(sqlFilePattern) }
 }
 
-interface Source {
+interface SourceFile {
   /** Differs whenever the file was written; empty when there is none. */
-  readonly stamp: string
-  readonly leadsTo: readonly string[]
+  readonly fingerprint: string
+  readonly dependencies: readonly string[]
   /** Relative imports that lead to no file yet. */
-  readonly lacks: boolean
+  readonly hasUnresolvedImports: boolean
 }
 
-export class Sources {
+export class SourceFiles {
   readonly #roots: readonly string[]
   readonly #jiti = createJiti(process.cwd(), { fsCache: false })
-  readonly #ours = entryFiles()
-  #known: ReadonlyMap<string, Source> = new Map()
+  readonly #headraceEntries = entryFiles()
+  #known: ReadonlyMap<string, SourceFile> = new Map()
 
   constructor(file: string) {
     this.#roots = [resolve(file), resolve('package.json')]
-    this.look()
+    this.detectChanges()
   }
 
   /** The files that were written, made or removed since the last look. */
-  look(): string[] {
+  detectChanges(): string[] {
     const before = this.#known
-    const known = new Map<string, Source>()
+    const known = new Map<string, SourceFile>()
     // A file that has gone may be back under another ending.
-    const moved = [...before].some(([file, { stamp }]) => stamp !== '' && stampOf(file) === '')
+    const wasAnyRemoved = [...before].some(([file, { fingerprint }]) => fingerprint !== '' && fingerprintOf(file) === '')
     const files = new Set(this.#roots)
     for (const file of files) {
-      const [stamp, old] = [stampOf(file), before.get(file)]
-      const source = old?.stamp === stamp && !old.lacks && !moved ? old : this.#read(file, stamp)
+      const [stamp, old] = [fingerprintOf(file), before.get(file)]
+      const source = old?.fingerprint === stamp && !old.hasUnresolvedImports && !wasAnyRemoved ? old : this.#read(file, stamp)
       known.set(file, source)
-      for (const next of source.leadsTo) if (files.size < filesMax) files.add(next)
+      for (const next of source.dependencies) if (files.size < filesMax) files.add(next)
     }
     this.#known = known
-    return [...new Set([...before.keys(), ...known.keys()])].filter((file) => before.get(file)?.stamp !== known.get(file)?.stamp)
+    return [...new Set([...before.keys(), ...known.keys()])].filter(
+      (file) => before.get(file)?.fingerprint !== known.get(file)?.fingerprint,
+    )
   }
 
-  #read(file: string, stamp: string): Source {
-    const { imports, sql } = namesIn(textOf(file))
-    const found = imports.filter((name) => !Object.hasOwn(this.#ours, name)).map((name) => ({ name, file: this.#resolve(name, file) }))
+  #read(file: string, fingerprint: string): SourceFile {
+    const { imports, sql } = findReferences(readSourceText(file))
+    const found = imports
+      .filter((name) => !Object.hasOwn(this.#headraceEntries, name))
+      .map((name) => ({ name, file: this.#resolve(name, file) }))
     return {
-      stamp,
-      leadsTo: [
+      fingerprint,
+      dependencies: [
         ...found.flatMap((each) => each.file ?? []),
         ...sql.flatMap((name) => [resolve(dirname(file), name), resolve(name)]),
       ].filter((each) => !each.includes(`${sep}node_modules${sep}`)),
-      lacks: found.some((each) => each.file === null && each.name.startsWith('.')),
+      hasUnresolvedImports: found.some((each) => each.file === null && each.name.startsWith('.')),
     }
   }
 
@@ -89,7 +93,7 @@ export class Sources {
   }
 }
 
-function stampOf(file: string): string {
+function fingerprintOf(file: string): string {
   try {
     const { ino, size, mtimeMs, ctimeMs } = statSync(file)
     return `${ino} ${size} ${mtimeMs} ${ctimeMs}`
@@ -98,7 +102,7 @@ function stampOf(file: string): string {
   }
 }
 
-function textOf(file: string): string {
+function readSourceText(file: string): string {
   try {
     return /\.[cm]?[jt]sx?$/.test(file) && statSync(file).size <= searchedBytesMax ? readFileSync(file, 'utf8') : ''
   } catch {

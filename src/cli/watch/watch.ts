@@ -9,91 +9,91 @@
  */
 import { spawn } from 'node:child_process'
 import { relative } from 'node:path'
-import { existing } from '../../process/app-file.ts'
+import { resolveExistingFile } from '../../process/app-file.ts'
 import { mainFile } from '../../process/package.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
-import { late, unless, within } from '../../std/async/timeout.ts'
-import { endOfLife } from '../shell/shutdown-signals.ts'
+import { timedOut, withAbort, withTimeout } from '../../std/async/timeout.ts'
+import { listenForShutdown } from '../shell/shutdown-signals.ts'
 import { exitCodes } from '../shell/exit-codes.ts'
 import type { Terminal } from '../shell/terminal.ts'
-import { Sources } from './source-files.ts'
-import { type Watched, watchedVariable, watcherFd } from './watched-process.ts'
+import { SourceFiles } from './source-files.ts'
+import { type WatchInfo, watchedVariable, watcherFd } from './watched-process.ts'
 
 /** Between two looks at the files, in milliseconds. */
-const lookMs = 150
+const pollMs = 150
 /** Looks for which a restart waits while files go on changing, as when a branch is checked out. */
-const restlessLooksMax = 20
+const debouncePollsMax = 20
 /** How long the program may take to stop before it is killed, in milliseconds. An app loses nothing by that. */
-const stopMsMax = 5_000
+const stopTimeoutMs = 5_000
 
 /** Resolves with the exit code, when a signal has ended the watching. Throws 'file-missing'. */
 export async function watch(terminal: Terminal, file: string): Promise<number> {
-  const sources = new Sources(existing(file))
-  const end = endOfLife()
-  for (let again = false; !end.first.aborted; ) {
-    const program = new Program(terminal, again)
-    const changed = await nextChange(sources, end.first)
-    again = program.runs
+  const sources = new SourceFiles(resolveExistingFile(file))
+  const shutdown = listenForShutdown()
+  for (let wasRunning = false; !shutdown.graceful.aborted; ) {
+    const program = new WatchedProgram(terminal, wasRunning)
+    const changed = await nextChange(sources, shutdown.graceful)
+    wasRunning = program.isRunning
     if (changed !== null) {
-      terminal.document({ event: 'changed', file: changed })
+      terminal.printJson({ event: 'changed', file: changed })
       terminal.note(terminal.style('dim', `${relative('.', changed)} has changed: restarting`))
     }
-    await program.stop(changed === null ? 'watcher ends' : 'restart', end.second)
+    await program.stop(changed === null ? 'watcher ends' : 'restart', shutdown.immediate)
     // The next one loads what was written meanwhile.
-    sources.look()
+    sources.detectChanges()
   }
   return exitCodes.ok
 }
 
 /** The first file that has changed, once the files are at rest; null when the watching is over. */
-async function nextChange(sources: Sources, over: AbortSignal): Promise<string | null> {
+async function nextChange(sources: SourceFiles, signal: AbortSignal): Promise<string | null> {
   let first: string | undefined
-  for (let restless = 0; restless < restlessLooksMax; ) {
-    await pause(lookMs, over)
-    if (over.aborted) return null
-    const [changed] = sources.look()
+  for (let changedPolls = 0; changedPolls < debouncePollsMax; ) {
+    await pause(pollMs, signal)
+    if (signal.aborted) return null
+    const [changed] = sources.detectChanges()
     if (changed === undefined && first !== undefined) break
-    if (changed !== undefined) restless += 1
+    if (changed !== undefined) changedPolls += 1
     first ??= changed
   }
   return first ?? null
 }
 
-class Program {
-  runs = true
+class WatchedProgram {
+  isRunning = true
   readonly #terminal: Terminal
   readonly #process
-  readonly #ended: Promise<void>
+  readonly #exited: Promise<void>
   #stopping = false
 
-  constructor(terminal: Terminal, again: boolean) {
+  constructor(terminal: Terminal, wasRunning: boolean) {
     this.#terminal = terminal
     this.#process = spawn(process.execPath, [...process.execArgv, mainFile, ...process.argv.slice(2)], {
       stdio: ['inherit', 'inherit', 'inherit', 'pipe'],
-      env: { ...process.env, [watchedVariable]: JSON.stringify({ again } satisfies Watched) },
+      env: { ...process.env, [watchedVariable]: JSON.stringify({ again: wasRunning } satisfies WatchInfo) },
     })
-    this.#ended = new Promise<string>((resolve) => {
+    this.#exited = new Promise<string>((resolve) => {
       this.#process.on('exit', (code, signal) => resolve(signal === null ? `with code ${code}` : `by ${signal}`))
       this.#process.on('error', (error) => this.#process.pid === undefined && resolve(`at its start (${errorMessage(error)})`))
-    }).then((how) => {
-      this.runs = false
+    }).then((exitDescription) => {
+      this.isRunning = false
       if (this.#stopping) return
-      terminal.document({ event: 'waiting', ended: how })
-      terminal.note(terminal.style('dim', `Ended ${how}. The program restarts when its files change.`))
+      terminal.printJson({ event: 'waiting', ended: exitDescription })
+      terminal.note(terminal.style('dim', `Ended ${exitDescription}. The program restarts when its files change.`))
     })
   }
 
   /** Resolves when it has ended. */
-  async stop(why: 'restart' | 'watcher ends', atOnce: AbortSignal): Promise<void> {
+  async stop(reason: 'restart' | 'watcher ends', immediate: AbortSignal): Promise<void> {
     this.#stopping = true
     // The signal that ends the watcher may have reached the program, too: only the program can know.
-    if (why === 'restart') this.#process.kill('SIGTERM')
+    if (reason === 'restart') this.#process.kill('SIGTERM')
     else this.#pipe()?.destroy()
-    if ((await within(unless(this.#ended, atOnce), stopMsMax)) === late)
-      this.#terminal.note(this.#terminal.style('dim', `The program did not stop within ${stopMsMax / 1000} s and is being killed.`))
+    if ((await withTimeout(withAbort(this.#exited, immediate), stopTimeoutMs)) === timedOut)
+      this.#terminal.note(this.#terminal.style('dim', `The program did not stop within ${stopTimeoutMs / 1000} s and is being killed.`))
     this.#process.kill('SIGKILL')
-    await this.#ended
+    await this.#exited
     this.#pipe()?.destroy()
   }
 

@@ -4,14 +4,14 @@ export const watchedVariable = 'HEADRACE_WATCHED'
 /** A pipe that closes when the watcher ends, however it does. */
 export const watcherFd = 3
 
-export interface Watched {
+export interface WatchInfo {
   /** Whether the program ran until the change. */
   readonly again: boolean
 }
 
-const told = process.env[watchedVariable]
+const watchedJson = process.env[watchedVariable]
 // It is not true of the processes that this one starts.
 delete process.env[watchedVariable]
 
 /** Null when nobody watches this process. */
-export const watched: Watched | null = told === undefined ? null : (JSON.parse(told) as Watched)
+export const watchInfo: WatchInfo | null = watchedJson === undefined ? null : (JSON.parse(watchedJson) as WatchInfo)

@@ -57,12 +57,12 @@ export function countingApp(
 }
 
 /** A database with the tables of these apps. */
-export async function database(): Promise<string> {
-  return migrated(await newDatabase('postgres'))
+export async function createDatabase(): Promise<string> {
+  return migrateDatabase(await newDatabase('postgres'))
 }
 
 /** Makes the tables of these apps in a database. */
-export async function migrated(url: string): Promise<string> {
+export async function migrateDatabase(url: string): Promise<string> {
   const participant = await postgres('counters', { url, schema }).connect()
   await participant.migrate()
   await participant.close()
@@ -70,16 +70,16 @@ export async function migrated(url: string): Promise<string> {
 }
 
 /** Starts an app, and stops it after the test. */
-export async function started<T extends { readonly app: App }>(made: T): Promise<T> {
-  onFinished(() => made.app.stop())
-  await made.app.start()
-  return made
+export async function startApp<T extends { readonly app: App }>(fixture: T): Promise<T> {
+  onFinished(() => fixture.app.stop())
+  await fixture.app.start()
+  return fixture
 }
 
 export const nodes = (app: App): Promise<readonly NodeStatus[]> => app.link.operations.nodes()
 
 /** Speaks to home past Headrace. */
-export async function connected(url: string): Promise<pg.Client> {
+export async function connectClient(url: string): Promise<pg.Client> {
   const client = new pg.Client(url)
   onFinished(() => client.end())
   await client.connect()

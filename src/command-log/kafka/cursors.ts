@@ -13,7 +13,7 @@ import type { Offset } from './fetch.ts'
 import { nameOf, type Partition } from './topics.ts'
 
 /** In place of an offset: the first one that the partition has. */
-export const atFirst: Offset = Object.freeze({ offset: -1, epoch: -1 })
+export const earliestOffset: Offset = Object.freeze({ offset: -1, epoch: -1 })
 /** Gaps that an error names. */
 const namedMax = 3
 
@@ -24,18 +24,18 @@ export interface Cursor {
   /** Nothing was read here since the start. */
   isAtStart: boolean
   /** The broker does not have `from`, and is asked what it has. */
-  isLost: boolean
+  isOutOfRange: boolean
   isBusy: boolean
   /** Behind the last message; and behind the last that could be read at the first fetch. Null before that. */
   end: number | null
   firstEnd: number | null
-  trouble: HeadraceError | null
+  error: HeadraceError | null
 }
 
 export interface Gap {
-  readonly what: string
+  readonly description: string
   /** Where reading can go on. */
-  readonly onFrom: number
+  readonly resumeFrom: number
 }
 
 export const positionOf = (topicId: string, { offset, epoch }: Offset): string => `${topicId}:${offset}:${epoch}`
@@ -45,18 +45,18 @@ export class Cursors {
   readonly all = new Map<string, Cursor>()
   /** Not handed out yet. */
   entries: LogEntry[] = []
-  readonly #atStart: ReadonlyMap<string, string>
-  readonly #passes: boolean
-  readonly #onPass: (what: string) => void
+  readonly #startPositions: ReadonlyMap<string, string>
+  readonly #maySkipGaps: boolean
+  readonly #onSkip: (description: string) => void
   readonly #gaps = new Map<string, string>()
   /** That of the first gap. */
   #token = ''
-  #stop: HeadraceError | null = null
+  #cachedStopError: HeadraceError | null = null
 
-  constructor(positions: ReadonlyMap<string, string>, passGap: string | undefined, onPass: (what: string) => void) {
-    this.#atStart = new Map(positions)
-    this.#passes = [...positions].some(([lane, position]) => tokenOf(lane, position) === passGap)
-    this.#onPass = onPass
+  constructor(positions: ReadonlyMap<string, string>, passGap: string | undefined, onSkip: (description: string) => void) {
+    this.#startPositions = new Map(positions)
+    this.#maySkipGaps = [...positions].some(([lane, position]) => tokenOf(lane, position) === passGap)
+    this.#onSkip = onSkip
   }
 
   get isStopped(): boolean {
@@ -64,10 +64,10 @@ export class Cursors {
   }
 
   /** Why reading has stopped; null while it has not. */
-  get stop(): HeadraceError | null {
+  get stopError(): HeadraceError | null {
     if (!this.isStopped) return null
-    this.#stop ??= this.#stopError()
-    return this.#stop
+    this.#cachedStopError ??= this.#createStopError()
+    return this.#cachedStopError
   }
 
   /** Takes what a broker says of a topic now. A partition that is new to a known topic has been there from offset 0. */
@@ -77,23 +77,23 @@ export class Cursors {
     const isSame = known.some(([, position]) => position.startsWith(topicId))
     if (known.length > 0 && !isSame) {
       const ends = known.slice(0, namedMax).map(([lane, position]) => `${lane} from offset ${Math.max(0, offsetIn(position).offset)}`)
-      const what = `The topic '${topic}' was recreated. Any messages of the old topic in ${ends.join(', ')}${known.length > namedMax ? ' …' : ''} to its end were not read`
+      const description = `The topic '${topic}' was recreated. Any messages of the old topic in ${ends.join(', ')}${known.length > namedMax ? ' …' : ''} to its end were not read`
       const isAtStart = known.every(([lane]) => !this.all.has(lane))
-      if (!this.#mayPass(known[0] as [string, string], what, isAtStart)) return
+      if (!this.#skipOrRecordGap(known[0] as [string, string], description, isAtStart)) return
     }
     for (const partition of partitions) {
       const lane = nameOf(partition)
       const cursor = this.all.get(lane)
-      if (cursor === undefined) this.#add(partition, isSame ? { offset: 0, epoch: -1 } : atFirst)
+      if (cursor === undefined) this.#add(partition, isSame ? { offset: 0, epoch: -1 } : earliestOffset)
       // A broker that is cut off from the others tells of old leaders.
       else if (partition.leaderEpoch >= cursor.partition.leaderEpoch) cursor.partition = partition
     }
   }
 
   /** The next fetch serves the others first. A request has the partitions of a topic together, so topics take turns too. */
-  served(asked: readonly Cursor[], served: readonly Cursor[]): void {
+  rotate(requested: readonly Cursor[], served: readonly Cursor[]): void {
     const topics = new Set(served.map(({ partition }) => partition.topic))
-    for (const cursor of [...asked.filter(({ partition }) => topics.has(partition.topic)), ...served]) {
+    for (const cursor of [...requested.filter(({ partition }) => topics.has(partition.topic)), ...served]) {
       this.all.delete(cursor.lane)
       this.all.set(cursor.lane, cursor)
     }
@@ -103,44 +103,55 @@ export class Cursors {
   move(cursor: Cursor, to: Offset): void {
     const { lane, partition } = cursor
     const position = positionOf(partition.topicId, to)
-    const isSaid = to.offset === cursor.from.offset || (this.entries.at(-1)?.lane === lane && this.entries.at(-1)?.position === position)
-    if (!isSaid) this.entries.push({ lane, position, message: null })
+    const isRecorded =
+      to.offset === cursor.from.offset || (this.entries.at(-1)?.lane === lane && this.entries.at(-1)?.position === position)
+    if (!isRecorded) this.entries.push({ lane, position, message: null })
     cursor.from = to
   }
 
-  gap(cursor: Cursor, { what, onFrom }: Gap): void {
-    if (!this.#mayPass([cursor.lane, positionOf(cursor.partition.topicId, cursor.from)], what, cursor.isAtStart)) return
-    cursor.from = atFirst
-    this.move(cursor, { offset: onFrom, epoch: -1 })
+  handleGap(cursor: Cursor, { description, resumeFrom }: Gap): void {
+    if (!this.#skipOrRecordGap([cursor.lane, positionOf(cursor.partition.topicId, cursor.from)], description, cursor.isAtStart)) return
+    cursor.from = earliestOffset
+    this.move(cursor, { offset: resumeFrom, epoch: -1 })
   }
 
-  #mayPass([lane, position]: readonly [string, string], what: string, isAtStart: boolean): boolean {
-    const passes = this.#passes && isAtStart
-    if (passes) this.#onPass(what)
+  #skipOrRecordGap([lane, position]: readonly [string, string], description: string, isAtStart: boolean): boolean {
+    const maySkip = this.#maySkipGaps && isAtStart
+    if (maySkip) this.#onSkip(description)
     else {
-      this.#gaps.set(lane, what)
+      this.#gaps.set(lane, description)
       this.#token ||= tokenOf(lane, position)
     }
-    return passes
+    return maySkip
   }
 
-  #add(partition: Partition, otherwise: Offset): void {
+  #add(partition: Partition, defaultOffset: Offset): void {
     const lane = nameOf(partition)
-    const kept = this.#atStart.get(lane)
-    const isKept = kept?.startsWith(partition.topicId) === true
-    const from = isKept ? offsetIn(kept) : otherwise
-    this.all.set(lane, { lane, partition, from, isAtStart: true, isLost: false, isBusy: false, end: null, firstEnd: null, trouble: null })
-    if (!isKept) this.entries.push({ lane, position: positionOf(partition.topicId, from), message: null })
+    const stored = this.#startPositions.get(lane)
+    const isStored = stored?.startsWith(partition.topicId) === true
+    const from = isStored ? offsetIn(stored) : defaultOffset
+    this.all.set(lane, {
+      lane,
+      partition,
+      from,
+      isAtStart: true,
+      isOutOfRange: false,
+      isBusy: false,
+      end: null,
+      firstEnd: null,
+      error: null,
+    })
+    if (!isStored) this.entries.push({ lane, position: positionOf(partition.topicId, from), message: null })
   }
 
   /** What home has when all entries are done. */
   #positions(): Map<string, string> {
-    const positions = new Map(this.#atStart)
+    const positions = new Map(this.#startPositions)
     for (const { lane, partition, from } of this.all.values()) positions.set(lane, positionOf(partition.topicId, from))
     return positions
   }
 
-  #stopError(): HeadraceError {
+  #createStopError(): HeadraceError {
     const gaps = [...this.#gaps.values()]
     const passGap = this.#token
     const more = gaps.length > namedMax ? ` ${gaps.length - namedMax} more partitions have gaps.` : ''

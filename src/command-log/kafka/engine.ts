@@ -1,5 +1,5 @@
 /** Kafka as a log beside the write path. */
-import { nodeUnfit } from '../../connections/kafka/client.ts'
+import { unsupportedNodeReason } from '../../connections/kafka/client.ts'
 import { Cluster } from '../../connections/kafka/cluster.ts'
 import { kafkaUrl } from '../../connections/kafka/url.ts'
 import { checkBounds, checkNames, numberOption } from '../../std/options/bounds.ts'
@@ -34,38 +34,39 @@ export function kafkaLog(options: KafkaLogOptions): LogEngine {
   checkNames('kafkaLog', options, ['url', 'topics', 'passGap', 'timeoutMs'])
   const url = kafkaUrl(options.url, ['topics', 'passGap'])
   const { timeoutMs } = checkBounds(limitTable, options)
-  const named = topicsOf(options.topics ?? url.parameters.get('topics')?.split(',').map(topicIn))
+  const configuredTopics = validateTopics(options.topics ?? url.parameters.get('topics')?.split(',').map(parseTopic))
   const passGap = options.passGap ?? url.parameters.get('passGap')
-  const unfit = nodeUnfit()
-  if (unfit !== null) throw new HeadraceError('engine-refused', unfit)
+  const unsupportedReason = unsupportedNodeReason()
+  if (unsupportedReason !== null) throw new HeadraceError('engine-refused', unsupportedReason)
   const cluster = new Cluster(url, timeoutMs)
-  const topics = (app: string): ReadonlyMap<string, string | null> => named ?? new Map([[commandTopic(app), null]])
+  const topics = (app: string): ReadonlyMap<string, string | null> => configuredTopics ?? new Map([[commandTopic(app), null]])
   return {
     kind: 'log',
     engine: 'kafka',
     capabilities: kafkaLogCapabilities,
     commandTopics: (app) => [...topics(app).keys()],
-    reader: (given) => cluster.session((session) => KafkaReader.open(session, { ...given, topics: topics(given.app), passGap })),
-    writer: (given) => cluster.session((session) => KafkaWriter.open(session, given)),
+    reader: (readerOptions) =>
+      cluster.session((session) => KafkaReader.open(session, { ...readerOptions, topics: topics(readerOptions.app), passGap })),
+    writer: (writerOptions) => cluster.session((session) => KafkaWriter.open(session, writerOptions)),
     close: async () => cluster.close(),
   }
 }
 
-type GivenTopic = NonNullable<KafkaLogOptions['topics']>[number]
+type TopicOption = NonNullable<KafkaLogOptions['topics']>[number]
 
-function topicIn(text: string): GivenTopic {
+function parseTopic(text: string): TopicOption {
   const [name = '', ...command] = text.trim().split(':')
   return command.length === 0 ? name : { name, command: command.join(':') }
 }
 
-function topicsOf(given: readonly GivenTopic[] | undefined): Map<string, string | null> | null {
-  if (given === undefined) return null
+function validateTopics(topicOptions: readonly TopicOption[] | undefined): Map<string, string | null> | null {
+  if (topicOptions === undefined) return null
   const invalid = (why: string): HeadraceError =>
     new HeadraceError('option-invalid', `topics of kafkaLog ${why}.`, { details: { option: 'topics' } })
-  if (!Array.isArray(given) || given.length === 0)
+  if (!Array.isArray(topicOptions) || topicOptions.length === 0)
     throw invalid("must be a list, such as ['shop.commands', { name: 'orders', command: 'order.buy' }]")
   const topics = new Map<string, string | null>()
-  for (const each of given as readonly GivenTopic[]) {
+  for (const each of topicOptions as readonly TopicOption[]) {
     const [name, command] = typeof each === 'string' ? [each, null] : [each?.name, each?.command]
     if (typeof name !== 'string' || !/^[\w.-]{1,249}$/.test(name))
       throw invalid('has a name that is not valid: Kafka accepts letters, digits, dots, dashes and _')

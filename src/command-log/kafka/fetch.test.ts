@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { committedIn } from './fetch.ts'
+import { committedRecordsOf } from './fetch.ts'
 
 /** Producer 0 has no transactions. */
 const write = fc.record({ producer: fc.integer({ min: 0, max: 3 }), does: fc.constantFrom(1, 2, 3, 'commit', 'abort') })
@@ -30,11 +30,11 @@ it('gives the records of committed transactions alone, from any offset, however 
       end += count
     }
     const offset = start % (end + 1)
-    const answer = {
+    const response = {
       records: batches.filter(({ firstOffset, lastOffsetDelta }) => Number(firstOffset) + lastOffsetDelta >= offset),
       abortedTransactions: aborted.filter((each) => each.end >= offset),
     }
-    const { records, next } = committedIn(answer as never, { offset, epoch: -1 })
+    const { records, next } = committedRecordsOf(response as never, { offset, epoch: -1 })
     expect(records.map((each) => each.offset)).toEqual(committed.filter((each) => each >= offset).sort((a, b) => a - b))
     expect(next.offset).toBe(end)
   }

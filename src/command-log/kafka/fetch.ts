@@ -8,8 +8,8 @@ import { leaderOf, type Partition } from './topics.ts'
 const fetchBytesMax = 256 * 1024
 const readCommitted = 1
 /** Bits in the attributes of a batch. */
-const transactional = 1 << 4
-const control = 1 << 5
+const transactionalBit = 1 << 4
+const controlBit = 1 << 5
 
 /** A place in a partition. */
 export interface Offset {
@@ -18,7 +18,7 @@ export interface Offset {
   readonly epoch: number
 }
 
-export interface Fetched {
+export interface FetchResult {
   /** 0, or why nothing else here is true. */
   readonly errorCode: number | undefined
   /** Those at or behind the offset that was asked for, each with the epoch of its own batch. */
@@ -29,16 +29,16 @@ export interface Fetched {
   readonly end: number
   readonly stable: number
   /** From where the partition is not what was read before; null when it is. */
-  readonly differsFrom: number | null
+  readonly divergesAt: number | null
 }
 
 /** The partitions have one leader. Those in front are served first. Waits up to `waitMs` when none has anything. */
 export async function fetchFrom(
   session: Session,
-  wanted: readonly { readonly partition: Partition; readonly from: Offset }[],
+  requests: readonly { readonly partition: Partition; readonly from: Offset }[],
   waitMs: number,
-): Promise<Fetched[]> {
-  const topics = [...groupBy(wanted, ({ partition }) => partition.topicId)].map(([topicId, own]) => ({
+): Promise<FetchResult[]> {
+  const topics = [...groupBy(requests, ({ partition }) => partition.topicId)].map(([topicId, own]) => ({
     topicId,
     partitions: own.map(({ partition, from }) => ({
       partition: partition.index,
@@ -48,44 +48,44 @@ export async function fetchFrom(
       partitionMaxBytes: fetchBytesMax,
     })),
   }))
-  const answer = await session.call(leaderOf(wanted[0]?.partition as Partition), (client, connection) =>
+  const response = await session.call(leaderOf(requests[0]?.partition as Partition), (client, connection) =>
     client.fetchV13.api.async(connection, waitMs, 1, fetchBytesMax, readCommitted, 0, -1, topics, [], ''),
   )
   const found = new Map(
-    answer.responses.flatMap(({ topicId, partitions }) => partitions.map((each) => [`${topicId}/${each.partitionIndex}`, each])),
+    response.responses.flatMap(({ topicId, partitions }) => partitions.map((each) => [`${topicId}/${each.partitionIndex}`, each])),
   )
-  return wanted.map(({ partition, from }) => {
-    const own = found.get(`${partition.topicId}/${partition.index}`)
-    const differsFrom = Number(own?.divergingEpoch?.endOffset ?? -1)
+  return requests.map(({ partition, from }) => {
+    const partitionResponse = found.get(`${partition.topicId}/${partition.index}`)
+    const differsFrom = Number(partitionResponse?.divergingEpoch?.endOffset ?? -1)
     return {
-      errorCode: answer.errorCode || own?.errorCode,
-      ...committedIn(own ?? { abortedTransactions: null }, from),
-      end: Number(own?.highWatermark),
-      stable: Number(own?.lastStableOffset),
-      differsFrom: differsFrom < 0 ? null : differsFrom,
+      errorCode: response.errorCode || partitionResponse?.errorCode,
+      ...committedRecordsOf(partitionResponse ?? { abortedTransactions: null }, from),
+      end: Number(partitionResponse?.highWatermark),
+      stable: Number(partitionResponse?.lastStableOffset),
+      divergesAt: differsFrom < 0 ? null : differsFrom,
     }
   })
 }
 
 /** An aborted transaction reaches from the offset that the answer names to the next mark of its producer (KIP-98). */
-export function committedIn(
+export function committedRecordsOf(
   { records: batches, abortedTransactions }: Pick<fetchV13.FetchResponsePartition, 'records' | 'abortedTransactions'>,
   from: Offset,
-): Pick<Fetched, 'records' | 'next'> {
-  const toCome = (abortedTransactions ?? []).toSorted((a, b) => Number(b.firstOffset - a.firstOffset))
-  const aborting = new Set<bigint>()
-  const records: Fetched['records'][number][] = []
+): Pick<FetchResult, 'records' | 'next'> {
+  const upcomingAborts = (abortedTransactions ?? []).toSorted((a, b) => Number(b.firstOffset - a.firstOffset))
+  const abortedProducers = new Set<bigint>()
+  const records: FetchResult['records'][number][] = []
   let next = from
   for (const batch of batches ?? []) {
     const { attributes, producerId, partitionLeaderEpoch: epoch } = batch
     const first = Number(batch.firstOffset)
     const last = first + batch.lastOffsetDelta
-    for (let due = toCome.at(-1); due !== undefined && due.firstOffset <= last; due = toCome.at(-1)) {
-      aborting.add(due.producerId)
-      toCome.pop()
+    for (let due = upcomingAborts.at(-1); due !== undefined && due.firstOffset <= last; due = upcomingAborts.at(-1)) {
+      abortedProducers.add(due.producerId)
+      upcomingAborts.pop()
     }
-    if ((attributes & control) !== 0) aborting.delete(producerId)
-    else if ((attributes & transactional) === 0 || !aborting.has(producerId))
+    if ((attributes & controlBit) !== 0) abortedProducers.delete(producerId)
+    else if ((attributes & transactionalBit) === 0 || !abortedProducers.has(producerId))
       for (const record of batch.records) {
         const offset = first + record.offsetDelta
         if (offset >= from.offset) records.push({ offset, epoch, record })

@@ -11,12 +11,12 @@ const aliases: ReadonlyMap<string, string> = new Map([
 ])
 
 /** `command` is what all messages of the topic are, whatever their headers say. */
-export function messagesOf(partition: Partition, command: string | null): (at: Offset, record: KafkaRecord) => LogMessage {
+export function messageConverter(partition: Partition, command: string | null): (at: Offset, record: KafkaRecord) => LogMessage {
   const { topic, topicId, index } = partition
   const prefix = `${Buffer.from(topicId.replaceAll('-', ''), 'hex').toString('base64url')}.${index}`
   const name = nameOf(partition)
-  return ({ offset, epoch }, { key, value, headers: given }) => {
-    const headers = headersOf(given)
+  return ({ offset, epoch }, { key, value, headers: rawHeaders }) => {
+    const headers = headersOf(rawHeaders)
     if (command !== null) headers['type'] = command
     // With the epoch: after a partition was cut at its end, its offsets are given again.
     return {
@@ -31,9 +31,9 @@ export function messagesOf(partition: Partition, command: string | null): (at: O
 }
 
 /** Of several with one name the last counts, as in the clients of Kafka. */
-function headersOf(given: KafkaRecord['headers']): Record<string, string> {
+function headersOf(rawHeaders: KafkaRecord['headers']): Record<string, string> {
   const headers: Record<string, string> = {}
-  for (const [key, value] of given) {
+  for (const [key, value] of rawHeaders) {
     if (value === null) continue
     const name = key?.toString().toLowerCase() ?? ''
     const alias = aliases.get(name)

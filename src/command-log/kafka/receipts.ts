@@ -5,15 +5,15 @@
 import type { Session } from '../../connections/kafka/cluster.ts'
 import { codes } from '../../connections/kafka/errors.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { insist, isPassing } from '../../std/async/retry.ts'
-import { type Fetched, fetchFrom } from './fetch.ts'
-import { describe, offsetsOf, type Partition, partitionsIn, reading } from './topics.ts'
+import { retry, isRetryable } from '../../std/async/retry.ts'
+import { type FetchResult, fetchFrom } from './fetch.ts'
+import { describeTopics, offsetsOf, type Partition, partitionsIn, readAction } from './topics.ts'
 
 /** Only segments that are closed are compacted. */
 const settings = { 'cleanup.policy': 'compact', 'segment.bytes': String(16 * 1024 ** 2) }
 /** Offsets that are read first, from the end; each further look reads so many times as many. */
 const firstSpan = 16
-const spanTimes = 8
+const spanFactor = 8
 
 export const receiptTopic = (app: string): string => `${app}.receipts`
 
@@ -24,35 +24,35 @@ export async function makeReceiptTopic(session: Session, name: string, replicas:
   const { topics } = await session.callAny((client, connection) =>
     client.createTopicsV7.api.async(connection, [topic], session.cluster.timeoutMs, false),
   )
-  const byHand = `kafka-topics.sh --bootstrap-server HOST --create --topic ${name} --partitions 1${configs.map((each) => ` --config ${each.name}=${each.value}`).join('')}`
+  const manualCommand = `kafka-topics.sh --bootstrap-server HOST --create --topic ${name} --partitions 1${configs.map((each) => ` --config ${each.name}=${each.value}`).join('')}`
   if (topics[0]?.errorCode !== codes.topicExists)
     session.check(topics[0]?.errorCode, {
-      what: `create the topic '${name}'`,
-      rights: `Create on the topic, or create the topic yourself: ${byHand}`,
+      description: `create the topic '${name}'`,
+      privileges: `Create on the topic, or create the topic yourself: ${manualCommand}`,
     })
-  const isOnItsWay = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'topic-unknown'
-  return patiently(session, async () => partitionsIn(await describe(session, [name]), name)[0] as Partition, isOnItsWay)
+  const isTopicUnknown = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'topic-unknown'
+  return retryCall(session, async () => partitionsIn(await describeTopics(session, [name]), name)[0] as Partition, isTopicUnknown)
 }
 
 /** The last committed receipt under this key. Call it when no transaction with that key is open. */
 export async function lastReceipt(session: Session, partition: Partition, key: string): Promise<string | null> {
-  const offset = async (edge: 'first' | 'end' | 'stable'): Promise<number> => {
-    const [found] = await offsetsOf(session, [partition], edge)
+  const offset = async (boundary: 'first' | 'end' | 'stable'): Promise<number> => {
+    const [found] = await offsetsOf(session, [partition], boundary)
     if (typeof found !== 'number') throw found
     return found
   }
-  const isKafkas = (error: unknown): boolean => isPassing(error) && error.details?.['kafka'] !== undefined
-  const end = await patiently(session, () => offset('end'), isKafkas)
-  const isOpen = new HeadraceError(
+  const isRetryableKafkaError = (error: unknown): boolean => isRetryable(error) && error.details?.['kafka'] !== undefined
+  const end = await retryCall(session, () => offset('end'), isRetryableKafkaError)
+  const openTransactionError = new HeadraceError(
     'engine-unavailable',
     `An open transaction in the topic '${partition.topic}' hides the latest receipts. If the problem persists, find the transaction with kafka-transactions.sh find-hanging.`,
   )
-  const settled = async (): Promise<void> => {
-    if ((await offset('stable')) < end) throw isOpen
+  const checkStable = async (): Promise<void> => {
+    if ((await offset('stable')) < end) throw openTransactionError
   }
-  await patiently(session, settled, (error) => error === isOpen)
+  await retryCall(session, checkStable, (error) => error === openTransactionError)
   const first = await offset('first')
-  for (let to = end, span = firstSpan; to > first; to -= span, span *= spanTimes) {
+  for (let to = end, span = firstSpan; to > first; to -= span, span *= spanFactor) {
     const found = await lastBetween(session, partition, Buffer.from(key), Math.max(first, to - span), to)
     if (found !== undefined) return found?.toString() ?? null
   }
@@ -68,17 +68,17 @@ async function lastBetween(
 ): Promise<Buffer | null | undefined> {
   let found: Buffer | null | undefined
   for (let offset = start; offset < end; ) {
-    const [fetched] = (await fetchFrom(session, [{ partition, from: { offset, epoch: -1 } }], 0)) as [Fetched]
-    session.check(fetched.errorCode, reading(partition.topic))
+    const [fetched] = (await fetchFrom(session, [{ partition, from: { offset, epoch: -1 } }], 0)) as [FetchResult]
+    session.check(fetched.errorCode, readAction(partition.topic))
     for (const { record } of fetched.records) if (record.key?.equals(key) === true) found = record.value
     // Nothing is left of the rest, unless the leader is new and does not know yet what its followers have.
-    if (fetched.next.offset === offset && fetched.stable < end) session.check(codes.leaderNotAvailable, reading(partition.topic))
+    if (fetched.next.offset === offset && fetched.stable < end) session.check(codes.leaderNotAvailable, readAction(partition.topic))
     offset = fetched.next.offset === offset ? end : fetched.next.offset
   }
   return found
 }
 
 /** Repeats a call that fails for a moment, for the time of one call. */
-export function patiently<T>(session: Session, call: () => Promise<T>, passes: (error: unknown) => boolean): Promise<T> {
-  return insist(call, { passes, signal: session.life.signal, patienceMs: session.cluster.timeoutMs, baseMs: 2, maxMs: 100 })
+export function retryCall<T>(session: Session, call: () => Promise<T>, shouldRetry: (error: unknown) => boolean): Promise<T> {
+  return retry(call, { shouldRetry, signal: session.lifetime.signal, maxElapsedMs: session.cluster.timeoutMs, baseMs: 2, maxMs: 100 })
 }

@@ -1,6 +1,6 @@
 /** What brokers tell of topics: their partitions and leaders, their offsets, whether they are compacted. */
 import type { Session } from '../../connections/kafka/cluster.ts'
-import { type Attempt, codes } from '../../connections/kafka/errors.ts'
+import { type Operation, codes } from '../../connections/kafka/errors.ts'
 import type { Broker } from '../../connections/kafka/url.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
@@ -21,18 +21,18 @@ const topicResource = 2
 
 export const nameOf = ({ topic, index }: Pick<Partition, 'topic' | 'index'>): string => `${topic}/${index}`
 
-export const reading = (topic: string): Attempt => ({ what: `read the topic '${topic}'`, rights: 'Read on the topic' })
+export const readAction = (topic: string): Operation => ({ description: `read the topic '${topic}'`, privileges: 'Read on the topic' })
 
 /** The partitions of each topic in their order, or why it has none. Makes no topic, whatever the broker would do. */
-export async function describe(session: Session, names: readonly string[]): Promise<Map<string, Partition[] | HeadraceError>> {
-  const answer = await session.callAny((client, connection) => client.metadataV12.api.async(connection, [...names], false, false))
-  const brokers = new Map(answer.brokers.map(({ nodeId, host, port }) => [nodeId, { host, port }]))
-  session.cluster.heardOf([...brokers.values()])
+export async function describeTopics(session: Session, names: readonly string[]): Promise<Map<string, Partition[] | HeadraceError>> {
+  const response = await session.callAny((client, connection) => client.metadataV12.api.async(connection, [...names], false, false))
+  const brokers = new Map(response.brokers.map(({ nodeId, host, port }) => [nodeId, { host, port }]))
+  session.cluster.updateBrokers([...brokers.values()])
   const partitionsOf = (topic: string): Partition[] | HeadraceError => {
-    const found = answer.topics.find(({ name }) => name === topic)
-    if (found?.errorCode === codes.unknownTopic) return missing(topic)
+    const found = response.topics.find(({ name }) => name === topic)
+    if (found?.errorCode === codes.unknownTopic) return topicMissingError(topic)
     if (found?.errorCode !== 0)
-      return session.refusal(found?.errorCode, { what: `see the topic '${topic}'`, rights: 'Read or Write on the topic' })
+      return session.refusal(found?.errorCode, { description: `see the topic '${topic}'`, privileges: 'Read or Write on the topic' })
     return found.partitions
       .map(({ partitionIndex: index, leaderId, leaderEpoch, replicaNodes }) => {
         return { topic, topicId: found.topicId, index, leader: brokers.get(leaderId) ?? null, leaderEpoch, replicas: replicaNodes.length }
@@ -42,51 +42,51 @@ export async function describe(session: Session, names: readonly string[]): Prom
   return new Map(names.map((topic) => [topic, partitionsOf(topic)]))
 }
 
-/** Throws what `describe` gives in place of partitions. */
+/** Throws what `describeTopics` gives in place of partitions. */
 export function partitionsIn(described: ReadonlyMap<string, Partition[] | HeadraceError>, topic: string): Partition[] {
-  const found = described.get(topic) ?? missing(topic)
+  const found = described.get(topic) ?? topicMissingError(topic)
   if (Array.isArray(found)) return found
   throw found
 }
 
-const missing = (topic: string): HeadraceError =>
+const topicMissingError = (topic: string): HeadraceError =>
   new HeadraceError(
     'topic-unknown',
     `Kafka has no topic '${topic}'. Create it: kafka-topics.sh --bootstrap-server HOST --create --topic ${topic} --partitions 8`,
     { details: { topic } },
   )
 
-export const leaderless = (partition: Partition): HeadraceError =>
+export const noLeaderError = (partition: Partition): HeadraceError =>
   new HeadraceError(
     'engine-unavailable',
     `The partition ${nameOf(partition)} of Kafka has no leader: too many of its brokers are unavailable.`,
   )
 
 export function leaderOf(partition: Partition): Broker {
-  if (partition.leader === null) throw leaderless(partition)
+  if (partition.leader === null) throw noLeaderError(partition)
   return partition.leader
 }
 
 /** The first offset that is left, the one behind the last message, and the one behind the last that no open transaction precedes. */
-const edges = { first: [-2n, 0], end: [-1n, 0], stable: [-1n, 1] } as const
+const offsetBoundaries = { first: [-2n, 0], end: [-1n, 0], stable: [-1n, 1] } as const
 
 /** An offset for each of the partitions of one leader, or why there is none. */
 export async function offsetsOf(
   session: Session,
   partitions: readonly Partition[],
-  edge: keyof typeof edges,
+  boundary: keyof typeof offsetBoundaries,
 ): Promise<(number | HeadraceError)[]> {
-  const [timestamp, isolation] = edges[edge]
-  const topics = [...groupBy(partitions, ({ topic }) => topic)].map(([name, own]) => ({
+  const [timestamp, isolation] = offsetBoundaries[boundary]
+  const topics = [...groupBy(partitions, ({ topic }) => topic)].map(([name, topicPartitions]) => ({
     name,
-    partitions: own.map(({ index, leaderEpoch }) => ({ partitionIndex: index, currentLeaderEpoch: leaderEpoch, timestamp })),
+    partitions: topicPartitions.map(({ index, leaderEpoch }) => ({ partitionIndex: index, currentLeaderEpoch: leaderEpoch, timestamp })),
   }))
-  const answer = await session.call(leaderOf(partitions[0] as Partition), (client, connection) =>
+  const response = await session.call(leaderOf(partitions[0] as Partition), (client, connection) =>
     client.listOffsetsV7.api.async(connection, -1, isolation, topics),
   )
   return partitions.map(({ topic, index }) => {
-    const found = answer.topics.find(({ name }) => name === topic)?.partitions.find(({ partitionIndex }) => partitionIndex === index)
-    return found?.errorCode === 0 ? Number(found.offset) : session.refusal(found?.errorCode, reading(topic))
+    const found = response.topics.find(({ name }) => name === topic)?.partitions.find(({ partitionIndex }) => partitionIndex === index)
+    return found?.errorCode === 0 ? Number(found.offset) : session.refusal(found?.errorCode, readAction(topic))
   })
 }
 
@@ -98,7 +98,7 @@ export async function refuseCompacted(session: Session, names: readonly string[]
   )
   for (const { resourceName: topic, errorCode, configs } of results) {
     if (errorCode === codes.topicNotAllowed) continue
-    session.check(errorCode, { what: `show the settings of the topic '${topic}'`, rights: 'DescribeConfigs on the topic' })
+    session.check(errorCode, { description: `show the settings of the topic '${topic}'`, privileges: 'DescribeConfigs on the topic' })
     if (configs.some(({ name, value }) => name === 'cleanup.policy' && value?.includes('compact')))
       throw new HeadraceError(
         'topic-invalid',

@@ -9,31 +9,31 @@
  */
 import type { MessageRecord, NumericMap } from '@platformatic/kafka'
 import type { Session } from '../../connections/kafka/cluster.ts'
-import { type Attempt, codes } from '../../connections/kafka/errors.ts'
-import { addressOf } from '../../std/net/address.ts'
+import { type Operation, codes } from '../../connections/kafka/errors.ts'
+import { formatAddress } from '../../std/net/address.ts'
 import type { Broker } from '../../connections/kafka/url.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import { partitionHash } from '../../std/hash.ts'
 import type { LogEvent, LogWriter, WriterOptions } from '../contract.ts'
-import { lastReceipt, makeReceiptTopic, patiently, receiptTopic } from './receipts.ts'
-import { describe, leaderOf, nameOf, type Partition, partitionsIn } from './topics.ts'
+import { lastReceipt, makeReceiptTopic, retryCall, receiptTopic } from './receipts.ts'
+import { describeTopics, leaderOf, nameOf, type Partition, partitionsIn } from './topics.ts'
 
 /** The key type of FindCoordinator, and the acks of Produce. */
-const ofTransactions = 1
+const transactionKeyType = 1
 const allReplicas = -1
 /** A transaction may take as long as so many calls; then the broker aborts it. */
 const transactionCalls = 3
 /** Between two looks for new partitions, in milliseconds. */
-const lookEveryMs = 30_000
+const metadataRefreshMs = 30_000
 /** Of one batch, until the broker refuses one for its size. Its default limit is 1 MiB. */
 const batchBytesMax = 900 * 1024
 const sequencesMax = 2 ** 31
 
 /** A coordinator says these while it is made, moves, or ends the last transaction. */
-const forAMoment: readonly unknown[] = ['CONCURRENT_TRANSACTIONS', 'COORDINATOR_LOAD_IN_PROGRESS']
-const whileItMoves: readonly unknown[] = [...forAMoment, 'COORDINATOR_NOT_AVAILABLE', 'NOT_COORDINATOR']
+const coordinatorBusyErrors: readonly unknown[] = ['CONCURRENT_TRANSACTIONS', 'COORDINATOR_LOAD_IN_PROGRESS']
+const coordinatorMovingErrors: readonly unknown[] = [...coordinatorBusyErrors, 'COORDINATOR_NOT_AVAILABLE', 'NOT_COORDINATOR']
 const isOneOf = (ids: readonly unknown[]) => (error: unknown) => HeadraceError.is(error) && ids.includes(error.details?.['kafka'])
 
 interface Producer {
@@ -42,7 +42,7 @@ interface Producer {
   readonly producerEpoch: number
 }
 
-interface Letter {
+interface OutgoingRecord {
   /** Null for the receipt. */
   readonly id: string | null
   readonly record: MessageRecord
@@ -50,9 +50,9 @@ interface Letter {
 }
 
 /** What is left to send to one partition. */
-interface Share {
+interface PartitionRecords {
   readonly partition: Partition
-  readonly letters: Letter[]
+  readonly outgoing: OutgoingRecord[]
 }
 
 export class KafkaWriter implements LogWriter {
@@ -61,23 +61,23 @@ export class KafkaWriter implements LogWriter {
   readonly #topic: string
   readonly #coordinator: Broker
   readonly #producer: Producer
-  readonly #attempt: Attempt
+  readonly #attempt: Operation
   readonly #sequences: NumericMap
   #partitions: readonly Partition[]
   #receipts: Partition
-  #lookedAt = performance.now()
+  #refreshedAt = performance.now()
   #batchBytesMax = batchBytesMax
 
   static async open(session: Session, { app, topic }: WriterOptions): Promise<KafkaWriter> {
-    const own = receiptTopic(app)
-    const described = await describe(session, [topic, own])
+    const receiptTopicName = receiptTopic(app)
+    const described = await describeTopics(session, [topic, receiptTopicName])
     const partitions = partitionsIn(described, topic)
-    const found = described.get(own)
+    const found = described.get(receiptTopicName)
     const receipts =
       HeadraceError.is(found) && found.code === 'topic-unknown'
-        ? await makeReceiptTopic(session, own, partitions[0]?.replicas ?? 1)
-        : (partitionsIn(described, own)[0] as Partition)
-    const [coordinator, producer] = await patiently(session, () => fence(session, `${app}.${topic}`), isOneOf(whileItMoves))
+        ? await makeReceiptTopic(session, receiptTopicName, partitions[0]?.replicas ?? 1)
+        : (partitionsIn(described, receiptTopicName)[0] as Partition)
+    const [coordinator, producer] = await retryCall(session, () => fence(session, `${app}.${topic}`), isOneOf(coordinatorMovingErrors))
     return new KafkaWriter(session, { topic, partitions, receipts, coordinator, producer }, await lastReceipt(session, receipts, topic))
   }
 
@@ -93,16 +93,19 @@ export class KafkaWriter implements LogWriter {
     this.#receipts = found.receipts
     this.#coordinator = found.coordinator
     this.#producer = found.producer
-    this.#attempt = { what: `publish to the topic '${found.topic}'`, rights: `Write on the topic, and on '${found.receipts.topic}'` }
+    this.#attempt = {
+      description: `publish to the topic '${found.topic}'`,
+      privileges: `Write on the topic, and on '${found.receipts.topic}'`,
+    }
     this.#sequences = new session.client.NumericMap()
   }
 
   async publish(events: readonly LogEvent[], receipt: string): Promise<void> {
-    if (performance.now() - this.#lookedAt > lookEveryMs) await this.#look()
-    const shares = this.#sharesOf(events, receipt)
-    const byLeader = groupBy(shares, ({ partition }) => addressOf(leaderOf(partition)))
-    await patiently(this.#session, () => this.#begin(shares), isOneOf(forAMoment))
-    await Promise.all([...byLeader.values()].map((own) => this.#produce(own)))
+    if (performance.now() - this.#refreshedAt > metadataRefreshMs) await this.#refreshMetadata()
+    const partitionRecords = this.#groupByPartition(events, receipt)
+    const byLeader = groupBy(partitionRecords, ({ partition }) => formatAddress(leaderOf(partition)))
+    await retryCall(this.#session, () => this.#addPartitionsToTransaction(partitionRecords), isOneOf(coordinatorBusyErrors))
+    await Promise.all([...byLeader.values()].map((leaderRecords) => this.#produce(leaderRecords)))
     crashPoint('log.before-page')
     const { transactionalId, producerId, producerEpoch } = this.#producer
     const { errorCode } = await this.#session.call(this.#coordinator, (client, connection) =>
@@ -115,24 +118,30 @@ export class KafkaWriter implements LogWriter {
     this.#session.close()
   }
 
-  async #look(): Promise<void> {
-    const described = await describe(this.#session, [this.#topic, this.#receipts.topic])
+  async #refreshMetadata(): Promise<void> {
+    const described = await describeTopics(this.#session, [this.#topic, this.#receipts.topic])
     this.#partitions = partitionsIn(described, this.#topic)
     this.#receipts = partitionsIn(described, this.#receipts.topic)[0] as Partition
-    this.#lookedAt = performance.now()
+    this.#refreshedAt = performance.now()
   }
 
   /** A key has the partition that Java's producer gives it. */
-  #sharesOf(events: readonly LogEvent[], receipt: string): Share[] {
-    const shares = [...groupBy(events, ({ key }) => partitionHash(key) % this.#partitions.length)].map(([index, own]) => {
+  #groupByPartition(events: readonly LogEvent[], receipt: string): PartitionRecords[] {
+    const partitionRecords = [...groupBy(events, ({ key }) => partitionHash(key) % this.#partitions.length)].map(([index, own]) => {
       const partition = this.#partitions[index] as Partition
-      return { partition, letters: own.map(({ key, id, headers, body }) => letterOf(id, partition, key, body, { id, ...headers })) }
+      return {
+        partition,
+        outgoing: own.map(({ key, id, headers, body }) => outgoingRecordOf(id, partition, key, body, { id, ...headers })),
+      }
     })
-    return [...shares, { partition: this.#receipts, letters: [letterOf(null, this.#receipts, this.#topic, receipt, {})] }]
+    return [
+      ...partitionRecords,
+      { partition: this.#receipts, outgoing: [outgoingRecordOf(null, this.#receipts, this.#topic, receipt, {})] },
+    ]
   }
 
-  async #begin(shares: readonly Share[]): Promise<void> {
-    const topics = [...groupBy(shares, ({ partition }) => partition.topic)].map(([name, own]) => ({
+  async #addPartitionsToTransaction(partitionRecords: readonly PartitionRecords[]): Promise<void> {
+    const topics = [...groupBy(partitionRecords, ({ partition }) => partition.topic)].map(([name, own]) => ({
       name,
       partitions: own.map(({ partition }) => partition.index),
     }))
@@ -146,28 +155,32 @@ export class KafkaWriter implements LogWriter {
   }
 
   /** To one leader, a batch for each partition at a time. A batch that is refused for what it holds has used no sequence numbers. */
-  async #produce(shares: readonly Share[]): Promise<void> {
+  async #produce(partitionRecords: readonly PartitionRecords[]): Promise<void> {
     const options = { ...this.#producer, sequences: this.#sequences, partitionLeaderEpoch: -1 }
     // The broker says that replicas lack before the call runs out of time.
     const waitMs = Math.ceil(this.#session.cluster.timeoutMs * 0.8)
-    for (let left = shares; left.length > 0; left = left.filter(({ letters }) => letters.length > 0)) {
-      const batches = left.map(({ letters }) => firstOf(letters, this.#batchBytesMax))
+    for (let left = partitionRecords; left.length > 0; left = left.filter(({ outgoing }) => outgoing.length > 0)) {
+      const batches = left.map(({ outgoing }) => firstBatchOf(outgoing, this.#batchBytesMax))
       const records = batches.flat().map(({ record }) => record)
-      const answer = await this.#session.call(leaderOf(left[0]?.partition as Partition), (client, connection) =>
+      const response = await this.#session.call(leaderOf(left[0]?.partition as Partition), (client, connection) =>
         client.produceV9.api.async(connection, allReplicas, waitMs, records, options),
       )
-      const responses = typeof answer === 'boolean' ? [] : answer.responses
-      const answered = new Map(
+      const responses = typeof response === 'boolean' ? [] : response.responses
+      const responsesByPartition = new Map(
         responses.flatMap(({ name, partitionResponses }) => partitionResponses.map((each) => [`${name}/${each.index}`, each])),
       )
-      for (const [index, share] of left.entries())
-        this.#sent(share, batches[index] as Letter[], answered.get(nameOf(share.partition))?.errorCode)
+      for (const [index, forPartition] of left.entries())
+        this.#handleProduceResult(
+          forPartition,
+          batches[index] as OutgoingRecord[],
+          responsesByPartition.get(nameOf(forPartition.partition))?.errorCode,
+        )
     }
   }
 
-  #sent({ partition, letters }: Share, batch: readonly Letter[], errorCode: number | undefined): void {
+  #handleProduceResult({ partition, outgoing }: PartitionRecords, batch: readonly OutgoingRecord[], errorCode: number | undefined): void {
     const isTooLarge = errorCode === codes.messageTooLarge || errorCode === codes.recordListTooLarge
-    const { id, bytes } = batch[0] as Letter
+    const { id, bytes } = batch[0] as OutgoingRecord
     if (id !== null && (isTooLarge || errorCode === codes.invalidRecord)) {
       const why = isTooLarge
         ? `its ${bytes} bytes exceed the topic's max.message.bytes`
@@ -184,16 +197,16 @@ export class KafkaWriter implements LogWriter {
       return
     }
     this.#session.check(errorCode, this.#attempt)
-    letters.splice(0, batch.length)
+    outgoing.splice(0, batch.length)
     const name = `${partition.topic}:${partition.index}`
     this.#sequences.set(name, (this.#sequences.getWithDefault(name, 0) + batch.length) % sequencesMax)
   }
 }
 
 async function fence(session: Session, transactionalId: string): Promise<[coordinator: Broker, producer: Producer]> {
-  const attempt = { what: `begin transactions as '${transactionalId}'`, rights: 'Write on that transactional id' }
+  const attempt = { description: `begin transactions as '${transactionalId}'`, privileges: 'Write on that transactional id' }
   const { coordinators } = await session.callAny((client, connection) =>
-    client.findCoordinatorV4.api.async(connection, ofTransactions, [transactionalId]),
+    client.findCoordinatorV4.api.async(connection, transactionKeyType, [transactionalId]),
   )
   const coordinator = coordinators[0] as (typeof coordinators)[number]
   session.check(coordinator?.errorCode, attempt)
@@ -204,17 +217,17 @@ async function fence(session: Session, transactionalId: string): Promise<[coordi
   return [coordinator, { transactionalId, producerId, producerEpoch }]
 }
 
-function letterOf(
+function outgoingRecordOf(
   id: string | null,
   { topic, index }: Partition,
   key: string,
   body: string,
-  given: Readonly<Record<string, string>>,
-): Letter {
+  textHeaders: Readonly<Record<string, string>>,
+): OutgoingRecord {
   const value = Buffer.from(body)
   const headers = new Map<Buffer, Buffer>()
   let bytes = value.length + key.length
-  for (const [name, text] of Object.entries(given)) {
+  for (const [name, text] of Object.entries(textHeaders)) {
     headers.set(Buffer.from(name), Buffer.from(text))
     bytes += name.length + text.length
   }
@@ -222,11 +235,11 @@ function letterOf(
 }
 
 /** One at least. */
-function firstOf(letters: readonly Letter[], bytesMax: number): Letter[] {
+function firstBatchOf(outgoing: readonly OutgoingRecord[], bytesMax: number): OutgoingRecord[] {
   let sum = 0
-  const end = letters.findIndex(({ bytes }, index) => {
+  const end = outgoing.findIndex(({ bytes }, index) => {
     sum += bytes
     return index > 0 && sum > bytesMax
   })
-  return letters.slice(0, end === -1 ? letters.length : end)
+  return outgoing.slice(0, end === -1 ? outgoing.length : end)
 }

@@ -9,14 +9,14 @@ import definition from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/definiti
 import service from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/service_pb.js'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { z } from 'zod'
-import { afterTest, heard, started, temporaryFolder } from '../../../test/support/apps.ts'
+import { afterTest, collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { trackConcurrentTests } from '../../../test/support/concurrent.ts'
-import { nowhere } from '../../../test/support/nowhere.ts'
-import { rounds, sampled } from '../../../test/support/sample.ts'
-import { check, type Route, Session } from '../../connections/rocketmq/session.ts'
+import { refusingAddress } from '../../../test/support/nowhere.ts'
+import { repeatCount, sampled } from '../../../test/support/sample.ts'
+import { checkStatus, type Route, Session } from '../../connections/rocketmq/session.ts'
 import { rocketmqUrl } from '../../connections/rocketmq/url.ts'
 import { accept, command, defineApp } from '../../index.ts'
-import { atEveryStep, type Strike } from '../../../test/support/every-step.ts'
+import { injectAtEveryStep, type Fault } from '../../../test/support/every-step.ts'
 import { type RocketmqServer, startRocketmq, startRocketmqProxy } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import type { LogEntry, LogReader } from '../contract.ts'
@@ -35,8 +35,8 @@ import {
   take,
   urlAt,
 } from './test-support/harness.ts'
-import { messageFor } from './message.ts'
-import { Source } from './broker-topic.ts'
+import { toRocketmqMessage } from './message.ts'
+import { BrokerTopic } from './broker-topic.ts'
 
 describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
   let broker: RocketmqServer
@@ -93,23 +93,23 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
     test.concurrent('leaves to the next reader what it has not acknowledged, under the same ids, and nothing else', async () => {
       const app = await appWith(3, 1)
       const first = await readerOf(logAt(broker.url, { invisibleMs: 5_000 }), app)
-      const given = await take(first, 3, { keeps: true })
+      const delivered = await take(first, 3, { keeps: true })
       // Closing waits for it.
-      const acknowledging = first.acknowledge?.(given.slice(0, 1))
+      const acknowledging = first.acknowledge?.(delivered.slice(0, 1))
       await Promise.all([first.close(), acknowledging])
       const again = await take(await readerOf(logAt(broker.url), app), 2)
-      expect(again.map(({ message }) => message)).toEqual(given.slice(1).map(({ message }) => message))
+      expect(again.map(({ message }) => message)).toEqual(delivered.slice(1).map(({ message }) => message))
     })
 
     test.concurrent('gives a message once while it waits, however often it comes, and acknowledges its last delivery', async () => {
       const app = await appWith(2, 1)
       const reader = await readerOf(logAt(broker.url, { invisibleMs: 4_000 }), app)
-      const given = await take(reader, 2, { keeps: true })
+      const delivered = await take(reader, 2, { keeps: true })
       await publish(logAt(broker.url), `${app}.commands`, [step('c0', 3)])
       // The third comes only when the first two come again.
       const later = await take(reader, 1, { keeps: true })
       expect(later.map(idOf)).toEqual(['c0-3'])
-      await reader.acknowledge?.([...given, ...later])
+      await reader.acknowledge?.([...delivered, ...later])
       await publish(logAt(broker.url), `${app}.commands`, [step('c0', 4)])
       expect((await take(reader, 1)).map(idOf)).toEqual(['c0-4'])
     })
@@ -142,7 +142,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       const app = await newApp(broker, 1)
       const url = rocketmqUrl(broker.url, [])
       const session = new Session(url, 30_000)
-      afterTest(() => session.life.end())
+      afterTest(() => session.lifetime.end())
       const large = Buffer.alloc(4 * 1024 ** 2, 'a')
       const bomb = gzipSync(Buffer.alloc(5 * 1024 ** 2))
       const { GZIP, IDENTITY } = definition.Encoding
@@ -154,17 +154,17 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
         { sent: large, encoding: IDENTITY, given: large },
       ]
       for (const [index, { sent, encoding }] of cases.entries()) {
-        const message = messageFor(`${app}_commands`, step('c', index)).setBody(sent)
+        const message = toRocketmqMessage(`${app}_commands`, step('c', index)).setBody(sent)
         message
           .getSystemProperties()
           ?.setBodyEncoding(encoding)
           .setMessageId(`ü ${'x'.repeat(200)}${index}`)
         const request = new service.SendMessageRequest().setMessagesList([message])
-        const [answer] = await session.call(url.proxies, { method: 'SendMessage', request, answer: service.SendMessageResponse })
-        check(answer?.getStatus(), 'send')
+        const [response] = await session.call(url.proxies, { method: 'SendMessage', request, responseType: service.SendMessageResponse })
+        checkStatus(response?.getStatus(), 'send')
       }
       const messages = (await take(await readerOf(logAt(broker.url), app), cases.length)).map(({ message }) => message)
-      expect(cases.map(({ given }, index) => messages[index]?.body?.equals(given))).toEqual(cases.map(() => true))
+      expect(cases.map(({ given: delivered }, index) => messages[index]?.body?.equals(delivered))).toEqual(cases.map(() => true))
       expect(new Set(messages.map((message) => /^[!-~]{1,128}$/.exec(message?.id ?? '')?.[0])).size).toBe(cases.length)
     })
 
@@ -197,16 +197,16 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
     test('is given nothing by a proxy that it has not joined, which would not know that its group keeps order', async () => {
       const app = await appWith(1, 1)
       const session = new Session(rocketmqUrl(broker.url, []), 30_000)
-      afterTest(() => session.life.end())
+      afterTest(() => session.lifetime.end())
       const [route] = (await session.routes(`${app}_commands`, 'read')) as [Route]
-      const source = new Source(session, { topics: [], group: app, invisibleMs: 10_000 }, `${app}.commands`, route)
+      const source = new BrokerTopic(session, { topics: [], group: app, invisibleMs: 10_000 }, `${app}.commands`, route)
       source.join = async () => 0
       await expect(source.receive()).rejects.toThrow(`RocketMQ could not read the topic '${app}_commands'`)
     })
 
     test('warns of a group that gives commands up', async () => {
       const app = await newApp(broker)
-      const notices = heard('headrace:notice')
+      const notices = collectEvents('headrace:notice')
       await readerOf(logAt(broker.url), app)
       expect(notices).toEqual([])
       await broker.makeGroup(app, { retries: 16 })
@@ -227,7 +227,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       }))
       const burst = command('burst', { input: z.null(), key: () => 'one', run: async () => accept(null, { emit }) })
       const events = { topics: { [topic]: {} }, queue: logAt(broker.url) }
-      const app = await started(defineApp({ name, commands: [burst], dataDir: temporaryFolder(), events }))
+      const app = await startForTest(defineApp({ name, commands: [burst], dataDir: temporaryFolder(), events }))
       await app.submit(burst, null)
       expect((await take(reader, 5)).map(({ message }) => `${message?.body}`).slice(0, 5)).toEqual(['0', '2', '4', '6', '8'])
     })
@@ -287,7 +287,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
 
     test('passes over a proxy that is away', async () => {
       const app = await appWith(1, 1)
-      await take(await readerOf(logAt(broker.url.replace('@', `@${nowhere},`)), app), 1)
+      await take(await readerOf(logAt(broker.url.replace('@', `@${refusingAddress},`)), app), 1)
     })
 
     test('ends in time at a proxy that is silent, and at a port that is no proxy', async () => {
@@ -309,13 +309,13 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
     })
   })
 
-  const strikes: Strike[] = ['close', 'silence-and-close', ...sampled<Strike>(['cut', 'silence'], 1)]
-  test.each(strikes)("ends each call, and leaves nothing behind, at '%s' at every step", async (strike) => {
+  const faults: Fault[] = ['close', 'silence-and-close', ...sampled<Fault>(['cut', 'silence'], 1)]
+  test.each(faults)("ends each call, and leaves nothing behind, at '%s' at every step", async (fault) => {
     const app = await newApp(broker)
-    await atEveryStep(strike, {
+    await injectAtEveryStep(fault, {
       port: broker.port,
       open(port) {
-        const log = rocketmqLog({ url: urlAt(broker, port), invisibleMs: 1_000, timeoutMs: strike === 'silence' ? 3_000 : 20_000 })
+        const log = rocketmqLog({ url: urlAt(broker, port), invisibleMs: 1_000, timeoutMs: fault === 'silence' ? 3_000 : 20_000 })
         return {
           async call() {
             await publish(log, `${app}.commands`, steps(2, 2))
@@ -328,9 +328,9 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
     })
   })
 
-  const onlyWithAll = rounds({ some: 0, all: 1 }) > 0 ? '' : ' (skipped: runs with HEADRACE_CASES=all)'
+  const onlyWithAll = repeatCount({ some: 0, all: 1 }) > 0 ? '' : ' (skipped: runs with HEADRACE_CASES=all)'
   test.skipIf(onlyWithAll !== '')(`reads and writes a topic on two brokers${onlyWithAll}`, { timeout: 600_000 }, async () => {
-    const second = await startRocketmq({ beside: broker })
+    const second = await startRocketmq({ clusterPeer: broker })
     afterTest(() => second.stop())
     const proxy = await startRocketmqProxy(broker)
     afterTest(() => proxy.stop())
@@ -339,7 +339,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
     await second.makeGroup(app)
     const hostsBy = async (url: string): Promise<unknown[]> => {
       const session = new Session(rocketmqUrl(url, []), 30_000)
-      const routes = await session.routes(`${app}_commands`, 'read').finally(() => session.life.end())
+      const routes = await session.routes(`${app}_commands`, 'read').finally(() => session.lifetime.end())
       return routes.map(({ proxies }) => proxies[0]?.host).toSorted()
     }
     // A proxy inside a broker sends its clients to the other one; a proxy of its own serves both.

@@ -1,10 +1,10 @@
 import { describe, expect, test } from 'vitest'
-import { nowhere } from '../../../test/support/nowhere.ts'
+import { refusingAddress } from '../../../test/support/nowhere.ts'
 import { logFromUrl } from '../../engines/open-engine.ts'
 import { rocketmqUrl } from '../../connections/rocketmq/url.ts'
 import { rocketmqLog } from './engine.ts'
 
-const url = `rocketmq://${nowhere}`
+const url = `rocketmq://${refusingAddress}`
 
 describe('rocketmqLog', () => {
   test('reads proxies, the login and TLS from its url', () => {
@@ -50,7 +50,7 @@ describe('rocketmqLog', () => {
     const log = rocketmqLog({ url })
     await expect(log.writer({ app: 'shop', topic: 'a' })).rejects.toMatchObject({
       code: 'engine-unavailable',
-      message: expect.stringContaining(`RocketMQ at ${nowhere} cannot be reached: connect ECONNREFUSED`),
+      message: expect.stringContaining(`RocketMQ at ${refusingAddress} cannot be reached: connect ECONNREFUSED`),
     })
     await log.close()
     await expect(log.reader({ app: 'shop', positions: new Map() })).rejects.toMatchObject({ code: 'queue-closed' })

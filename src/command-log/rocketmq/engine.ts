@@ -1,5 +1,5 @@
 /** RocketMQ as a log beside the write path. */
-import { closed, Session } from '../../connections/rocketmq/session.ts'
+import { closedError, Session } from '../../connections/rocketmq/session.ts'
 import { rocketmqUrl } from '../../connections/rocketmq/url.ts'
 import { checkBounds, checkNames, numberOption } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -41,19 +41,19 @@ export function rocketmqLog(options: RocketmqLogOptions): LogEngine {
   const numberOf = (name: keyof typeof limitTable): number | undefined =>
     options[name] ?? (url.parameters.has(name) ? Number(url.parameters.get(name)) : undefined)
   const { invisibleMs, timeoutMs } = checkBounds(limitTable, { invisibleMs: numberOf('invisibleMs'), timeoutMs: numberOf('timeoutMs') })
-  const named = options.topics ?? url.parameters.get('topics')?.split(',')
+  const configuredTopics = options.topics ?? url.parameters.get('topics')?.split(',')
   const group = options.group ?? url.parameters.get('group')
-  if (named !== undefined) checkTopics(named)
+  if (configuredTopics !== undefined) checkTopics(configuredTopics)
   if (group !== undefined) checkName('group', group)
-  const commandTopics = (app: string): readonly string[] => named ?? [commandTopic(app)]
-  const life = new Lifetime(closed)
+  const commandTopics = (app: string): readonly string[] => configuredTopics ?? [commandTopic(app)]
+  const lifetime = new Lifetime(closedError)
   const withSession = async <T>(open: (session: Session) => Promise<T>): Promise<T> => {
     const session = new Session(url, timeoutMs)
-    session.life.atClose(life.atClose(() => session.life.end()))
+    session.lifetime.onClose(lifetime.onClose(() => session.lifetime.end()))
     try {
       return await open(session)
     } catch (error) {
-      session.life.end()
+      session.lifetime.end()
       throw error
     }
   }
@@ -67,7 +67,7 @@ export function rocketmqLog(options: RocketmqLogOptions): LogEngine {
         RocketmqReader.open(session, { app, topics: commandTopics(app), group: nameInRocketmq(group ?? app), invisibleMs }),
       ),
     writer: ({ topic }) => withSession((session) => openWriter(session, nameInRocketmq(topic))),
-    close: async () => life.end(),
+    close: async () => lifetime.end(),
   }
 }
 

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest'
 import { get, headrace, type Node, startNode } from '../../../test/cli/headrace.ts'
 import { partsOf } from '../../../test/process/processes.ts'
 import { afterTest, temporaryFolder } from '../../../test/support/apps.ts'
-import { rounds } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/sample.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import type { NodeStatus } from '../../link/contract.ts'
 import { pause } from '../../std/async/backoff.ts'
@@ -19,7 +19,7 @@ import { byCounter, eventsReaderOf, logAt, newApp, publish, skipped as noBroker,
 const script = (name: string): string => fileURLToPath(new URL(`test-support/${name}`, import.meta.url))
 const noDatabase = serverMissing('postgres')
 const skipped = noDatabase === null ? noBroker : ` (skipped: ${noDatabase})`
-const patience = { timeout: 150_000, interval: 100 }
+const pollOptions = { timeout: 150_000, interval: 100 }
 
 describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
   let broker: RocketmqServer
@@ -33,22 +33,22 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
     const app = await newApp(broker)
     const environment = { APP_NAME: app, COUNTERS_URL: await newDatabase('postgres') }
     expect(await headrace(['migrate', script('app.mjs')], { environment })).toMatchObject({ code: 0 })
-    const way = await TcpProxy.to(broker.port)
+    const proxy = await TcpProxy.to(broker.port)
     const database = new pg.Client(environment.COUNTERS_URL)
     await database.connect()
-    afterTest(() => Promise.all([way.close(), database.end()]))
+    afterTest(() => Promise.all([proxy.close(), database.end()]))
     const applied = async (): Promise<string[]> =>
       (await database.query<{ id: string }>('select id from step order by place')).rows.map(({ id }) => id)
     // As a producer does: what was not confirmed is sent again. A broker that has restarted may deny its topics for a while.
     const send = (commands: readonly LogEvent[]): Promise<void> =>
-      vi.waitFor(() => publish(logAt(broker.url), `${app}.commands`, commands), patience)
+      vi.waitFor(() => publish(logAt(broker.url), `${app}.commands`, commands), pollOptions)
     return {
       app,
-      way,
+      way: proxy,
       applied,
       send,
       async node(more: Record<string, string> = {}): Promise<Node> {
-        const queue = `${urlAt(broker, way.port)}?invisibleMs=3000`
+        const queue = `${urlAt(broker, proxy.port)}?invisibleMs=3000`
         const options = { environment: { ...environment, ...more }, timeoutMs: 900_000 }
         const node = await startNode(script('app.mjs'), temporaryFolder(), ['--queue', queue], options)
         afterTest(() => node.stop('SIGKILL'))
@@ -59,13 +59,13 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
         // A last command of each counter: whatever comes again has come before it.
         const all = [...sent, ...[...new Set(sent.map(({ key }) => key))].map((key) => step(key, 0))]
         await send(all.slice(sent.length))
-        await expect.poll(async () => new Set(await applied()).size, patience).toBe(all.length)
+        await expect.poll(async () => new Set(await applied()).size, pollOptions).toBe(all.length)
         const expected = byCounter(all.map(({ id }) => id))
         expect(byCounter(await applied())).toEqual(expected)
-        const events = await take(await vi.waitFor(() => eventsReaderOf(broker, app), patience), all.length)
-        const told = events.map(({ message }) => JSON.parse(`${message?.body}`)).map(({ name, n }) => `${name}-${n}`)
-        expect(byCounter(new Set(told))).toEqual(expected)
-        return told.length - all.length
+        const events = await take(await vi.waitFor(() => eventsReaderOf(broker, app), pollOptions), all.length)
+        const published = events.map(({ message }) => JSON.parse(`${message?.body}`)).map(({ name, n }) => `${name}-${n}`)
+        expect(byCounter(new Set(published))).toEqual(expected)
+        return published.length - all.length
       },
     }
   }
@@ -79,19 +79,19 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
 
     const broken = [{ body: '{' }, { headers: {} }, { headers: { type: 'no.such' } }, { body: '{"name":1}' }, { body: ' '.repeat(300_000) }]
     await send([step('c', 1), ...broken.map((odd, index) => ({ ...step('c', 10 + index), ...odd })), step('c', 1), step('c', 2)])
-    await expect.poll(applied, patience).toEqual([messageId, 'c-1', 'c-2'])
-    const letters = async (): Promise<{ position: number; id: string }[]> => {
+    await expect.poll(applied, pollOptions).toEqual([messageId, 'c-1', 'c-2'])
+    const deadLetters = async (): Promise<{ position: number; id: string }[]> => {
       const { stdout } = await headrace(['dlq', 'ls', '--events', '--url', url, '--json'])
       return (stdout.match(/^.*"position".*$/gm) ?? []).map((line) => JSON.parse(line))
     }
-    const before = await letters()
+    const before = await deadLetters()
     expect(before).toMatchObject(broken.map(() => ({ topic: `${app}.commands`, key: 'c' })))
 
     // It goes to its topic again, is still no command, and is set aside as a new letter.
     const position = before[0]?.position
     expect(await headrace(['dlq', 'redrive', '--events', `${position}`, '--url', url])).toMatchObject({ code: 0 })
-    const newLetters = async (): Promise<unknown[]> => (await letters()).filter(({ id }) => before.every((old) => old.id !== id))
-    await expect.poll(newLetters, patience).toMatchObject([{ topic: `${app}.commands`, key: 'c', code: 'body-not-json' }])
+    const newDeadLetters = async (): Promise<unknown[]> => (await deadLetters()).filter(({ id }) => before.every((old) => old.id !== id))
+    await expect.poll(newDeadLetters, pollOptions).toMatchObject([{ topic: `${app}.commands`, key: 'c', code: 'body-not-json' }])
   })
 
   test.each(['log.after-commit:2', 'log.after-page:1'])('loses and repeats no command when its owner is killed at %s', async (point) => {
@@ -100,7 +100,7 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
     const first = await node({ HEADRACE_CRASH_POINT: point })
     const [owner] = partsOf(first.child.pid as number, 'owner')
     await send(sent)
-    await expect.poll(() => partsOf(first.child.pid as number, 'owner'), patience).not.toContain(owner)
+    await expect.poll(() => partsOf(first.child.pid as number, 'owner'), pollOptions).not.toContain(owner)
     const { stdout } = await first.stop('SIGKILL')
     const appliedBefore = await applied()
     await node()
@@ -112,26 +112,26 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
   test('applies thousands of commands once and in order, on two nodes, through faults of owner and broker', {
     timeout: 900_000,
   }, async () => {
-    const { node, way, send, applied, mustHave } = await scene()
+    const { node, way: proxy, send, applied, mustHave } = await scene()
     const nodes = new Map<string, Node>()
     const join = async (name: string): Promise<unknown> => nodes.set(name, await node({ HEADRACE_NODE_NAME: name }))
     await join('one')
     await join('two')
-    const ownerSeenBy = async (asked: Node): Promise<string | undefined> =>
-      ((await get(`${asked.url}/admin/nodes`)).body['nodes'] as NodeStatus[] | undefined)?.find(({ owner }) => owner)?.name
+    const ownerSeenBy = async (node: Node): Promise<string | undefined> =>
+      ((await get(`${node.url}/admin/nodes`)).body['nodes'] as NodeStatus[] | undefined)?.find(({ owner }) => owner)?.name
     const roles = async (): Promise<{ name: string; owner: Node; other: Node }> => {
-      const name = await vi.waitUntil(() => ownerSeenBy(nodes.get('one') as Node), patience)
+      const name = await vi.waitUntil(() => ownerSeenBy(nodes.get('one') as Node), pollOptions)
       return { name, owner: nodes.get(name) as Node, other: nodes.get(name === 'one' ? 'two' : 'one') as Node }
     }
     const signal = ({ child }: Node, name: NodeJS.Signals): void => {
       for (const pid of [child.pid as number, ...partsOf(child.pid as number, 'owner')]) process.kill(pid, name)
     }
-    const isAll = rounds({ some: 0, all: 1 }) > 0
+    const isAll = repeatCount({ some: 0, all: 1 }) > 0
     const faults: (() => Promise<unknown>)[] = [
       async () => {
         // In the middle of calls, either way.
         let pieces = 0
-        const stop = way.beforeEachPiece(() => ++pieces % 15 === 0 && way.drop())
+        const stop = proxy.beforeEachPiece(() => ++pieces % 15 === 0 && proxy.drop())
         await pause(2_000).finally(stop)
       },
       async () => {
@@ -150,7 +150,7 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
         const { name, owner, other } = await roles()
         signal(owner, 'SIGSTOP')
         try {
-          await expect.poll(() => ownerSeenBy(other), patience).toBe(name === 'one' ? 'two' : 'one')
+          await expect.poll(() => ownerSeenBy(other), pollOptions).toBe(name === 'one' ? 'two' : 'one')
         } finally {
           signal(owner, 'SIGCONT')
         }
@@ -167,7 +167,7 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
       const sending = (async () => {
         for (let at = 0; at < more.length; at += 100) await send(more.slice(at, at + 100))
       })()
-      await expect.poll(async () => (await applied()).length, { ...patience, interval: 10 }).toBeGreaterThan(before)
+      await expect.poll(async () => (await applied()).length, { ...pollOptions, interval: 10 }).toBeGreaterThan(before)
       await Promise.all([fault(), sending])
     }
     await mustHave(sent)

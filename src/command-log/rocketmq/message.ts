@@ -9,32 +9,32 @@ import { commandHeaders, type LogEvent, type LogMessage } from '../contract.ts'
 /** What a proxy takes as a message group by default. */
 const groupBytesMax = 63
 /** Of a compressed body, when it is unpacked: what a broker takes by default of one that is not. */
-const unpackedBytesMax = 4 * 1024 ** 2
+const decompressedBytesMax = 4 * 1024 ** 2
 
 /** RocketMQ takes no dots in the names of topics and groups. */
 export const nameInRocketmq = (name: string): string => name.replaceAll('.', '_')
 
 /** `topic` is the name that the app has for it; `queue` tells a person where it is. */
-export function messageOf(topic: string, queue: string, message: definition.Message): LogMessage {
+export function toLogMessage(topic: string, queue: string, message: definition.Message): LogMessage {
   const system = message.getSystemProperties() ?? new definition.SystemProperties()
-  const given = system.getMessageId()
+  const messageId = system.getMessageId()
   // Its producer chooses it.
-  const id = /^[!-~]{1,128}$/.test(given) ? given : digestOf(given)
+  const id = /^[!-~]{1,128}$/.test(messageId) ? messageId : digestOf(messageId)
   const headers: Record<string, string> = {}
   for (const name of commandHeaders) {
     const value: string | undefined = message.getUserPropertiesMap().get(name)
     if (value !== undefined) headers[name] = value
   }
   const bytes = Buffer.from(message.getBody_asU8())
-  const body = system.getBodyEncoding() === definition.Encoding.GZIP ? unpacked(bytes) : bytes
+  const body = system.getBodyEncoding() === definition.Encoding.GZIP ? decompress(bytes) : bytes
   const place = `message ${id}, offset ${system.getQueueOffset()} of ${queue}`
   return { topic, id, place, key: system.getMessageGroup() ?? '', headers, body: body.length === 0 ? null : body }
 }
 
 /** The proxy says gzip of what older clients have packed with zlib, too. What cannot be unpacked is no JSON, and is set aside. */
-function unpacked(bytes: Buffer): Buffer {
+function decompress(bytes: Buffer): Buffer {
   try {
-    return unzipSync(bytes, { maxOutputLength: unpackedBytesMax })
+    return unzipSync(bytes, { maxOutputLength: decompressedBytesMax })
   } catch {
     return bytes
   }
@@ -46,7 +46,7 @@ export function groupOf({ key, id }: LogEvent): string {
   return fits ? key : digestOf(key === '' ? id : key)
 }
 
-export function messageFor(topic: string, event: LogEvent): definition.Message {
+export function toRocketmqMessage(topic: string, event: LogEvent): definition.Message {
   const group = groupOf(event)
   const system = new definition.SystemProperties()
     .setMessageId(hash('sha256', event.id).slice(0, 32).toUpperCase())

@@ -3,21 +3,21 @@
  * away holds up only its own queues. The next calls begin when the last entries are handed out:
  * while the owner takes nothing, no message uses up its deliveries.
  */
-import { closed, type Session } from '../../connections/rocketmq/session.ts'
+import { closedError, type Session } from '../../connections/rocketmq/session.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { detach } from '../../std/async/detach.ts'
-import { tell } from '../../std/diagnostics.ts'
+import { publish } from '../../std/diagnostics.ts'
 import { type HeadraceError, headraceErrorOf } from '../../std/errors/errors.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { Wakeup } from '../../std/async/wakeup.ts'
-import { within } from '../../std/async/timeout.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
 import type { LogEntry, LogReader } from '../contract.ts'
 import { nameInRocketmq } from './message.ts'
-import { type Delivery, Source, type SourceOptions } from './broker-topic.ts'
+import { type Delivery, BrokerTopic, type BrokerTopicOptions } from './broker-topic.ts'
 
 /** Between two looks for new brokers and queues, in milliseconds. */
-const lookEveryMs = 10_000
+const routeRefreshMs = 10_000
 /** The same while something fails, the pause of what has failed, and the longest wait of `read`. */
 const retryMs = 500
 /** Longest wait of `close` for acknowledgements, in milliseconds. */
@@ -25,122 +25,127 @@ const closeMsMax = 1_000
 /** A group that gives a message up after fewer deliveries is warned of. */
 const deliveriesMin = 1_000
 
-interface Reading {
-  readonly source: Source
+interface ReadState {
+  readonly brokerTopic: BrokerTopic
   isBusy: boolean
   /** That of the source, once its messages are among the entries. */
   settledAt: number
-  trouble: HeadraceError | null
+  error: HeadraceError | null
 }
 
-const readingOf = (source: Source): Reading => ({ source, isBusy: false, settledAt: source.settledAt, trouble: null })
+const newReadState = (brokerTopic: BrokerTopic): ReadState => ({
+  brokerTopic,
+  isBusy: false,
+  settledAt: brokerTopic.settledAt,
+  error: null,
+})
 
 export class RocketmqReader implements LogReader {
   readonly behind = null
   settledAt: number | null = null
   readonly #session: Session
-  readonly #options: SourceOptions
-  readonly #life = new Lifetime()
+  readonly #options: BrokerTopicOptions
+  readonly #lifetime = new Lifetime()
   readonly #wakeup = new Wakeup()
   /** By topic and broker. */
-  #readings = new Map<string, Reading>()
+  #readStates = new Map<string, ReadState>()
   #entries: Delivery[] = []
   /** When the last look has ended; null while one is under way. */
-  #lookedAt: number | null = performance.now()
-  #lookFailure: HeadraceError | null = null
+  #refreshedAt: number | null = performance.now()
+  #refreshError: HeadraceError | null = null
 
-  static async open(session: Session, options: SourceOptions & { readonly app: string }): Promise<RocketmqReader> {
+  static async open(session: Session, options: BrokerTopicOptions & { readonly app: string }): Promise<RocketmqReader> {
     const reader = new RocketmqReader(session, options)
-    await reader.#findSources()
-    const joins = await Promise.allSettled([...reader.#readings.values()].map(({ source }) => source.join()))
+    await reader.#findBrokerTopics()
+    const joins = await Promise.allSettled([...reader.#readStates.values()].map(({ brokerTopic }) => brokerTopic.join()))
     const deliveries = joins.flatMap((join) => (join.status === 'fulfilled' ? [join.value] : []))
     // What one broker of several fails with is a trouble of reading.
     if (deliveries.length === 0) throw (joins[0] as PromiseRejectedResult).reason
     if (Math.min(...deliveries) < deliveriesMin) {
       const message = `The RocketMQ group '${options.group}' stops retrying a command after ${Math.min(...deliveries)} deliveries, and later commands then overtake that command. Raise the limit with mqadmin updateSubGroup and -o true -r 1000000.`
-      tell('headrace:notice', () => ({ app: options.app, level: 'warn', message }))
+      publish('headrace:notice', () => ({ app: options.app, level: 'warn', message }))
     }
     return reader
   }
 
-  private constructor(session: Session, options: SourceOptions) {
+  private constructor(session: Session, options: BrokerTopicOptions) {
     this.#session = session
     this.#options = options
-    session.life.atClose(() => this.#life.end())
+    session.lifetime.onClose(() => this.#lifetime.end())
   }
 
   get trouble(): HeadraceError | null {
-    if (this.#life.isOver) return closed()
-    return this.#lookFailure ?? [...this.#readings.values()].find(({ trouble }) => trouble !== null)?.trouble ?? null
+    if (this.#lifetime.isClosed) return closedError()
+    return this.#refreshError ?? [...this.#readStates.values()].find(({ error }) => error !== null)?.error ?? null
   }
 
   async read(): Promise<LogEntry[]> {
     if (this.#entries.length === 0) {
-      this.#ask()
-      await this.#wakeup.wait({ signal: this.#life.signal, ms: retryMs })
+      this.#startReceives()
+      await this.#wakeup.wait({ signal: this.#lifetime.signal, ms: retryMs })
     }
-    if (this.#life.isOver) return []
+    if (this.#lifetime.isClosed) return []
     const entries = this.#entries
     this.#entries = []
-    const at = Math.min(...[...this.#readings.values()].map(({ settledAt }) => settledAt))
+    const at = Math.min(...[...this.#readStates.values()].map(({ settledAt }) => settledAt))
     this.settledAt = Number.isFinite(at) ? at : null
-    this.#ask()
+    this.#startReceives()
     return entries
   }
 
   async acknowledge(entries: readonly LogEntry[]): Promise<void> {
-    if (this.#life.isOver) return
-    const bySource = groupBy(entries as readonly Delivery[], ({ source }) => source)
-    await this.#life.keep(Promise.all([...bySource].map(([source, own]) => source.acknowledge(own))))
+    if (this.#lifetime.isClosed) return
+    const byBrokerTopic = groupBy(entries as readonly Delivery[], ({ brokerTopic }) => brokerTopic)
+    await this.#lifetime.track(Promise.all([...byBrokerTopic].map(([source, deliveries]) => source.acknowledge(deliveries))))
   }
 
   close(): Promise<void> {
-    return this.#life.close(async () => {
-      await within(this.#life.settled(), closeMsMax)
-      this.#session.life.end()
+    return this.#lifetime.close(async () => {
+      await withTimeout(this.#lifetime.settled(), closeMsMax)
+      this.#session.lifetime.end()
     })
   }
 
-  #ask(): void {
-    if (this.#life.isOver) return
-    for (const reading of this.#readings.values()) if (!reading.isBusy) detach(this.#receive(reading))
-    if (this.#lookedAt !== null && performance.now() - this.#lookedAt >= (this.trouble === null ? lookEveryMs : retryMs))
-      detach(this.#look())
+  #startReceives(): void {
+    if (this.#lifetime.isClosed) return
+    for (const readState of this.#readStates.values()) if (!readState.isBusy) detach(this.#receive(readState))
+    if (this.#refreshedAt !== null && performance.now() - this.#refreshedAt >= (this.trouble === null ? routeRefreshMs : retryMs))
+      detach(this.#refreshRoutes())
   }
 
-  async #receive(reading: Reading): Promise<void> {
-    reading.isBusy = true
+  async #receive(readState: ReadState): Promise<void> {
+    readState.isBusy = true
     try {
-      const entries = await reading.source.receive()
+      const entries = await readState.brokerTopic.receive()
       this.#entries.push(...entries)
-      reading.settledAt = reading.source.settledAt
-      reading.trouble = null
+      readState.settledAt = readState.brokerTopic.settledAt
+      readState.error = null
     } catch (error) {
-      reading.trouble = headraceErrorOf(error, 'engine-failed')
-      await pause(retryMs, this.#life.signal)
+      readState.error = headraceErrorOf(error, 'engine-failed')
+      await pause(retryMs, this.#lifetime.signal)
     }
-    reading.isBusy = false
+    readState.isBusy = false
     this.#wakeup.wake()
   }
 
-  async #look(): Promise<void> {
-    this.#lookedAt = null
-    this.#lookFailure = await this.#findSources().then(
+  async #refreshRoutes(): Promise<void> {
+    this.#refreshedAt = null
+    this.#refreshError = await this.#findBrokerTopics().then(
       () => null,
       (error: unknown) => headraceErrorOf(error, 'engine-failed'),
     )
-    this.#lookedAt = performance.now()
+    this.#refreshedAt = performance.now()
   }
 
-  async #findSources(): Promise<void> {
-    const found = new Map<string, Reading>()
+  async #findBrokerTopics(): Promise<void> {
+    const found = new Map<string, ReadState>()
     for (const topic of this.#options.topics)
       for (const route of await this.#session.routes(nameInRocketmq(topic), 'read')) {
         const name = `${topic} ${route.broker}`
-        const reading = this.#readings.get(name) ?? readingOf(new Source(this.#session, this.#options, topic, route))
-        reading.source.route = route
-        found.set(name, reading)
+        const readState = this.#readStates.get(name) ?? newReadState(new BrokerTopic(this.#session, this.#options, topic, route))
+        readState.brokerTopic.route = route
+        found.set(name, readState)
       }
-    this.#readings = found
+    this.#readStates = found
   }
 }

@@ -1,12 +1,12 @@
 import { describe, expect, test } from 'vitest'
-import { type Receive, Settled } from './redelivery-horizon.ts'
+import { type ReceiveResult, RedeliveryHorizon } from './redelivery-horizon.ts'
 
-const empty: Receive = { startedAt: 100_000, busy: new Set(), ages: new Map(), hadRoom: true }
+const empty: ReceiveResult = { startedAt: 100_000, busy: new Set(), ages: new Map(), hadCapacity: true }
 
-function settledAfter(receive: Partial<Receive>, doubtedAt = 0): number {
-  const settled = new Settled(15_000, 0)
-  settled.doubt(doubtedAt)
-  settled.received([0, 1], { ...empty, ...receive })
+function settledAfter(receive: Partial<ReceiveResult>, failedAt = 0): number {
+  const settled = new RedeliveryHorizon(15_000, 0)
+  settled.recordFailure(failedAt)
+  settled.recordReceive([0, 1], { ...empty, ...receive })
   return settled.at([0, 1])
 }
 
@@ -20,7 +20,7 @@ describe('the time up to which nothing comes again', () => {
   })
 
   test('is not known while a queue may be silent for another reason than being empty', () => {
-    expect(settledAfter({ hadRoom: false })).toBe(Number.NEGATIVE_INFINITY)
+    expect(settledAfter({ hadCapacity: false })).toBe(Number.NEGATIVE_INFINITY)
     expect(settledAfter({ busy: new Set([1]) })).toBe(Number.NEGATIVE_INFINITY)
     expect(settledAfter({}, 90_000)).toBe(Number.NEGATIVE_INFINITY)
   })

@@ -10,43 +10,43 @@
 /** A broker writes acknowledgements to its disk every 5 seconds, and forgets the later ones when it is killed. */
 const unsavedMsMax = 10_000
 
-export interface Receive {
+export interface ReceiveResult {
   readonly startedAt: number
   /** Queues with messages that this reader had not acknowledged at the start. */
   readonly busy: ReadonlySet<number>
   /** By queue: for how long its last message in the answer had been stored, in milliseconds. */
   readonly ages: ReadonlyMap<number, number>
   /** The answer has fewer messages than were asked for. */
-  readonly hadRoom: boolean
+  readonly hadCapacity: boolean
 }
 
-export class Settled {
+export class RedeliveryHorizon {
   readonly #blockedMsMax: number
-  readonly #through = new Map<number, number>()
-  #doubtedAt: number
+  readonly #horizonByQueue = new Map<number, number>()
+  #failedAt: number
 
   /** `blockedMsMax` is for how long a call whose answer nobody has read may block a queue. */
   constructor(blockedMsMax: number, now: number) {
     this.#blockedMsMax = blockedMsMax
-    this.#doubtedAt = now
+    this.#failedAt = now
   }
 
   /** Minus infinity while it is not known of each queue. */
   at(queues: readonly number[]): number {
-    return Math.min(...queues.map((queue) => this.#through.get(queue) ?? Number.NEGATIVE_INFINITY)) - unsavedMsMax
+    return Math.min(...queues.map((queue) => this.#horizonByQueue.get(queue) ?? Number.NEGATIVE_INFINITY)) - unsavedMsMax
   }
 
   /** A call has failed. */
-  doubt(now: number): void {
-    this.#doubtedAt = now
+  recordFailure(now: number): void {
+    this.#failedAt = now
   }
 
-  received(queues: readonly number[], { startedAt, busy, ages, hadRoom }: Receive): void {
-    const isTelling = hadRoom && startedAt - this.#doubtedAt > this.#blockedMsMax
+  recordReceive(queues: readonly number[], { startedAt, busy, ages, hadCapacity }: ReceiveResult): void {
+    const isConclusive = hadCapacity && startedAt - this.#failedAt > this.#blockedMsMax
     for (const queue of queues) {
       const age = ages.get(queue)
-      if (age !== undefined) this.#through.set(queue, startedAt - Math.max(0, age))
-      else if (isTelling && !busy.has(queue)) this.#through.set(queue, startedAt)
+      if (age !== undefined) this.#horizonByQueue.set(queue, startedAt - Math.max(0, age))
+      else if (isConclusive && !busy.has(queue)) this.#horizonByQueue.set(queue, startedAt)
     }
   }
 }

@@ -4,12 +4,12 @@
  */
 import definition from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/definition_pb.js'
 import service from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/service_pb.js'
-import { check, type Route, type Session } from '../../connections/rocketmq/session.ts'
+import { checkStatus, type Route, type Session } from '../../connections/rocketmq/session.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import { hash32 } from '../../std/hash.ts'
 import type { LogEvent, LogWriter } from '../contract.ts'
-import { groupOf, messageFor } from './message.ts'
+import { groupOf, toRocketmqMessage } from './message.ts'
 
 const { Code } = definition
 
@@ -30,11 +30,11 @@ export async function openWriter(session: Session, topic: string): Promise<LogWr
 
   async function send(group: string, event: LogEvent): Promise<void> {
     const { proxies } = routes[hash32(group) % routes.length] as Route
-    const request = new service.SendMessageRequest().setMessagesList([messageFor(topic, event)])
-    const [answer] = await session.call(proxies, { method: 'SendMessage', request, answer: service.SendMessageResponse })
-    const status = answer?.getStatus()
+    const request = new service.SendMessageRequest().setMessagesList([toRocketmqMessage(topic, event)])
+    const [response] = await session.call(proxies, { method: 'SendMessage', request, responseType: service.SendMessageResponse })
+    const status = response?.getStatus()
     const refusal = refusals.get(status?.getCode())
-    if (refusal === undefined) return check(status, `write to the topic '${topic}'`)
+    if (refusal === undefined) return checkStatus(status, `write to the topic '${topic}'`)
     const why = status?.getMessage().slice(0, 300)
     throw new HeadraceError(refusal, `RocketMQ does not accept the event for the topic '${topic}': ${why}.`, { details: { id: event.id } })
   }
@@ -42,7 +42,7 @@ export async function openWriter(session: Session, topic: string): Promise<LogWr
   return {
     receipt: null,
     async publish(events, _receipt, confirmed) {
-      session.life.check()
+      session.lifetime.throwIfClosed()
       const groups = [...groupBy(events, groupOf)].reverse()
       const failures: unknown[] = []
       const work = async (): Promise<void> => {
@@ -57,6 +57,6 @@ export async function openWriter(session: Session, topic: string): Promise<LogWr
       await Promise.all(Array.from({ length: callsMax }, work))
       if (failures.length > 0) throw failures[0]
     },
-    close: async () => session.life.end(),
+    close: async () => session.lifetime.end(),
   }
 }

@@ -15,7 +15,7 @@ import { deferred } from '../../std/async/deferred.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { errorMessage, isInstance } from '../../std/errors/thrown.ts'
 import { frame, grpcHeaders, grpcStatus, readStatus } from '../grpc.ts'
-import { answered, Failure, failed, lost, unreachable } from './errors.ts'
+import { serverFailure, Failure, permanentFailure, connectionLostFailure, unreachableFailure } from './errors.ts'
 import { logIn, type Request } from './requests.ts'
 import type { Cluster, Member } from './url.ts'
 import { createFrameDecoder, Message, messageBytesMax } from './protobuf.ts'
@@ -38,7 +38,7 @@ export class Channel {
   readonly #socket: Socket
   readonly #session: ClientHttp2Session
   readonly #opened = deferred<Failure | null>()
-  readonly #disown: () => void
+  readonly #removeCloseListener: () => void
   #token: Promise<string | null> | null = null
   #users = 0
   #isRetired = false
@@ -54,19 +54,19 @@ export class Channel {
       createConnection: () => socket,
       maxSessionMemory: sessionMegabytesMax,
     })
-    const broken = (said: string): void => {
-      this.#opened.resolve(unreachable(this.where, said, tls !== null))
+    const onBroken = (message: string): void => {
+      this.#opened.resolve(unreachableFailure(this.where, message, tls !== null))
       this.#end()
     }
     // Only its settings tell how many streams the member takes at once; Node queues the others.
     this.#session.once('remoteSettings', () => this.#opened.resolve(null))
     this.#session.on('goaway', () => this.retire())
     for (const each of [socket, this.#session]) {
-      each.on('error', (error: unknown) => broken(errorMessage(error)))
-      each.on('close', () => broken('it closed the connection'))
+      each.on('error', (error: unknown) => onBroken(errorMessage(error)))
+      each.on('close', () => onBroken('it closed the connection'))
     }
     this.#headers = { ...grpcHeaders, ':authority': address, 'hasleader': 'true' }
-    this.#disown = owner.atClose(() => this.#end())
+    this.#removeCloseListener = owner.onClose(() => this.#end())
   }
 
   get isRetired(): boolean {
@@ -74,7 +74,7 @@ export class Channel {
   }
 
   /** Keeps the channel from ending by `retire` until what it returns is called. */
-  enter(): () => void {
+  retain(): () => void {
     this.#users += 1
     return () => {
       this.#users -= 1
@@ -89,9 +89,9 @@ export class Channel {
   }
 
   #end(): void {
-    this.#disown()
+    this.#removeCloseListener()
     this.#isRetired = true
-    this.#opened.resolve(lost(this.where))
+    this.#opened.resolve(connectionLostFailure(this.where))
     this.#session.destroy()
     this.#socket.destroy()
   }
@@ -99,40 +99,40 @@ export class Channel {
   /** Runs `use` when the channel is open, with the token of its login; null where there is none. */
   async withToken<T>(use: (token: string | null) => Promise<T>): Promise<T> {
     this.#token ??= this.#logIn()
-    const asked = this.#token
-    const forget = (): void => {
-      if (this.#token === asked) this.#token = null
+    const login = this.#token
+    const clearToken = (): void => {
+      if (this.#token === login) this.#token = null
     }
-    const token = await asked.catch((failure: unknown) => {
-      forget()
+    const token = await login.catch((failure: unknown) => {
+      clearToken()
       throw failure
     })
-    if (this.#isRetired) throw lost(this.where)
+    if (this.#isRetired) throw connectionLostFailure(this.where)
     try {
       return await use(token)
     } catch (failure) {
-      if (isInstance(failure, Failure) && failure.reason === 'token-expired') forget()
+      if (isInstance(failure, Failure) && failure.reason === 'token-expired') clearToken()
       throw failure
     }
   }
 
   /** One request, and its one answer. */
-  async ask<Answer>(request: Request<Answer>, token: string | null): Promise<Answer> {
-    const answers: Answer[] = []
-    const failure = await this.#send(request, token, 'end', (answer) => answers.splice(0, 1, answer)).ended
+  async request<Response>(request: Request<Response>, token: string | null): Promise<Response> {
+    const responses: Response[] = []
+    const failure = await this.#send(request, token, 'end', (response) => responses.splice(0, 1, response)).ended
     if (failure !== null) throw failure
-    if (answers.length === 0) throw lost(this.where)
-    return answers[0] as Answer
+    if (responses.length === 0) throw connectionLostFailure(this.where)
+    return responses[0] as Response
   }
 
   /** One request, and answers until the stream ends. */
-  listen<Answer>(request: Request<Answer>, token: string | null, hear: (answer: Answer) => void): Stream {
-    return this.#send(request, token, 'write', hear)
+  listen<Response>(request: Request<Response>, token: string | null, onResponse: (response: Response) => void): Stream {
+    return this.#send(request, token, 'write', onResponse)
   }
 
   /** For an error that etcd has put into an answer. */
-  refusal(said: string): Failure {
-    return answered(this.where, grpcStatus.unknown, said, this.#account !== null)
+  refusal(message: string): Failure {
+    return serverFailure(this.where, grpcStatus.unknown, message, this.#account !== null)
   }
 
   async #logIn(): Promise<string | null> {
@@ -140,7 +140,7 @@ export class Channel {
     if (failure !== null) throw failure
     if (this.#account === null) return null
     try {
-      return await this.ask(logIn(this.#account.user, this.#account.password), null)
+      return await this.request(logIn(this.#account.user, this.#account.password), null)
     } catch (refusal) {
       // So that a password can be given to the programs before etcd asks for one.
       if (isInstance(refusal, Failure) && refusal.reason === 'auth-disabled') return null
@@ -148,51 +148,56 @@ export class Channel {
     }
   }
 
-  #send<Answer>(request: Request<Answer>, token: string | null, how: 'end' | 'write', hear: (answer: Answer) => void): Stream {
+  #send<Response>(
+    request: Request<Response>,
+    token: string | null,
+    sendMethod: 'end' | 'write',
+    onResponse: (response: Response) => void,
+  ): Stream {
     let stream: ClientHttp2Stream
     try {
       stream = this.#session.request({ ...this.#headers, ':path': request.path, ...(token === null ? {} : { token }) })
     } catch {
       this.retire()
-      return { ended: Promise.resolve(lost(this.where)), cancel: () => {} }
+      return { ended: Promise.resolve(connectionLostFailure(this.where)), cancel: () => {} }
     }
     const ended = deferred<Failure | null>()
     const cancel = (): void => stream.close(constants.NGHTTP2_CANCEL)
     const end = (failure: Failure | null): void => {
       ended.resolve(failure)
-      if (failure !== null || how === 'write') cancel()
+      if (failure !== null || sendMethod === 'write') cancel()
     }
     let trailers: IncomingHttpHeaders = {}
     stream.on('response', (headers) => {
       trailers = headers
       const status = Number(headers[':status'])
       // A proxy in front answers 5xx for a member that is away.
-      if (status >= 500) end(lost(this.where))
+      if (status >= 500) end(connectionLostFailure(this.where))
       else if (status !== 200)
-        end(failed(this.where, `it responded with HTTP ${status}. Check that its url points to the client port of etcd`))
+        end(permanentFailure(this.where, `it responded with HTTP ${status}. Check that its url points to the client port of etcd`))
     })
     stream.on('trailers', (headers: IncomingHttpHeaders) => {
       trailers = headers
     })
     const frames = createFrameDecoder()
-    stream.on('data', (piece: Buffer) => {
+    stream.on('data', (chunk: Buffer) => {
       try {
-        for (const message of frames.read(piece)) hear(request.read(new Message(message)))
+        for (const message of frames.read(chunk)) onResponse(request.read(new Message(message)))
       } catch (error) {
-        end(failed(this.where, errorMessage(error)))
+        end(permanentFailure(this.where, errorMessage(error)))
       }
     })
     // The trailers may be told before the last piece.
     stream.on('end', () => {
       const status = readStatus(trailers)
       if (status === null) return
-      end(status.code === grpcStatus.ok ? null : answered(this.where, status.code, status.message, this.#account !== null))
+      end(status.code === grpcStatus.ok ? null : serverFailure(this.where, status.code, status.message, this.#account !== null))
     })
     stream.on('error', () => {})
     stream.on('close', () => {
-      if (!stream.readableEnded || trailers['grpc-status'] === undefined) ended.resolve(lost(this.where))
+      if (!stream.readableEnded || trailers['grpc-status'] === undefined) ended.resolve(connectionLostFailure(this.where))
     })
-    stream[how](frame(request.body))
+    stream[sendMethod](frame(request.body))
     return { ended: ended.promise, cancel }
   }
 }

@@ -4,13 +4,13 @@ import { connect as connectHttp2, createServer as createHttp2Server } from 'node
 import type { AddressInfo, Server as NetServer } from 'node:net'
 import { inspect } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import { nowhere } from '../../../test/support/nowhere.ts'
-import { late, within } from '../../std/async/timeout.ts'
+import { refusingAddress } from '../../../test/support/nowhere.ts'
+import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { type Server, serverMissing, startEtcd } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { type EtcdConnection, etcdConnection } from './connection.ts'
 import { mayBeApplied } from './errors.ts'
-import { relayTo } from './test-support/request-proxy.ts'
+import { startRequestProxy } from './test-support/request-proxy.ts'
 import { put, transaction, when } from './requests.ts'
 
 const missing = serverMissing('etcd')
@@ -39,9 +39,12 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
 
   it('fails at once where no member listens, names the address, and shows no password', async () => {
     const from = performance.now()
-    const error = await failureOf(write(open(`etcd://app:s3cret@${nowhere},${nowhere}`, 60_000)))
+    const error = await failureOf(write(open(`etcd://app:s3cret@${refusingAddress},${refusingAddress}`, 60_000)))
     expect(performance.now() - from).toBeLessThan(30_000)
-    expect(error).toMatchObject({ code: 'engine-unavailable', message: expect.stringContaining(`etcd at ${nowhere} cannot be reached`) })
+    expect(error).toMatchObject({
+      code: 'engine-unavailable',
+      message: expect.stringContaining(`etcd at ${refusingAddress} cannot be reached`),
+    })
     expect(mayBeApplied(error)).toBe(false)
     expect(inspect(error, { depth: 9 })).not.toContain('s3cret')
   })
@@ -62,18 +65,18 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
 
   it('passes over a member that is dead and one that is silent, and leaves the connection to the silent one', async () => {
     const proxy = await proxied()
-    const connection = open(`etcd://${nowhere},127.0.0.1:${proxy.port},127.0.0.1:${server.port}`)
+    const connection = open(`etcd://${refusingAddress},127.0.0.1:${proxy.port},127.0.0.1:${server.port}`)
     await write(connection)
     proxy.hold('down')
-    expect((await write(connection)).answer.succeeded).toBe(true)
+    expect((await write(connection)).response.succeeded).toBe(true)
     await expect.poll(() => proxy.connections).toBe(0)
   })
 
   it('sends a request again whose answer was lost, and says so', async () => {
-    const relay = await relayTo(server.port)
-    const [catching, writing] = [relay.catch('twice'), write(open(relay.url), 'twice')]
+    const relay = await startRequestProxy(server.port)
+    const [catching, writing] = [relay.intercept('twice'), write(open(relay.url), 'twice')]
     ;(await catching).cut()
-    expect((await writing).wasRepeated).toBe(true)
+    expect((await writing).wasRetried).toBe(true)
   })
 
   it('ends every call at its time limit, also those that wait for their turn, and serves again', async () => {
@@ -86,13 +89,13 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
     for (const error of errors) expect(error).toMatchObject({ code: expect.stringMatching(/^engine-(timeout|unavailable)$/) })
     expect(errors[0]).toMatchObject({ code: 'engine-timeout', details: { mayBeApplied: false } })
     proxy.heal()
-    await expect.poll(() => failureOf(write(connection))).toHaveProperty('answer')
+    await expect.poll(() => failureOf(write(connection))).toHaveProperty('response')
   })
 
   it('ends a call at close(), and tells that it may have been applied', async () => {
-    const relay = await relayTo(server.port)
+    const relay = await startRequestProxy(server.port)
     const connection = open(relay.url)
-    const [catching, writing] = [relay.catch('closing'), failureOf(write(connection, 'closing'))]
+    const [catching, writing] = [relay.intercept('closing'), failureOf(write(connection, 'closing'))]
     await catching
     await connection.close()
     expect(await writing).toMatchObject({ code: 'engine-unavailable', details: { mayBeApplied: true } })
@@ -100,13 +103,13 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
   })
 
   it('hears the answer to a try after it has begun the next', async () => {
-    const [relay, silent] = [await relayTo(server.port), await proxied()]
+    const [relay, silent] = [await startRequestProxy(server.port), await proxied()]
     silent.hold()
     const connection = open(`${relay.url},127.0.0.1:${silent.port}`)
     await write(connection)
     relay.delay(1_500)
     const onlyOnce = transaction([when.revisionIs('slow', 0n)], [put('slow', '')])
-    expect(await connection.write('writing', onlyOnce)).toMatchObject({ answer: { succeeded: true } })
+    expect(await connection.write('writing', onlyOnce)).toMatchObject({ response: { succeeded: true } })
   })
 
   it('ends a watch on a member that its requests have left, where nobody would notice silence', async () => {
@@ -126,11 +129,11 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
     const connection = open(`etcd://127.0.0.1:${(onlyWatches.address() as AddressInfo).port},127.0.0.1:${server.port}`)
     const { ended } = await connection.watch('watching', 'watched', 0n, () => {})
     await write(connection)
-    expect(await within(ended, 10_000)).not.toBe(late)
+    expect(await withTimeout(ended, 10_000)).not.toBe(timedOut)
   })
 
   it('takes a password before etcd asks for one', async () => {
-    expect((await write(open(server.url.replace('//', '//app:s3cret@')))).answer.succeeded).toBe(true)
+    expect((await write(open(server.url.replace('//', '//app:s3cret@')))).response.succeeded).toBe(true)
   })
 
   it('never falls back to plain text', async () => {

@@ -15,14 +15,14 @@ import { checkBounds, numberOption } from '../../std/options/bounds.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { insist } from '../../std/async/retry.ts'
+import { retry } from '../../std/async/retry.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { Permits } from '../../std/async/semaphore.ts'
+import { Semaphore } from '../../std/async/semaphore.ts'
 import { isInstance } from '../../std/errors/thrown.ts'
-import { late, within } from '../../std/async/timeout.ts'
+import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { Channel, type Stream } from './channel.ts'
-import { Failure, lost, silent } from './errors.ts'
-import { type Request, type WatchAnswer, watchKey } from './requests.ts'
+import { Failure, connectionLostFailure, timeoutFailure } from './errors.ts'
+import { type Request, type WatchResponse, watchKey } from './requests.ts'
 import { type Cluster, type Member, parseUrl } from './url.ts'
 
 export interface EtcdConnectionOptions {
@@ -42,35 +42,35 @@ const boundTable = { timeoutMs: numberOption(5_000, 10, 60_000, 'Timeout of one 
 const callsMax = 128
 const waitingMax = 50_000
 /** How long the first try waits for its answer. Each silence doubles it. After a slow answer it begins higher. */
-const firstTryMs = 1_000
+const firstAttemptMs = 1_000
 const retryBaseMs = 10
 const retryMaxMs = 200
 
-export interface Answered<Answer> {
-  readonly answer: Answer
+export interface CallResult<Response> {
+  readonly response: Response
   /** Another try had no answer: it may have been applied, or may still be. */
-  readonly wasRepeated: boolean
+  readonly wasRetried: boolean
 }
 
-type Send<Answer> = (channel: Channel, token: string | null) => Promise<Answer>
+type Send<T> = (channel: Channel, token: string | null) => Promise<T>
 
 /** What the tries of one call have found so far. */
-interface Tries<Answer> {
+interface Attempts<Result> {
   readonly deadline: number
   /** The call has ended; a try that is still on its way is the last. */
-  isOver: boolean
+  isDone: boolean
   /** Leave the channels on which a late answer may come. */
-  readonly leaves: (() => void)[]
+  readonly releases: (() => void)[]
   /** Takes the answer to a try that was given up; null when that is worth nothing. */
-  readonly hearLate: ((answer: Answer) => void) | null
+  readonly onLateResponse: ((response: Result) => void) | null
   /** How long the next one waits for its answer. */
-  nextMs: number
+  nextTimeoutMs: number
   /** Places of members. When it has them all, the call fails at once. */
   readonly unreachable: Set<number>
-  unanswered: boolean
+  hasLostResponse: boolean
   mayBeApplied: boolean
   /** The failure that tells the caller most. */
-  telling: Failure | null
+  bestFailure: Failure | null
 }
 
 /** Connects with the first call. Throws what is wrong with the options. */
@@ -83,27 +83,27 @@ export function etcdConnection(options: EtcdConnectionOptions): EtcdConnection {
   return new EtcdConnection(parseUrl(url), prefix, checkBounds(boundTable, options).timeoutMs)
 }
 
-const unsent = (message: string): HeadraceError =>
+const notSentError = (message: string): HeadraceError =>
   new HeadraceError('engine-unavailable', message, { details: { unanswered: false, mayBeApplied: false } })
 
-const closed = { reason: 'closed', error: () => unsent('The connection to etcd is closed.') }
+const closed = { reason: 'closed', error: () => notSentError('The connection to etcd is closed.') }
 
 /** Ends a try that has waited for its channel while another was answered. */
-const needless = new Error('The call is over.')
+const callEndedError = new Error('The call is over.')
 
 export class EtcdConnection {
   readonly prefix: string
   readonly timeoutMs: number
   readonly #cluster: Cluster
-  readonly #life = new Lifetime(closed.error)
-  readonly #turns = new Permits(callsMax)
+  readonly #lifetime = new Lifetime(closed.error)
+  readonly #semaphore = new Semaphore(callsMax)
   /** By the place of the member in the url. */
   readonly #channels: (Channel | undefined)[] = []
   /** What ends each watch, and its channel. */
   readonly #watches = new Map<() => void, Channel>()
-  #place = 0
+  #memberIndex = 0
   /** How long the last answer took. */
-  #answerMs = 0
+  #responseMs = 0
 
   constructor(cluster: Cluster, prefix: string, timeoutMs: number) {
     this.#cluster = cluster
@@ -113,38 +113,38 @@ export class EtcdConnection {
 
   /** Aborts at `close()`. */
   get signal(): AbortSignal {
-    return this.#life.signal
+    return this.#lifetime.signal
   }
 
   /** Another connection to the same cluster, which begins at the member that serves this one. */
-  another(): EtcdConnection {
-    const another = new EtcdConnection(this.#cluster, this.prefix, this.timeoutMs)
-    another.#place = this.#place
-    return another
+  duplicate(): EtcdConnection {
+    const duplicate = new EtcdConnection(this.#cluster, this.prefix, this.timeoutMs)
+    duplicate.#memberIndex = this.#memberIndex
+    return duplicate
   }
 
-  /** `what` is the work in words, for errors: 'taking a lock'. */
-  async call<Answer>(what: string, request: Request<Answer>): Promise<Answer> {
-    return (await this.write(what, request)).answer
+  /** `operation` is the work in words, for errors: 'taking a lock'. */
+  async call<Response>(operation: string, request: Request<Response>): Promise<Response> {
+    return (await this.write(operation, request)).response
   }
 
   /** As `call`, for a caller that must know whether the request was sent more than once. */
-  write<Answer>(what: string, request: Request<Answer>): Promise<Answered<Answer>> {
-    return this.#run(what, 'any', (channel, token) => channel.ask(request, token))
+  write<Response>(operation: string, request: Request<Response>): Promise<CallResult<Response>> {
+    return this.#run(operation, 'any', (channel, token) => channel.request(request, token))
   }
 
-  /** Resolves when etcd has set the watch up. `hear` gets every answer, also the first. The watch ends when its member fails or is left. */
-  async watch(what: string, key: string, after: bigint, hear: (answer: WatchAnswer) => void): Promise<Stream> {
-    const watched = await this.#run(what, 'last', async (channel, token) => {
+  /** Resolves when etcd has set the watch up. `onResponse` gets every answer, also the first. The watch ends when its member fails or is left. */
+  async watch(operation: string, key: string, after: bigint, onResponse: (response: WatchResponse) => void): Promise<Stream> {
+    const watched = await this.#run(operation, 'last', async (channel, token) => {
       const first = deferred<Failure | null>()
-      const stream = channel.listen(watchKey(key, after), token, (answer) => {
-        const isRefused = answer.ended !== null && !answer.isCompacted
-        first.resolve(isRefused ? channel.refusal(answer.ended) : null)
-        if (!isRefused) hear(answer)
-        if (answer.ended !== null) stream.cancel()
+      const stream = channel.listen(watchKey(key, after), token, (response) => {
+        const isRefused = response.ended !== null && !response.isCompacted
+        first.resolve(isRefused ? channel.refusal(response.ended) : null)
+        if (!isRefused) onResponse(response)
+        if (response.ended !== null) stream.cancel()
       })
       const ended = stream.ended.then((failure) => {
-        first.resolve(failure ?? lost(channel.where))
+        first.resolve(failure ?? connectionLostFailure(channel.where))
         return failure
       })
       const failure = await first.promise
@@ -153,123 +153,136 @@ export class EtcdConnection {
       detach(ended.then(() => this.#watches.delete(stream.cancel)))
       return { ...stream, ended }
     })
-    this.#endStrayWatches()
-    return watched.answer
+    this.#cancelStaleWatches()
+    return watched.response
   }
 
   /** Ends the calls under way, and waits for no server. */
   close(): Promise<void> {
-    return this.#life.close()
+    return this.#lifetime.close()
   }
 
-  /** `heard`: the tries whose answer counts. A watch is of no use on a channel that was retired for its silence. */
-  #run<Answer>(what: string, heard: 'any' | 'last', send: Send<Answer>): Promise<Answered<Answer>> {
-    return this.#life.call(async () => {
+  /** `acceptFrom`: the tries whose answer counts. A watch is of no use on a channel that was retired for its silence. */
+  #run<Response>(operation: string, acceptFrom: 'any' | 'last', send: Send<Response>): Promise<CallResult<Response>> {
+    return this.#lifetime.call(async () => {
       const deadline = performance.now() + this.timeoutMs
-      const waits = this.#turns.taken >= callsMax
-      if (this.#turns.waiting >= waitingMax)
-        throw unsent(`${waitingMax} calls are already queued for etcd, so the call for ${what} was refused.`)
+      const mustWait = this.#semaphore.acquired >= callsMax
+      if (this.#semaphore.waiting >= waitingMax)
+        throw notSentError(`${waitingMax} calls are already queued for etcd, so the call for ${operation} was refused.`)
       // The wait for a turn needs no limit of its own: that of each call in front comes earlier.
-      return this.#turns.use(() => {
+      return this.#semaphore.use(() => {
         // A try with almost no time would take a member for silent that is only busy.
-        if (!waits || deadline - performance.now() >= Math.min(firstTryMs, this.timeoutMs) / 2)
-          return this.#insist(what, heard, send, deadline)
-        throw unsent(`${callsMax} earlier calls kept etcd busy for ${this.timeoutMs} ms (timeoutMs), so the call for ${what} was not sent.`)
+        if (!mustWait || deadline - performance.now() >= Math.min(firstAttemptMs, this.timeoutMs) / 2)
+          return this.#sendWithRetries(operation, acceptFrom, send, deadline)
+        throw notSentError(
+          `${callsMax} earlier calls kept etcd busy for ${this.timeoutMs} ms (timeoutMs), so the call for ${operation} was not sent.`,
+        )
       })
     })
   }
 
-  async #insist<Answer>(what: string, heard: 'any' | 'last', send: Send<Answer>, deadline: number): Promise<Answered<Answer>> {
-    const first = deferred<Answer>()
-    const tries: Tries<Answer> = {
+  async #sendWithRetries<Response>(
+    operation: string,
+    acceptFrom: 'any' | 'last',
+    send: Send<Response>,
+    deadline: number,
+  ): Promise<CallResult<Response>> {
+    const first = deferred<Response>()
+    const attempts: Attempts<Response> = {
       deadline,
-      isOver: false,
-      leaves: [],
-      hearLate: heard === 'any' ? first.resolve : null,
-      nextMs: Math.max(firstTryMs, Math.min(2 * this.#answerMs, this.timeoutMs / 2)),
+      isDone: false,
+      releases: [],
+      onLateResponse: acceptFrom === 'any' ? first.resolve : null,
+      nextTimeoutMs: Math.max(firstAttemptMs, Math.min(2 * this.#responseMs, this.timeoutMs / 2)),
       unreachable: new Set(),
-      unanswered: false,
+      hasLostResponse: false,
       mayBeApplied: false,
-      telling: null,
+      bestFailure: null,
     }
-    const passes = (failure: unknown): boolean =>
-      !tries.isOver && isInstance(failure, Failure) && failure.passes && tries.unreachable.size < this.#cluster.members.length
-    const how = { passes, signal: this.#life.signal, patienceMs: deadline - performance.now(), baseMs: retryBaseMs, maxMs: retryMaxMs }
-    detach(insist(() => this.#try(send, tries), how).then(first.resolve, first.reject))
+    const shouldRetry = (failure: unknown): boolean =>
+      !attempts.isDone && isInstance(failure, Failure) && failure.isRetryable && attempts.unreachable.size < this.#cluster.members.length
+    const retryOptions = {
+      shouldRetry,
+      signal: this.#lifetime.signal,
+      maxElapsedMs: deadline - performance.now(),
+      baseMs: retryBaseMs,
+      maxMs: retryMaxMs,
+    }
+    detach(retry(() => this.#attempt(send, attempts), retryOptions).then(first.resolve, first.reject))
     try {
-      const answer = await first.promise
-      return { answer, wasRepeated: tries.unanswered }
+      const response = await first.promise
+      return { response, wasRetried: attempts.hasLostResponse }
     } catch (thrown) {
-      if (!this.#life.isOver && !isInstance(thrown, Failure)) throw thrown
-      const { reason, error } = this.#life.isOver || tries.telling === null ? closed : tries.telling
-      const { code, message, details } = error(what)
-      const { unanswered, mayBeApplied } = tries
-      throw new HeadraceError(code, message, { details: { ...details, reason, unanswered, mayBeApplied } })
+      if (!this.#lifetime.isClosed && !isInstance(thrown, Failure)) throw thrown
+      const { reason, error } = this.#lifetime.isClosed || attempts.bestFailure === null ? closed : attempts.bestFailure
+      const { code, message, details } = error(operation)
+      const { hasLostResponse, mayBeApplied } = attempts
+      throw new HeadraceError(code, message, { details: { ...details, reason, unanswered: hasLostResponse, mayBeApplied } })
     } finally {
-      tries.isOver = true
-      for (const leave of tries.leaves) leave()
+      attempts.isDone = true
+      for (const release of attempts.releases) release()
     }
   }
 
-  async #try<Answer>(send: Send<Answer>, tries: Tries<Answer>): Promise<Answer> {
-    this.#life.check()
-    const place = this.#place
-    const channel = this.#channelAt(place)
-    const leftMs = tries.deadline - performance.now()
+  async #attempt<Response>(send: Send<Response>, attempts: Attempts<Response>): Promise<Response> {
+    this.#lifetime.throwIfClosed()
+    const memberIndex = this.#memberIndex
+    const channel = this.#channelAt(memberIndex)
+    const leftMs = attempts.deadline - performance.now()
     if (leftMs <= 0) {
-      tries.telling ??= silent(channel.where, this.timeoutMs)
-      throw tries.telling
+      attempts.bestFailure ??= timeoutFailure(channel.where, this.timeoutMs)
+      throw attempts.bestFailure
     }
     let isSent = false
-    const leave = channel.enter()
+    const release = channel.retain()
     try {
-      const asking = channel.withToken(async (token) => {
-        if (tries.isOver) throw needless
+      const pending = channel.withToken(async (token) => {
+        if (attempts.isDone) throw callEndedError
         isSent = true
         const sentAt = performance.now()
-        const answer = await send(channel, token)
-        this.#answerMs = performance.now() - sentAt
-        return answer
+        const response = await send(channel, token)
+        this.#responseMs = performance.now() - sentAt
+        return response
       })
-      const answer = await within(asking, Math.min(tries.nextMs, leftMs))
-      if (answer !== late) return answer
-      if (isSent && !tries.isOver && tries.hearLate !== null) {
-        tries.leaves.push(channel.enter())
-        detach(asking.then(tries.hearLate, () => {}))
+      const response = await withTimeout(pending, Math.min(attempts.nextTimeoutMs, leftMs))
+      if (response !== timedOut) return response
+      if (isSent && !attempts.isDone && attempts.onLateResponse !== null) {
+        attempts.releases.push(channel.retain())
+        detach(pending.then(attempts.onLateResponse, () => {}))
       }
-      tries.nextMs *= 2
+      attempts.nextTimeoutMs *= 2
       channel.retire()
-      throw silent(channel.where, this.timeoutMs)
+      throw timeoutFailure(channel.where, this.timeoutMs)
     } catch (failure) {
       if (!isInstance(failure, Failure)) throw failure
-      note(tries, failure, place, isSent)
-      if (failure.passes && failure.reason !== 'token-expired' && this.#place === place) {
-        this.#place = (place + 1) % this.#cluster.members.length
-        this.#endStrayWatches()
+      recordFailure(attempts, failure, memberIndex, isSent)
+      if (failure.isRetryable && failure.reason !== 'token-expired' && this.#memberIndex === memberIndex) {
+        this.#memberIndex = (memberIndex + 1) % this.#cluster.members.length
+        this.#cancelStaleWatches()
       }
       throw failure
     } finally {
-      leave()
+      release()
     }
   }
 
-  #endStrayWatches(): void {
-    for (const [cancel, channel] of this.#watches) if (channel !== this.#channels[this.#place]) cancel()
+  #cancelStaleWatches(): void {
+    for (const [cancel, channel] of this.#watches) if (channel !== this.#channels[this.#memberIndex]) cancel()
   }
 
-  #channelAt(place: number): Channel {
-    const known = this.#channels[place]
+  #channelAt(memberIndex: number): Channel {
+    const known = this.#channels[memberIndex]
     if (known?.isRetired === false) return known
-    const channel = new Channel(this.#cluster.members[place] as Member, this.#cluster.account, this.#life)
-    this.#channels[place] = channel
+    const channel = new Channel(this.#cluster.members[memberIndex] as Member, this.#cluster.account, this.#lifetime)
+    this.#channels[memberIndex] = channel
     return channel
   }
 }
 
-function note<Answer>(tries: Tries<Answer>, failure: Failure, place: number, isSent: boolean): void {
-  tries.unanswered ||= isSent && failure.reason === 'unanswered'
-  tries.mayBeApplied ||= isSent && failure.mayBeApplied
-  if (failure.reason === 'unreachable') tries.unreachable.add(place)
-  else tries.unreachable.delete(place)
-  if (failure.weight >= (tries.telling?.weight ?? 0)) tries.telling = failure
+function recordFailure<Response>(attempts: Attempts<Response>, failure: Failure, memberIndex: number, isSent: boolean): void {
+  attempts.hasLostResponse ||= isSent && failure.reason === 'unanswered'
+  attempts.mayBeApplied ||= isSent && failure.mayBeApplied
+  if (failure.reason === 'unreachable') attempts.unreachable.add(memberIndex)
+  else attempts.unreachable.delete(memberIndex)
+  if (failure.weight >= (attempts.bestFailure?.weight ?? 0)) attempts.bestFailure = failure
 }

@@ -4,22 +4,22 @@ import { fieldOf } from '../../std/errors/thrown.ts'
 import { grpcStatus } from '../grpc.ts'
 import { tlsFailure } from '../tls.ts'
 
-const saidCharactersMax = 200
+const messageCharactersMax = 200
 
 /** `weight`: of several failures of one call, the caller is told the heaviest. A dead member says less than one without a leader. */
 const reasons = {
   /** No connection came about. */
-  'unreachable': { passes: true, mayBeApplied: false, weight: 1 },
+  'unreachable': { isRetryable: true, mayBeApplied: false, weight: 1 },
   /** The answer is missing, or tells nothing. */
-  'unanswered': { passes: true, mayBeApplied: true, weight: 2 },
-  'token-expired': { passes: true, mayBeApplied: false, weight: 2 },
-  'no-leader': { passes: true, mayBeApplied: false, weight: 3 },
-  'auth-disabled': { passes: false, mayBeApplied: false, weight: 4 },
-  'lease-unknown': { passes: false, mayBeApplied: false, weight: 4 },
-  'denied': { passes: false, mayBeApplied: false, weight: 4 },
+  'unanswered': { isRetryable: true, mayBeApplied: true, weight: 2 },
+  'token-expired': { isRetryable: true, mayBeApplied: false, weight: 2 },
+  'no-leader': { isRetryable: true, mayBeApplied: false, weight: 3 },
+  'auth-disabled': { isRetryable: false, mayBeApplied: false, weight: 4 },
+  'lease-unknown': { isRetryable: false, mayBeApplied: false, weight: 4 },
+  'denied': { isRetryable: false, mayBeApplied: false, weight: 4 },
   /** etcd applies the write that exceeds its quota, and answers it with this error all the same. */
-  'full': { passes: false, mayBeApplied: true, weight: 4 },
-  'failed': { passes: false, mayBeApplied: true, weight: 4 },
+  'full': { isRetryable: false, mayBeApplied: true, weight: 4 },
+  'failed': { isRetryable: false, mayBeApplied: true, weight: 4 },
 } as const
 
 type Reason = keyof typeof reasons
@@ -28,89 +28,96 @@ type Reason = keyof typeof reasons
 export class Failure extends Error {
   readonly reason: Reason
   /** Whether another try, or another member, may succeed. */
-  readonly passes: boolean
+  readonly isRetryable: boolean
   readonly mayBeApplied: boolean
   readonly weight: number
-  /** For the caller. `what` is the work in words: 'taking a lock'. */
-  readonly error: (what: string) => HeadraceError
+  /** For the caller. `operation` is the work in words: 'taking a lock'. */
+  readonly error: (operation: string) => HeadraceError
 
-  constructor(reason: Reason, error: (what: string) => HeadraceError) {
+  constructor(reason: Reason, error: (operation: string) => HeadraceError) {
     super(reason)
     this.reason = reason
-    this.passes = reasons[reason].passes
+    this.isRetryable = reasons[reason].isRetryable
     this.mayBeApplied = reasons[reason].mayBeApplied
     this.weight = reasons[reason].weight
     this.error = error
   }
 }
 
-export const failedFor = (reason: Reason, error: unknown): boolean => fieldOf(fieldOf(error, 'details'), 'reason') === reason
+export const hasFailureReason = (reason: Reason, error: unknown): boolean => fieldOf(fieldOf(error, 'details'), 'reason') === reason
 
 /** False only when it is certain that the call has changed nothing, and never will. */
 export const mayBeApplied = (error: unknown): boolean => fieldOf(fieldOf(error, 'details'), 'mayBeApplied') !== false
 
 /** Whether a try of the call may still be on its way. */
-export const isUnanswered = (error: unknown): boolean => fieldOf(fieldOf(error, 'details'), 'unanswered') !== false
+export const mayBeInFlight = (error: unknown): boolean => fieldOf(fieldOf(error, 'details'), 'unanswered') !== false
 
 const unavailable = (message: string): HeadraceError => new HeadraceError('engine-unavailable', message)
 const refused = (message: string): HeadraceError => new HeadraceError('engine-refused', message)
 
-/** `where` is 'etcd at host:port'. */
-export function unreachable(where: string, said: string, isSecure: boolean): Failure {
-  const wasReached = !/ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UNREACH|ETIMEDOUT/.test(said)
-  const ofTls = isSecure ? 'If it does not use TLS on that port, turn TLS off in the url.' : 'If it expects TLS, add sslmode=require.'
-  const remedy = `Start it, or correct its url.${wasReached ? ` ${ofTls}` : ''}`
+/** `server` is 'etcd at host:port'. */
+export function unreachableFailure(server: string, message: string, isSecure: boolean): Failure {
+  const wasReached = !/ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UNREACH|ETIMEDOUT/.test(message)
+  const tlsHint = isSecure ? 'If it does not use TLS on that port, turn TLS off in the url.' : 'If it expects TLS, add sslmode=require.'
+  const remedy = `Start it, or correct its url.${wasReached ? ` ${tlsHint}` : ''}`
   return new Failure(
     'unreachable',
-    (what) => tlsFailure(where, said) ?? unavailable(`${where} cannot be reached while ${what}: ${clean(said)}. ${remedy}`),
+    (operation) =>
+      tlsFailure(server, message) ?? unavailable(`${server} cannot be reached while ${operation}: ${firstLine(message)}. ${remedy}`),
   )
 }
 
-export const lost = (where: string): Failure =>
-  new Failure('unanswered', (what) => unavailable(`The connection to ${where} was lost while ${what}.`))
+export const connectionLostFailure = (server: string): Failure =>
+  new Failure('unanswered', (operation) => unavailable(`The connection to ${server} was lost while ${operation}.`))
 
-export const silent = (where: string, timeoutMs: number): Failure =>
+export const timeoutFailure = (server: string, timeoutMs: number): Failure =>
   new Failure(
     'unanswered',
-    (what) =>
+    (operation) =>
       new HeadraceError(
         'engine-timeout',
-        `${where} did not answer within ${timeoutMs} ms (timeoutMs) while ${what}. Check that a majority of its members are running.`,
+        `${server} did not answer within ${timeoutMs} ms (timeoutMs) while ${operation}. Check that a majority of its members are running.`,
       ),
   )
 
 /** The gRPC statuses with which a member reports a transient problem of its own or of its leader. */
-const passingStatuses: readonly number[] = [grpcStatus.cancelled, grpcStatus.unknown, grpcStatus.deadlineExceeded, grpcStatus.unavailable]
+const transientStatuses: readonly number[] = [grpcStatus.cancelled, grpcStatus.unknown, grpcStatus.deadlineExceeded, grpcStatus.unavailable]
 
 /** For an error that etcd has answered. By its text where one status has many meanings, or differs between versions. */
-export function answered(where: string, status: number, said: string, hasAccount: boolean): Failure {
-  const text = clean(said)
-  if (/no leader/.test(said))
-    return new Failure('no-leader', (what) =>
-      unavailable(`${where} has no leader while ${what}. A majority of its members must be running and able to reach each other.`),
+export function serverFailure(server: string, status: number, message: string, hasAccount: boolean): Failure {
+  const text = firstLine(message)
+  if (/no leader/.test(message))
+    return new Failure('no-leader', (operation) =>
+      unavailable(`${server} has no leader while ${operation}. A majority of its members must be running and able to reach each other.`),
     )
-  if (/invalid auth token|revision (of auth store|in header) is old|user name is empty/.test(said))
+  if (/invalid auth token|revision (of auth store|in header) is old|user name is empty/.test(message))
     return hasAccount
-      ? new Failure('token-expired', (what) => unavailable(`${where} did not accept its own token while ${what}: ${text}.`))
-      : new Failure('denied', (what) => refused(`${where} requires a user while ${what}. Write etcd://user:password@host:port.`))
-  if (/authentication is not enabled/.test(said)) return new Failure('auth-disabled', () => refused(`${where} has no users.`))
-  if (/authentication failed/.test(said))
-    return new Failure('denied', (what) => refused(`${where} refused the user or password while ${what}. Correct them in its url.`))
-  if (/permission denied/.test(said))
-    return new Failure('denied', (what) =>
-      refused(`${where} denied permission for ${what}. The user needs readwrite on the prefix: see docs/engines/etcd.md.`),
+      ? new Failure('token-expired', (operation) => unavailable(`${server} did not accept its own token while ${operation}: ${text}.`))
+      : new Failure('denied', (operation) => refused(`${server} requires a user while ${operation}. Write etcd://user:password@host:port.`))
+  if (/authentication is not enabled/.test(message)) return new Failure('auth-disabled', () => refused(`${server} has no users.`))
+  if (/authentication failed/.test(message))
+    return new Failure('denied', (operation) =>
+      refused(`${server} refused the user or password while ${operation}. Correct them in its url.`),
     )
-  if (/database space exceeded/.test(said))
-    return new Failure('full', (what) =>
-      refused(`${where} is full while ${what}. Compact and defragment it, and disarm its alarm: see docs/engines/etcd.md.`),
+  if (/permission denied/.test(message))
+    return new Failure('denied', (operation) =>
+      refused(`${server} denied permission for ${operation}. The user needs readwrite on the prefix: see docs/engines/etcd.md.`),
     )
-  if (/lease not found/.test(said)) return new Failure('lease-unknown', (what) => unavailable(`${where} has lost a lease while ${what}.`))
-  if (passingStatuses.includes(status) || /too many requests|not leader|not capable|for learner/.test(said))
-    return new Failure('unanswered', (what) => unavailable(`${where} is not ready for ${what}: ${text}.`))
-  return failed(where, `${text} (gRPC status ${status})`)
+  if (/database space exceeded/.test(message))
+    return new Failure('full', (operation) =>
+      refused(`${server} is full while ${operation}. Compact and defragment it, and disarm its alarm: see docs/engines/etcd.md.`),
+    )
+  if (/lease not found/.test(message))
+    return new Failure('lease-unknown', (operation) => unavailable(`${server} has lost a lease while ${operation}.`))
+  if (transientStatuses.includes(status) || /too many requests|not leader|not capable|for learner/.test(message))
+    return new Failure('unanswered', (operation) => unavailable(`${server} is not ready for ${operation}: ${text}.`))
+  return permanentFailure(server, `${text} (gRPC status ${status})`)
 }
 
-export const failed = (where: string, why: string): Failure =>
-  new Failure('failed', (what) => new HeadraceError('engine-failed', `${where} failed while ${what}: ${why.replace(/\.$/, '')}.`))
+export const permanentFailure = (server: string, reason: string): Failure =>
+  new Failure(
+    'failed',
+    (operation) => new HeadraceError('engine-failed', `${server} failed while ${operation}: ${reason.replace(/\.$/, '')}.`),
+  )
 
-const clean = (said: string): string => (said.split('\n')[0] ?? '').slice(0, saidCharactersMax).replace(/[.:\s]+$/, '')
+const firstLine = (message: string): string => (message.split('\n')[0] ?? '').slice(0, messageCharactersMax).replace(/[.:\s]+$/, '')

@@ -10,18 +10,18 @@ import { FrameDecoder } from '../grpc.ts'
 export const messageBytesMax = 32 * 1024 * 1024
 const varintBytesMax = 10
 const wireTypes = { varint: 0, fixed64: 1, bytes: 2, fixed32: 5 } as const
-const none: Buffer = Buffer.alloc(0)
+const emptyBuffer: Buffer = Buffer.alloc(0)
 
 /** The number of a field, and its value; `undefined` leaves the field out. */
 export type Field = readonly [number, bigint | number | boolean | string | Buffer | undefined]
 
-const unreadable = (what: string): HeadraceError =>
+const unreadableError = (what: string): HeadraceError =>
   new HeadraceError('engine-failed', `A response from etcd cannot be read: ${what}. Check that its url points to the client port of etcd.`)
 
 export function encode(fields: readonly Field[]): Buffer {
-  let room = 0
-  for (const [, value] of fields) room += 2 * varintBytesMax + (isBytes(value) ? Buffer.byteLength(value) : 0)
-  const bytes = Buffer.allocUnsafe(room)
+  let capacity = 0
+  for (const [, value] of fields) capacity += 2 * varintBytesMax + (isBytes(value) ? Buffer.byteLength(value) : 0)
+  const bytes = Buffer.allocUnsafe(capacity)
   let at = 0
   for (const [number, value] of fields) {
     if (value === undefined) continue
@@ -54,14 +54,14 @@ export class Message {
       let value = 0n
       for (let index = 0; index < varintBytesMax; index++) {
         const byte = bytes[at++]
-        if (byte === undefined) throw unreadable('a number is cut off')
+        if (byte === undefined) throw unreadableError('a number is cut off')
         value |= BigInt(byte & 127) << BigInt(7 * index)
         if (byte < 128) return value
       }
-      throw unreadable('a number is too long')
+      throw unreadableError('a number is too long')
     }
     const take = (length: number): Buffer => {
-      if (length > bytes.length - at) throw unreadable('a field is cut off')
+      if (length > bytes.length - at) throw unreadableError('a field is cut off')
       at += length
       return bytes.subarray(at - length, at)
     }
@@ -75,7 +75,7 @@ export class Message {
         this.#parts.set(number, parts)
       } else if (type === wireTypes.fixed64) take(8)
       else if (type === wireTypes.fixed32) take(4)
-      else throw unreadable(`a field has the wire type ${type}`)
+      else throw unreadableError(`a field has the wire type ${type}`)
     }
   }
 
@@ -88,7 +88,7 @@ export class Message {
   }
 
   bytes(number: number): Buffer {
-    return this.#parts.get(number)?.at(-1) ?? none
+    return this.#parts.get(number)?.at(-1) ?? emptyBuffer
   }
 
   text(number: number): string {
@@ -104,4 +104,4 @@ export class Message {
   }
 }
 
-export const createFrameDecoder = (): FrameDecoder => new FrameDecoder(messageBytesMax, unreadable)
+export const createFrameDecoder = (): FrameDecoder => new FrameDecoder(messageBytesMax, unreadableError)

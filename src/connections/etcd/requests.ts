@@ -4,10 +4,10 @@ import { encode, type Field, type Message } from './protobuf.ts'
 /** Comparisons, and operations of each branch, in one transaction: the default of `--max-txn-ops`. */
 export const operationsMax = 128
 
-export interface Request<Answer> {
+export interface Request<Response> {
   readonly path: string
   readonly body: Buffer
-  read(answer: Message): Answer
+  read(response: Message): Response
 }
 
 export interface KeyValue {
@@ -25,10 +25,10 @@ const keyValueOf = (item: Message): KeyValue => ({
   revision: item.integer(3),
   lease: item.integer(6),
 })
-const revisionOf = (answer: Message): bigint => answer.message(1).integer(3)
+const revisionOf = (response: Message): bigint => response.message(1).integer(3)
 
 /** The first key after all that start with this prefix, which is ASCII. */
-export const endOf = (prefix: string): string => prefix.slice(0, -1) + String.fromCharCode(prefix.charCodeAt(prefix.length - 1) + 1)
+export const prefixEnd = (prefix: string): string => prefix.slice(0, -1) + String.fromCharCode(prefix.charCodeAt(prefix.length - 1) + 1)
 
 /** What a transaction compares. A key that is absent has the revision 0 and the lease 0. */
 export const when = {
@@ -96,7 +96,7 @@ export function put(key: string, value: string | Buffer, lease?: bigint | 'same'
 
 export const remove = (key: string): Buffer => encode([[3, encode([[1, key]])]])
 
-export interface TransactionAnswer {
+export interface TransactionResponse {
   /** Whether all comparisons held. */
   readonly succeeded: boolean
   readonly revision: bigint
@@ -109,14 +109,14 @@ export function transaction(
   comparisons: readonly Buffer[],
   success: readonly Buffer[],
   failure: readonly Buffer[] = [],
-): Request<TransactionAnswer> {
+): Request<TransactionResponse> {
   return {
     path: '/etcdserverpb.KV/Txn',
     body: encode([comparisons, success, failure].flatMap((parts, index) => parts.map((part): Field => [index + 1, part]))),
-    read: (answer) => ({
-      succeeded: answer.flag(2),
-      revision: revisionOf(answer),
-      found: answer.messages(3).map((each) => each.message(1).messages(2).map(keyValueOf)),
+    read: (response) => ({
+      succeeded: response.flag(2),
+      revision: revisionOf(response),
+      found: response.messages(3).map((each) => each.message(1).messages(2).map(keyValueOf)),
     }),
   }
 }
@@ -125,21 +125,21 @@ export function transaction(
 export const grantLease = (seconds: number): Request<{ readonly lease: bigint; readonly seconds: number }> => ({
   path: '/etcdserverpb.Lease/LeaseGrant',
   body: encode([[1, seconds]]),
-  read: (answer) => ({ lease: answer.integer(2), seconds: Number(answer.integer(3)) }),
+  read: (response) => ({ lease: response.integer(2), seconds: Number(response.integer(3)) }),
 })
 
 /** Answers whether the lease is still there. */
 export const renewLease = (lease: bigint): Request<boolean> => ({
   path: '/etcdserverpb.Lease/LeaseKeepAlive',
   body: encode([[1, lease]]),
-  read: (answer) => answer.integer(3) > 0n,
+  read: (response) => response.integer(3) > 0n,
 })
 
 /** Answers how many milliseconds ago, at least, the lease was granted. etcd rounds the time left down, and starts it anew with each leader. */
 export const ageOfLease = (lease: bigint): Request<number> => ({
   path: '/etcdserverpb.Lease/LeaseTimeToLive',
   body: encode([[1, lease]]),
-  read: (answer) => Math.max(0, Number(answer.integer(4) - answer.integer(3) - 1n)) * 1_000,
+  read: (response) => Math.max(0, Number(response.integer(4) - response.integer(3) - 1n)) * 1_000,
 })
 
 /** Answers a token. */
@@ -149,10 +149,10 @@ export const logIn = (user: string, password: string): Request<string> => ({
     [1, user],
     [2, password],
   ]),
-  read: (answer) => answer.text(2),
+  read: (response) => response.text(2),
 })
 
-export interface WatchAnswer {
+export interface WatchResponse {
   /** Of the member that answers. */
   readonly revision: bigint
   /** Why etcd has ended the watch; null while it goes on. */
@@ -164,7 +164,7 @@ export interface WatchAnswer {
 }
 
 /** Answers once when the watch is set up, and then with the changes of the key after this revision. */
-export function watchKey(key: string, after: bigint): Request<WatchAnswer> {
+export function watchKey(key: string, after: bigint): Request<WatchResponse> {
   const create = encode([
     [1, key],
     [3, after + 1n],
@@ -172,11 +172,11 @@ export function watchKey(key: string, after: bigint): Request<WatchAnswer> {
   return {
     path: '/etcdserverpb.Watch/Watch',
     body: encode([[1, create]]),
-    read: (answer) => ({
-      revision: revisionOf(answer),
-      ended: answer.flag(4) ? answer.text(6) : null,
-      isCompacted: answer.flag(5),
-      changes: answer.messages(11).map((event) => keyValueOf(event.message(2))),
+    read: (response) => ({
+      revision: revisionOf(response),
+      ended: response.flag(4) ? response.text(6) : null,
+      isCompacted: response.flag(5),
+      changes: response.messages(11).map((event) => keyValueOf(event.message(2))),
     }),
   }
 }

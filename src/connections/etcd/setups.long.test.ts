@@ -67,13 +67,13 @@ describe.skipIf(missing !== null)(`etcd${missing === null ? '' : ` (${missing})`
   it('with users refuses a wrong password, a missing one and a foreign prefix, and shows no password', async () => {
     const server = await started()
     await addUser((...args) => etcdctl(server, ...args))
-    for (const [locks, said] of [
+    for (const [locks, message] of [
       [locksAt(as(server, 'wr0ng')), /refused the user or password/],
       [locksAt(server.url), /requires a user|denied permission/],
       [locksAt(as(server), 'other/'), /needs readwrite on the prefix/],
     ] as const) {
       const error: unknown = await locks.acquire('key').catch((thrown: unknown) => thrown)
-      expect(error).toMatchObject({ code: 'engine-refused', message: expect.stringMatching(said) })
+      expect(error).toMatchObject({ code: 'engine-refused', message: expect.stringMatching(message) })
       expect(inspect(error, { depth: 9 })).not.toMatch(/wr0ng|s3cr/)
     }
     await using log = etcdDecisions('log', { url: as(server), timeoutMs: 20_000 })
@@ -108,7 +108,7 @@ describe.skipIf(missing !== null)(`etcd${missing === null ? '' : ` (${missing})`
     await handOver(locksAt(url), locksAt(url))
     await expect(locksAt(url, 'other/').tryAcquire('key')).rejects.toMatchObject({ code: 'engine-refused' })
     const { url: misnamed } = await started({ secure: true, args: ['--cert-file', file('app.crt'), '--key-file', file('app.key')] })
-    for (const [wrong, said] of [
+    for (const [wrong, message] of [
       [server.url, /add sslmode=require/],
       [`${server.url}?${client}`, /not trusted here/],
       [`${server.url}?${trusted}`, /sslcert=FILE/],
@@ -116,7 +116,7 @@ describe.skipIf(missing !== null)(`etcd${missing === null ? '' : ` (${missing})`
     ] as const)
       await expect(locksAt(wrong).tryAcquire('key'), wrong).rejects.toMatchObject({
         code: 'engine-unavailable',
-        message: expect.stringMatching(said),
+        message: expect.stringMatching(message),
       })
     expect(await locksAt(`${misnamed}?${trusted}&${client}&sslmode=verify-ca`).tryAcquire('key')).not.toBe(null)
   })

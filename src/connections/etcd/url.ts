@@ -2,9 +2,9 @@
 import { unescape as decoded } from 'node:querystring'
 import type { ConnectionOptions } from 'node:tls'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { type Address, addressIn, addressOf } from '../../std/net/address.ts'
+import { type Address, parseAddress, formatAddress } from '../../std/net/address.ts'
 import { serverName, tlsOptions } from '../tls.ts'
-import { readUrl } from '../url.ts'
+import { parseServerUrl } from '../url.ts'
 
 const defaultPort = 2379
 const membersMax = 16
@@ -21,24 +21,24 @@ export interface Cluster {
   readonly account: { readonly user: string; readonly password: string } | null
 }
 
-const invalid = (why: string): HeadraceError =>
-  new HeadraceError('option-invalid', `The url of etcd ${why}: write etcd://user:password@host:port,host:port.`, {
+const invalid = (reason: string): HeadraceError =>
+  new HeadraceError('option-invalid', `The url of etcd ${reason}: write etcd://user:password@host:port,host:port.`, {
     details: { option: 'url' },
   })
 
 /** By hand: `URL` takes only one host. Throws 'option-invalid', 'option-unknown', and 'engine-refused' for files of TLS. */
-export function parseUrl(given: unknown): Cluster {
-  if (typeof given !== 'string' || !/^\s*etcd:\/\//i.test(given)) throw invalid('must start with etcd://, also for TLS (?sslmode=require)')
+export function parseUrl(input: unknown): Cluster {
+  if (typeof input !== 'string' || !/^\s*etcd:\/\//i.test(input)) throw invalid('must start with etcd://, also for TLS (?sslmode=require)')
   // What stands before a # in a password would be taken for the address, and shown.
-  if (given.includes('#')) throw invalid('has a # (in a password, encode # as %23)')
-  const { url, tls } = readUrl('etcd', given, { parameters: [] })
+  if (input.includes('#')) throw invalid('has a # (in a password, encode # as %23)')
+  const { url, tls } = parseServerUrl('etcd', input, { parameters: [] })
   const [, login, addresses = ''] = /^etcd:\/\/(?:(.*)@)?(.*?)\/?$/is.exec(url) ?? []
-  const members = addresses.split(',').map((written): Member => {
-    const found = addressIn(written, defaultPort)
+  const members = addresses.split(',').map((raw): Member => {
+    const found = parseAddress(raw, defaultPort)
     if (found === null) throw invalid('has a member that is not a host and a port, or has a path')
     const { host, port } = found
     const secure = tls ? tlsOptions('etcd', tls, { host, port, ...serverName(host), ALPNProtocols: ['h2'] }) : null
-    return { host, port, address: addressOf(found), tls: secure }
+    return { host, port, address: formatAddress(found), tls: secure }
   })
   if (members.length > membersMax) throw invalid(`has more than ${membersMax} members`)
   if (login === undefined) return { members, account: null }

@@ -9,32 +9,32 @@ import type { Connection } from '@platformatic/kafka'
 import { clientName } from '../../std/os/client-name.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { isPassing } from '../../std/async/retry.ts'
+import { isRetryable } from '../../std/async/retry.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { fieldOf } from '../../std/errors/thrown.ts'
-import { within } from '../../std/async/timeout.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
 import { tlsOptions } from '../tls.ts'
 import { type Client, loadClient } from './client.ts'
-import { type Attempt, failureOf, refusalOf } from './errors.ts'
-import { addressOf } from '../../std/net/address.ts'
+import { type Operation, failureOf, refusalOf } from './errors.ts'
+import { formatAddress } from '../../std/net/address.ts'
 import type { Broker, KafkaUrl } from './url.ts'
 
 /** For how long a broker that has failed is asked last, in milliseconds. */
-const shunMs = 30_000
+const failurePenaltyMs = 30_000
 
-export const closed = (): HeadraceError => new HeadraceError('queue-closed', 'The connection to Kafka is closed.')
+export const closedError = (): HeadraceError => new HeadraceError('queue-closed', 'The connection to Kafka is closed.')
 
 /** One call of the protocol. The client gives an answer with error codes as a rejection, which `Session` takes back. */
-export type Call<Answer> = (client: Client, connection: Connection) => Promise<Answer>
+export type Call<Response> = (client: Client, connection: Connection) => Promise<Response>
 
 export class Cluster {
   readonly url: KafkaUrl
   readonly timeoutMs: number
-  readonly #life = new Lifetime(closed)
+  readonly #lifetime = new Lifetime(closedError)
   /** As a broker has named them last. */
-  #known: readonly Broker[] = []
+  #knownBrokers: readonly Broker[] = []
   readonly #failedAt = new Map<string, number>()
-  #turn = 0
+  #rotation = 0
 
   constructor(url: KafkaUrl, timeoutMs: number) {
     this.url = url
@@ -43,8 +43,8 @@ export class Cluster {
 
   /** What `open` makes with a new session. When that fails, the session ends. */
   async session<T>(open: (session: Session) => Promise<T>): Promise<T> {
-    const session = new Session(this, await this.#life.during(loadClient()))
-    session.life.atClose(this.#life.atClose(() => session.close()))
+    const session = new Session(this, await this.#lifetime.untilClosed(loadClient()))
+    session.lifetime.onClose(this.#lifetime.onClose(() => session.close()))
     try {
       return await open(session)
     } catch (error) {
@@ -55,27 +55,28 @@ export class Cluster {
 
   /** Whom to ask what any broker knows. In turn, since one that is cut off from the others answers with old news. */
   candidates(): Broker[] {
-    const all = [...new Map([...this.#known, ...this.url.brokers].map((broker) => [addressOf(broker), broker])).values()]
-    const first = this.#turn++ % all.length
-    const isShunned = (broker: Broker): number => Number(performance.now() - (this.#failedAt.get(addressOf(broker)) ?? -shunMs) < shunMs)
-    return [...all.slice(first), ...all.slice(0, first)].sort((a, b) => isShunned(a) - isShunned(b))
+    const all = [...new Map([...this.#knownBrokers, ...this.url.brokers].map((broker) => [formatAddress(broker), broker])).values()]
+    const first = this.#rotation++ % all.length
+    const failedRecently = (broker: Broker): number =>
+      Number(performance.now() - (this.#failedAt.get(formatAddress(broker)) ?? -failurePenaltyMs) < failurePenaltyMs)
+    return [...all.slice(first), ...all.slice(0, first)].sort((a, b) => failedRecently(a) - failedRecently(b))
   }
 
-  heardOf(brokers: readonly Broker[]): void {
-    this.#known = brokers
-    for (const [address, at] of this.#failedAt) if (performance.now() - at > shunMs) this.#failedAt.delete(address)
+  updateBrokers(brokers: readonly Broker[]): void {
+    this.#knownBrokers = brokers
+    for (const [address, at] of this.#failedAt) if (performance.now() - at > failurePenaltyMs) this.#failedAt.delete(address)
   }
 
-  failed(address: string): void {
+  markFailed(address: string): void {
     this.#failedAt.set(address, performance.now())
   }
 
   close(): void {
-    this.#life.end()
+    this.#lifetime.end()
   }
 }
 
-interface Line {
+interface BrokerConnection {
   readonly connection: Connection
   readonly connected: Promise<unknown>
   /** What its socket has failed with. Calls hear only that it is closed. */
@@ -83,10 +84,10 @@ interface Line {
 }
 
 export class Session {
-  readonly life = new Lifetime(closed)
+  readonly lifetime = new Lifetime(closedError)
   readonly cluster: Cluster
   readonly client: Client
-  readonly #lines = new Map<string, Line>()
+  readonly #connections = new Map<string, BrokerConnection>()
 
   constructor(cluster: Cluster, client: Client) {
     this.cluster = cluster
@@ -94,33 +95,33 @@ export class Session {
   }
 
   /** `line` names one of several connections to a broker. The caller looks at the error codes in the answer. */
-  async call<Answer>(broker: Broker, call: Call<Answer>, line = ''): Promise<Answer> {
-    this.life.check()
+  async call<Response>(broker: Broker, call: Call<Response>, purpose = ''): Promise<Response> {
+    this.lifetime.throwIfClosed()
     const { url, timeoutMs } = this.cluster
-    const address = addressOf(broker)
-    const name = `${address} ${line}`
-    const own = this.#lines.get(name) ?? this.#connect(broker, name)
-    const silent = (): never => {
+    const address = formatAddress(broker)
+    const name = `${address} ${purpose}`
+    const entry = this.#connections.get(name) ?? this.#connect(broker, name)
+    const throwTimeout = (): never => {
       throw new HeadraceError('engine-timeout', `Kafka at ${address} did not answer within ${timeoutMs} ms.`)
     }
     try {
-      const answer = own.connected.then(() => call(this.client, own.connection).catch(answerIn<Answer>))
-      return await within(this.life.during(answer), timeoutMs, silent)
+      const response = entry.connected.then(() => call(this.client, entry.connection).catch(responseOfError<Response>))
+      return await withTimeout(this.lifetime.untilClosed(response), timeoutMs, throwTimeout)
     } catch (error) {
-      this.#drop(name, own)
-      if (!this.life.isOver) this.cluster.failed(address)
-      throw failureOf(HeadraceError.is(error) ? error : (own.failure ?? error), address, url)
+      this.#drop(name, entry)
+      if (!this.lifetime.isClosed) this.cluster.markFailed(address)
+      throw failureOf(HeadraceError.is(error) ? error : (entry.failure ?? error), address, url)
     }
   }
 
   /** Asks one broker after the other until one answers. Throws the failure of the first. */
-  async callAny<Answer>(call: Call<Answer>): Promise<Answer> {
+  async callAny<Response>(call: Call<Response>): Promise<Response> {
     let first: unknown
     for (const broker of this.cluster.candidates()) {
       try {
         return await this.call(broker, call, 'any')
       } catch (error) {
-        if (!isPassing(error) || this.life.isOver) throw error
+        if (!isRetryable(error) || this.lifetime.isClosed) throw error
         first ??= error
       }
     }
@@ -128,21 +129,21 @@ export class Session {
   }
 
   /** Throws unless `code` says that all is well. */
-  check(code: number | undefined, attempt: Attempt): void {
-    if (code !== 0) throw this.refusal(code, attempt)
+  check(code: number | undefined, operation: Operation): void {
+    if (code !== 0) throw this.refusal(code, operation)
   }
 
   /** Without a code, the answer lacks what was asked for. */
-  refusal(code: number | undefined, attempt: Attempt): HeadraceError {
-    return refusalOf(this.client, code ?? -1, attempt)
+  refusal(code: number | undefined, operation: Operation): HeadraceError {
+    return refusalOf(this.client, code ?? -1, operation)
   }
 
   close(): void {
-    this.life.end()
-    for (const [name, line] of this.#lines) this.#drop(name, line)
+    this.lifetime.end()
+    for (const [name, entry] of this.#connections) this.#drop(name, entry)
   }
 
-  #connect({ host, port }: Broker, name: string): Line {
+  #connect({ host, port }: Broker, name: string): BrokerConnection {
     const { url, timeoutMs } = this.cluster
     const connection = new this.client.Connection(clientName(), {
       // The limit of `call` comes first.
@@ -151,25 +152,25 @@ export class Session {
       ...(url.tls && { tls: tlsOptions('Kafka', url.tls, {}) }),
       ...(url.sasl && { sasl: url.sasl }),
     })
-    const line: Line = { connection, connected: Promise.resolve(connection.connect(host, port)) }
+    const entry: BrokerConnection = { connection, connected: Promise.resolve(connection.connect(host, port)) }
     connection.on('error', (error) => {
-      line.failure ??= error
+      entry.failure ??= error
     })
-    connection.once('close', () => this.#drop(name, line))
-    this.#lines.set(name, line)
-    return line
+    connection.once('close', () => this.#drop(name, entry))
+    this.#connections.set(name, entry)
+    return entry
   }
 
-  #drop(name: string, line: Line): void {
-    if (this.#lines.get(name) !== line) return
-    this.#lines.delete(name)
-    detach(line.connection.close())
+  #drop(name: string, entry: BrokerConnection): void {
+    if (this.#connections.get(name) !== entry) return
+    this.#connections.delete(name)
+    detach(entry.connection.close())
     // The client would wait until a silent broker has read what was written.
-    line.connection.socket?.on('error', () => undefined).destroy()
+    entry.connection.socket?.on('error', () => undefined).destroy()
   }
 }
 
-function answerIn<Answer>(error: unknown): Answer {
+function responseOfError<Response>(error: unknown): Response {
   if (fieldOf(error, 'code') !== 'PLT_KFK_RESPONSE') throw error
-  return fieldOf(error, 'response') as Answer
+  return fieldOf(error, 'response') as Response
 }

@@ -19,34 +19,36 @@ export const codes = Object.freeze({
 })
 
 /** After these a new writer gets on, though the client calls them final. */
-const fenced = ['PRODUCER_FENCED', 'INVALID_PRODUCER_EPOCH']
-const ofOneWriter = ['INVALID_TXN_STATE', 'INVALID_PRODUCER_ID_MAPPING', 'OUT_OF_ORDER_SEQUENCE_NUMBER', 'UNKNOWN_PRODUCER_ID']
+const fencingErrors = ['PRODUCER_FENCED', 'INVALID_PRODUCER_EPOCH']
+const producerStateErrors = ['INVALID_TXN_STATE', 'INVALID_PRODUCER_ID_MAPPING', 'OUT_OF_ORDER_SEQUENCE_NUMBER', 'UNKNOWN_PRODUCER_ID']
 
 /** A call as errors tell of it: "read the topic 'orders'", and the rights that it needs. */
-export interface Attempt {
-  readonly what: string
-  readonly rights: string
+export interface Operation {
+  readonly description: string
+  readonly privileges: string
 }
 
 /** The error for a code in an answer. */
-export function refusalOf(client: Client, code: number, { what, rights }: Attempt): HeadraceError {
+export function refusalOf(client: Client, code: number, { description, privileges }: Operation): HeadraceError {
   const id = client.protocolErrorsCodesById[code] ?? `error ${code}`
   const known = client.protocolErrors[id]
   const details = { kafka: id }
   if (id.endsWith('_AUTHORIZATION_FAILED'))
-    return new HeadraceError('engine-refused', `Kafka does not allow this user to ${what} (${id}). Grant ${rights}.`, { details })
-  if (fenced.includes(id))
+    return new HeadraceError('engine-refused', `Kafka does not allow this user to ${description} (${id}). Grant ${privileges}.`, {
+      details,
+    })
+  if (fencingErrors.includes(id))
     return new HeadraceError(
       'engine-unavailable',
-      `Kafka could not ${what}: a newer writer has fenced this writer, or the transaction took too long (${id}).`,
+      `Kafka could not ${description}: a newer writer has fenced this writer, or the transaction took too long (${id}).`,
       {
         details,
       },
     )
-  const passes = known?.canRetry === true || ofOneWriter.includes(id)
+  const isRetryable = known?.canRetry === true || producerStateErrors.includes(id)
   return new HeadraceError(
-    passes ? 'engine-unavailable' : 'engine-failed',
-    `Kafka could not ${what} (${id}). ${known?.message ?? ''}`.trim(),
+    isRetryable ? 'engine-unavailable' : 'engine-failed',
+    `Kafka could not ${description} (${id}). ${known?.message ?? ''}`.trim(),
     {
       details,
     },
@@ -57,8 +59,8 @@ export function refusalOf(client: Client, code: number, { what, rights }: Attemp
 export function failureOf(error: unknown, address: string, { sasl, tls }: KafkaUrl): HeadraceError {
   if (HeadraceError.is(error)) return error
   const causes = causesOf(error)
-  const said = causes.map((each) => errorMessage(each, 300))
-  const has = (pattern: RegExp): boolean => said.some((text) => pattern.test(text))
+  const messages = causes.map((each) => errorMessage(each, 300))
+  const has = (pattern: RegExp): boolean => messages.some((text) => pattern.test(text))
   const where = `Kafka at ${address}`
   if (has(/suitable SASL mechanism/) && causes.some((each) => fieldOf(each, 'response') !== undefined)) {
     const offered = causes.flatMap((each) => fieldOf(fieldOf(each, 'response'), 'mechanisms') ?? []).join(', ')
@@ -70,16 +72,16 @@ export function failureOf(error: unknown, address: string, { sasl, tls }: KafkaU
   }
   if (has(/SASL authentication failed/))
     return new HeadraceError('engine-refused', `${where} refuses the user or the password (mechanism ${sasl?.mechanism}). Correct the url.`)
-  const last = said.at(-1) ?? ''
-  const ofTls = tls === undefined ? null : tlsFailure(where, last)
-  if (ofTls !== null) return ofTls
+  const last = messages.at(-1) ?? ''
+  const tlsError = tls === undefined ? null : tlsFailure(where, last)
+  if (tlsError !== null) return tlsError
   // A broker hangs up without a word on whoever does not speak as its port asks.
-  const lacks = [...(tls === undefined ? ['TLS (sslmode=verify-full)'] : []), ...(sasl === undefined ? ['a user and a password'] : [])]
-  const hangsUp =
-    lacks.length > 0 && has(/^Connection (closed|error)|requires TLS/)
-      ? ` If this happens every time, Kafka may require ${lacks.join(', or ')}.`
+  const missing = [...(tls === undefined ? ['TLS (sslmode=verify-full)'] : []), ...(sasl === undefined ? ['a user and a password'] : [])]
+  const disconnectHint =
+    missing.length > 0 && has(/^Connection (closed|error)|requires TLS/)
+      ? ` If this happens every time, Kafka may require ${missing.join(', or ')}.`
       : ''
-  const hint = has(/TLS handshake failed/) ? ' Kafka may not accept encrypted connections on this port.' : hangsUp
+  const hint = has(/TLS handshake failed/) ? ' Kafka may not accept encrypted connections on this port.' : disconnectHint
   return new HeadraceError('engine-unavailable', `${where} cannot be reached: ${last.replace(/\.$/, '')}.${hint}`)
 }
 

@@ -1,9 +1,9 @@
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { rounds } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/sample.ts'
 import { kafkaLog } from '../../entries/kafka.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { nodeUnfit } from './client.ts'
+import { unsupportedNodeReason } from './client.ts'
 import { kafkaUrl } from './url.ts'
 
 it('names brokers as people write them', () => {
@@ -41,8 +41,8 @@ it.each([
   ['kafka://one?topics=a,a', /has 'a' twice/],
   ['kafka://one?topics=a b', /letters, digits/],
   ['kafka://one?topics=orders:', /no valid command name/],
-])('refuses %s with the cause', (url, said) => {
-  expect(() => kafkaLog({ url })).toThrow(said)
+])('refuses %s with the cause', (url, message) => {
+  expect(() => kafkaLog({ url })).toThrow(message)
 })
 
 it('reads or refuses any text, and never shows a password or takes it for a host', () => {
@@ -56,18 +56,16 @@ it('reads or refuses any text, and never shows a password or takes it for a host
       expect(error.message).not.toContain('secret')
     }
   }
-  fc.assert(fc.property(password, check), { seed: 34, numRuns: rounds({ some: 500, all: 3_000 }) })
+  fc.assert(fc.property(password, check), { seed: 34, numRuns: repeatCount({ some: 500, all: 3_000 }) })
 })
 
 it('says which Node.js the client needs', () => {
-  expect(['20.20.2', '22.21.0', '22.22.0', '23.11.0', '24.5.0', '24.6.0', '26.0.0'].filter((each) => nodeUnfit(each) === null)).toEqual([
-    '22.22.0',
-    '24.6.0',
-    '26.0.0',
-  ])
+  expect(
+    ['20.20.2', '22.21.0', '22.22.0', '23.11.0', '24.5.0', '24.6.0', '26.0.0'].filter((each) => unsupportedNodeReason(each) === null),
+  ).toEqual(['22.22.0', '24.6.0', '26.0.0'])
 })
 
-const onNewer = nodeUnfit() === null ? ' (skipped: only before Node.js 22.22)' : ''
+const onNewer = unsupportedNodeReason() === null ? ' (skipped: only before Node.js 22.22)' : ''
 
 it.skipIf(onNewer)(`is refused on an older one${onNewer}`, () => {
   expect(() => kafkaLog({ url: 'kafka://one' })).toThrow(/^Kafka needs Node.js 22.22 .* This is Node.js \d/)

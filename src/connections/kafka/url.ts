@@ -1,8 +1,8 @@
 /** The url of a Kafka cluster: `kafka://user:password@host:9092,other:9092?mechanism=scram-sha-512&sslmode=verify-full`. */
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { type Address, addressIn } from '../../std/net/address.ts'
+import { type Address, parseAddress } from '../../std/net/address.ts'
 import type { Tls } from '../tls.ts'
-import { hasCutPassword, readUrl } from '../url.ts'
+import { hasUnescapedPassword, parseServerUrl } from '../url.ts'
 
 export type Broker = Address
 
@@ -12,26 +12,26 @@ export interface KafkaUrl {
   readonly brokers: readonly Broker[]
   readonly sasl: { readonly mechanism: (typeof mechanisms)[number]; readonly username: string; readonly password: string } | undefined
   readonly tls: Tls | undefined
-  /** Those of `others` that it has. */
+  /** Those of `extraParameters` that it has. */
   readonly parameters: ReadonlyMap<string, string>
 }
 
 const defaultPort = 9092
 
-const invalid = (why: string): HeadraceError => new HeadraceError('option-invalid', `The url of Kafka ${why}.`)
+const invalid = (reason: string): HeadraceError => new HeadraceError('option-invalid', `The url of Kafka ${reason}.`)
 
-/** `others` are the parameters that the caller reads. Throws 'option-invalid' and 'option-unknown', never with a part of the url. */
-export function kafkaUrl(given: unknown, others: readonly string[]): KafkaUrl {
-  if (typeof given !== 'string' || !/^\s*kafka:\/\//i.test(given)) throw invalid('must have the form kafka://host:9092,other:9092')
-  const { url, parameters, tls } = readUrl('Kafka', given, { parameters: ['mechanism', ...others] })
-  if (hasCutPassword(given)) throw invalid('has ? or # before its @: in a password, write %3F and %23')
+/** `extraParameters` are the parameters that the caller reads. Throws 'option-invalid' and 'option-unknown', never with a part of the url. */
+export function kafkaUrl(input: unknown, extraParameters: readonly string[]): KafkaUrl {
+  if (typeof input !== 'string' || !/^\s*kafka:\/\//i.test(input)) throw invalid('must have the form kafka://host:9092,other:9092')
+  const { url, parameters, tls } = parseServerUrl('Kafka', input, { parameters: ['mechanism', ...extraParameters] })
+  if (hasUnescapedPassword(input)) throw invalid('has ? or # before its @: in a password, write %3F and %23')
   const [, login, hosts = ''] = /^kafka:\/\/(?:([^?]*)@)?([^?]*?)\/?(?:\?|$)/is.exec(url) ?? []
   return { brokers: hosts.split(',').map(brokerOf), sasl: saslOf(login, parameters.get('mechanism')), tls: tls || undefined, parameters }
 }
 
 function brokerOf(text: string): Broker {
   if (/^[^/]+\/[^/]/.test(text)) throw invalid('has a path: specify topics with ?topics=one,other')
-  const broker = addressIn(text.trim(), defaultPort)
+  const broker = parseAddress(text.trim(), defaultPort)
   if (broker === null) throw invalid('must list its brokers as host:port, separated by commas')
   return broker
 }

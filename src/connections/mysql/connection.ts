@@ -8,12 +8,12 @@
  * pool: it is closed, which ends what was open on it (but for what is prepared).
  */
 import type { PoolConnection } from 'mysql2/promise'
-import { answerLimit } from '../../std/async/io-timeout.ts'
+import { ioTimeout } from '../../std/async/io-timeout.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { late, within } from '../../std/async/timeout.ts'
-import { readOnlyNow } from '../read-only-server.ts'
-import { coreOf, cutOff } from './driver.ts'
+import { timedOut, withTimeout } from '../../std/async/timeout.ts'
+import { transientReadOnlyError } from '../read-only-server.ts'
+import { coreOf, destroyConnection } from './driver.ts'
 import { errno, errnoOf, type ErrorContext, isLost, isReadOnly, mysqlError } from './errors.ts'
 import { execute, query, type Result, rowsOf } from './results.ts'
 
@@ -34,7 +34,7 @@ export interface RunOptions {
   /** False: out of time it is not ended but given up, and the connection closed: for commits, which must not be half told. */
   readonly interruptible?: boolean
   /** Asked right before it is sent: throws when whoever asks for it has ended meanwhile. */
-  mustGoOn?(): void
+  checkOpen?(): void
 }
 
 /** What stays the same from one holder of a connection to the next. */
@@ -52,7 +52,7 @@ export interface ConnectionState {
   /** The deployment whose session it is, as others can find out. */
   owner: string | null
   /** The name of a lock that this session alone has, on any server; null where there are no such locks. */
-  mark: string | null
+  sessionLockName: string | null
   /** Until when, by `performance.now()`, its server counts as the one that its address leads to. */
   trustedUntil: number
 }
@@ -61,23 +61,23 @@ export interface ConnectionHost {
   readonly context: ErrorContext
   /** Ends the statement of a connection, from another one; rejects when it cannot. */
   killQuery(connection: Connection): Promise<void>
-  give(connection: Connection, whole: boolean): void
+  release(connection: Connection, isReusable: boolean): void
 }
 
 export class Connection {
   /** XA START, to go ahead of the next statement, in the same call; for pools that take several. */
-  ahead: string | null = null
+  pendingXaStart: string | null = null
   readonly client: PoolConnection
   readonly state: ConnectionState
   readonly #host: ConnectionHost
   #interrupt: ((code: 'engine-timeout' | 'wait-aborted' | 'transaction-closed') => void) | null = null
   /** Lets go of the statement under way: nobody will hear its answer. */
-  #drop: ((why: HeadraceError) => void) | null = null
+  #abandonStatement: ((error: HeadraceError) => void) | null = null
   /** XA START that went ahead of a statement in a call that failed. */
-  #doubtful: string | null = null
+  #unconfirmedXaStart: string | null = null
   #lost = false
   #tainted = false
-  #given = false
+  #isReleased = false
 
   constructor(client: PoolConnection, state: ConnectionState, host: ConnectionHost) {
     this.client = client
@@ -106,7 +106,7 @@ export class Connection {
 
   /** Whether the server takes this text in one call. A character has at most three bytes, so most texts need not be counted. */
   fits(text: string): boolean {
-    const bytesMax = this.state.packetBytesMax - packetHeadBytes - (this.ahead?.length ?? 0)
+    const bytesMax = this.state.packetBytesMax - packetHeadBytes - (this.pendingXaStart?.length ?? 0)
     return text.length * 3 <= bytesMax || Buffer.byteLength(text) <= bytesMax
   }
 
@@ -118,39 +118,39 @@ export class Connection {
       own: options.own === true,
     }
     // Once it is given back, others may have it.
-    if (this.#lost || this.#given)
+    if (this.#lost || this.#isReleased)
       throw new HeadraceError('engine-unavailable', `The connection to MySQL '${context.name}' at ${context.address} is lost.`)
-    options.mustGoOn?.()
-    if (options.signal?.aborted === true) throw stopped('wait-aborted', context, options)
+    options.checkOpen?.()
+    if (options.signal?.aborted === true) throw interruptedError('wait-aborted', context, options)
     // The server would close the connection, which looks like an outage.
     if (!this.fits(text)) {
       // Only a new connection gets a limit that has been raised.
       this.#tainted = true
-      throw tooLarge(this.state.packetBytesMax, context)
+      throw tooLargeError(this.state.packetBytesMax, context)
     }
-    const { ahead } = this
-    this.ahead = null
+    const { pendingXaStart } = this
+    this.pendingXaStart = null
     try {
-      if (this.#doubtful !== null) await this.#confirm(this.#doubtful, options, context)
-      if (ahead === null) return text === '' ? [] : await this.#bounded(text, options, context)
-      return (await this.#bounded(text === '' ? ahead : `${ahead}; ${text}`, options, context)).slice(1)
+      if (this.#unconfirmedXaStart !== null) await this.#confirmXaStart(this.#unconfirmedXaStart, options, context)
+      if (pendingXaStart === null) return text === '' ? [] : await this.#runWithTimeout(text, options, context)
+      return (await this.#runWithTimeout(text === '' ? pendingXaStart : `${pendingXaStart}; ${text}`, options, context)).slice(1)
     } catch (error) {
-      this.#doubtful ??= ahead
+      this.#unconfirmedXaStart ??= pendingXaStart
       if (!HeadraceError.is(error) && isLost(error)) this.#lost = true
       // Where queries read, no write will ever pass.
       if (!isReadOnly(error) || this.state.readOnly) throw mysqlError(error, context)
       // After a failover the address may lead to another server, and only a new connection gets there.
       this.#tainted = true
-      throw readOnlyNow(mysqlError(error, context))
+      throw transientReadOnlyError(mysqlError(error, context))
     }
   }
 
   /** Asks the server. If it takes none, the connection does not go back to its pool. */
-  async takesWrites(timeoutMs: number): Promise<boolean> {
+  async acceptsWrites(timeoutMs: number): Promise<boolean> {
     const text = 'select @@global.read_only or @@global.innodb_read_only as read_only'
-    const takes = Number(rowsOf((await this.run(text, { timeoutMs, interruptible: false }))[0])[0]?.['read_only']) === 0
-    this.#tainted ||= !takes
-    return takes
+    const acceptsWrites = Number(rowsOf((await this.run(text, { timeoutMs, interruptible: false }))[0])[0]?.['read_only']) === 0
+    this.#tainted ||= !acceptsWrites
+    return acceptsWrites
   }
 
   /**
@@ -158,59 +158,59 @@ export class Connection {
    * START, the next statement would commit by itself. So XA START is sent again:
    * it is refused as begun already, or again for the reason it was refused before.
    */
-  async #confirm(xaStart: string, options: RunOptions, context: ErrorContext): Promise<void> {
-    await this.#bounded(xaStart, options, context).catch((error: unknown) => {
+  async #confirmXaStart(xaStart: string, options: RunOptions, context: ErrorContext): Promise<void> {
+    await this.#runWithTimeout(xaStart, options, context).catch((error: unknown) => {
       if (errnoOf(error) !== errno.begunAlready) throw error
     })
-    this.#doubtful = null
-    options.mustGoOn?.()
+    this.#unconfirmedXaStart = null
+    options.checkOpen?.()
   }
 
-  #bounded(text: string, options: RunOptions, context: ErrorContext): Promise<Result[]> {
+  #runWithTimeout(text: string, options: RunOptions, context: ErrorContext): Promise<Result[]> {
     return new Promise((resolve, reject) => {
-      let why: HeadraceError | null = null
-      const endLimit = answerLimit(options.timeoutMs, () => interrupt('engine-timeout'))
+      let interruption: HeadraceError | null = null
+      const cancelTimeout = ioTimeout(options.timeoutMs, () => interrupt('engine-timeout'))
       const onAbort = (): void => interrupt('wait-aborted')
       options.signal?.addEventListener('abort', onAbort, { once: true })
       const end = (): void => {
-        endLimit()
+        cancelTimeout()
         options.signal?.removeEventListener('abort', onAbort)
         this.#interrupt = null
-        this.#drop = null
+        this.#abandonStatement = null
       }
-      const giveUp = (error: HeadraceError): void => {
+      const abandon = (error: HeadraceError): void => {
         end()
         this.#lost = true
-        cutOff(coreOf(this.client))
+        destroyConnection(coreOf(this.client))
         reject(error)
       }
       const interrupt = (code: 'engine-timeout' | 'wait-aborted' | 'transaction-closed'): void => {
-        if (why !== null) return
-        const error = stopped(code, context, options)
-        why = error
+        if (interruption !== null) return
+        const error = interruptedError(code, context, options)
+        interruption = error
         this.#tainted = true
-        if (options.interruptible === false) giveUp(error)
+        if (options.interruptible === false) abandon(error)
         else detach(kill(error))
       }
       const kill = async (error: HeadraceError): Promise<void> => {
         // The statement may end by itself meanwhile; the kill must have come through all the same, or it would hit the next one.
-        const ends = await within(Promise.allSettled([this.#host.killQuery(this), running]), interruptGraceMs)
+        const ends = await withTimeout(Promise.allSettled([this.#host.killQuery(this), running]), interruptGraceMs)
         if (this.#lost) return
-        if (ends === late || ends[0].status === 'rejected') return giveUp(error)
+        if (ends === timedOut || ends[0].status === 'rejected') return abandon(error)
         end()
         reject(error)
       }
       this.#interrupt = interrupt
-      this.#drop = giveUp
+      this.#abandonStatement = abandon
       const running = (options.prepared === true ? execute : query)(coreOf(this.client), text)
       running.then(
         (results) => {
-          if (why !== null) return
+          if (interruption !== null) return
           end()
           resolve(results)
         },
         (error: unknown) => {
-          if (why !== null) return
+          if (interruption !== null) return
           end()
           reject(error as Error)
         },
@@ -220,20 +220,20 @@ export class Connection {
 
   /** Gives the connection back: to its pool when nothing is open on it, else it is closed. */
   release(): void {
-    if (this.#given) return
-    this.#given = true
-    this.#host.give(this, !this.#lost && !this.#tainted)
+    if (this.#isReleased) return
+    this.#isReleased = true
+    this.#host.release(this, !this.#lost && !this.#tainted)
   }
 
   destroy(): void {
     this.#lost = true
     const { name, address } = this.#host.context
-    this.#drop?.(new HeadraceError('engine-unavailable', `The connection to MySQL '${name}' at ${address} was closed.`))
+    this.#abandonStatement?.(new HeadraceError('engine-unavailable', `The connection to MySQL '${name}' at ${address} was closed.`))
     this.release()
   }
 }
 
-function tooLarge(packetBytesMax: number, { name, statement }: ErrorContext): HeadraceError {
+function tooLargeError(packetBytesMax: number, { name, statement }: ErrorContext): HeadraceError {
   const where = statement === undefined ? '' : ` In ${JSON.stringify(statement.slice(0, 200))}.`
   return new HeadraceError(
     'sql-failed',
@@ -241,7 +241,7 @@ function tooLarge(packetBytesMax: number, { name, statement }: ErrorContext): He
   )
 }
 
-function stopped(
+function interruptedError(
   code: 'engine-timeout' | 'wait-aborted' | 'transaction-closed',
   context: ErrorContext,
   options: RunOptions,

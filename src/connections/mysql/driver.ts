@@ -44,7 +44,7 @@ export function withholdsPassword({ config }: CoreConnection): boolean {
  * the socket and forgets the calls: they would wait for ever, and a silent server
  * would keep the process alive.
  */
-export function cutOff(connection: CoreConnection): void {
+export function destroyConnection(connection: CoreConnection): void {
   connection.on('error', () => {})
   connection.destroy()
   connection.stream.destroy(Object.assign(new Error('The connection was closed'), { code: 'PROTOCOL_CONNECTION_LOST' }))

@@ -6,7 +6,7 @@
  * `mysqlError` hands none of them on, not even as a cause. Passwords are in none.
  */
 import { tlsFailure } from '../tls.ts'
-import { notNullNames, violated } from '../constraint-violation.ts'
+import { notNullNames, violationDetails } from '../constraint-violation.ts'
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage, fieldOf, isError, textFieldOf } from '../../std/errors/thrown.ts'
@@ -43,7 +43,9 @@ export const errno = Object.freeze({
 })
 
 /** The server is up, and will take calls later: connections are used up, it is starting, stopping or offline, or ProxySQL (9001) does not reach it. */
-const passing = new Set([1040, 1203, 1226, 1053, 1077, 1079, 1080, 1152, 1158, 1159, 1160, 1161, 1184, 1927, 2006, 2013, 3032, 4031, 9001])
+const transientErrnos = new Set([
+  1040, 1203, 1226, 1053, 1077, 1079, 1080, 1152, 1158, 1159, 1160, 1161, 1184, 1927, 2006, 2013, 3032, 4031, 9001,
+])
 const codes: ReadonlyMap<number, ErrorCode> = new Map([
   [errno.deadlock, 'sql-conflict'],
   [errno.xaDeadlock, 'sql-conflict'],
@@ -65,7 +67,7 @@ const codes: ReadonlyMap<number, ErrorCode> = new Map([
   ),
 ])
 
-const refusals: ReadonlyMap<number, string> = new Map([
+const remedies: ReadonlyMap<number, string> = new Map([
   [1044, 'Grant the account SELECT, INSERT, UPDATE and DELETE on the database, or correct the name of the database in the url.'],
   [
     1045,
@@ -90,7 +92,7 @@ export function errnoOf(error: unknown): number | null {
 /** SIGNAL may give any number. No failure of a server has a SQLSTATE of the classes for data, constraints and the user's own errors. */
 function imitatesOutage(error: unknown, number: number): boolean {
   if (!/^(?:22|23|45)/.test(textFieldOf(error, 'sqlState'))) return false
-  return passing.has(number) || codes.has(number) || readOnly.has(number) || Math.trunc(number / 1_000) === 2
+  return transientErrnos.has(number) || codes.has(number) || readOnly.has(number) || Math.trunc(number / 1_000) === 2
 }
 
 /** Numbers with which the server ends a COMMIT in the middle: shutdown, error during COMMIT, interrupted, killed. */
@@ -120,7 +122,7 @@ export function isLost(error: unknown): boolean {
   const { fatal, code } = error as MysqlClientError
   const number = errnoOf(error)
   if (number !== null && number < 2000 && number !== 1053 && number !== 1927 && number !== 1077) return false
-  return fatal === true || passing.has(number ?? 0) || /^(PROTOCOL_|E[A-Z]+$)/.test(code ?? '')
+  return fatal === true || transientErrnos.has(number ?? 0) || /^(PROTOCOL_|E[A-Z]+$)/.test(code ?? '')
 }
 
 export interface ErrorContext {
@@ -142,13 +144,13 @@ export function mysqlError(error: unknown, context: ErrorContext): HeadraceError
   const { name, address } = context
   const client = error as MysqlClientError
   const number = errnoOf(error) ?? 0
-  const said = firstLine(client.sqlMessage ?? errorMessage(error))
+  const message = firstLine(client.sqlMessage ?? errorMessage(error))
   const details = {
     database: name,
     ...(number === 0 ? {} : { errno: number }),
     ...(client.sqlState === undefined ? {} : { sqlState: client.sqlState }),
     ...(context.connecting === true ? { connecting: true } : {}),
-    ...violated(context.own === true ? null : violatedNames(number, client)),
+    ...violationDetails(context.own === true ? null : violatedNames(number, client)),
   }
   const failure = number === 0 ? tlsFailure(`MySQL '${name}' at ${address}`, errorMessage(error), details) : null
   if (failure !== null) return failure
@@ -162,31 +164,31 @@ export function mysqlError(error: unknown, context: ErrorContext): HeadraceError
   const login = number === 0 ? loginFailure(error) : null
   if (login !== null) return new HeadraceError('engine-refused', `MySQL '${name}' at ${address} ${login}`, { details })
   if (context.own === true && number === errno.noSuchTable)
-    return new HeadraceError('tables-missing', `MySQL '${name}': ${said} Run headrace migrate with an account that may create tables.`, {
+    return new HeadraceError('tables-missing', `MySQL '${name}': ${message} Run headrace migrate with an account that may create tables.`, {
       details,
     })
   if (context.own === true && number === errno.unknownColumn)
-    return new HeadraceError('tables-outdated', `MySQL '${name}': ${said} Run headrace migrate; it upgrades the tables in place.`, {
+    return new HeadraceError('tables-outdated', `MySQL '${name}': ${message} Run headrace migrate; it upgrades the tables in place.`, {
       details,
     })
-  if (passing.has(number))
-    return new HeadraceError('engine-unavailable', `MySQL '${name}' at ${address} is not accepting calls now: ${said}`, { details })
+  if (transientErrnos.has(number))
+    return new HeadraceError('engine-unavailable', `MySQL '${name}' at ${address} is not accepting calls now: ${message}`, { details })
   const blocked = number === errno.lockWaitTimeout && context.own === true ? 'sql-busy' : undefined
   const code = blocked ?? codes.get(number) ?? (number > 0 && number < 2000 ? 'sql-failed' : number >= 3000 ? 'sql-failed' : null)
   if (code === 'engine-refused')
     return new HeadraceError(
       code,
-      `MySQL '${name}' at ${address} refused the call: ${said} ${refusals.get(number) ?? 'Correct the account or the setting that the message names.'}`,
+      `MySQL '${name}' at ${address} refused the call: ${message} ${remedies.get(number) ?? 'Correct the account or the setting that the message names.'}`,
       { details },
     )
-  if (code !== null) return new HeadraceError(code, `MySQL '${name}': ${said}${inStatement(context.statement)}`, { details })
+  if (code !== null) return new HeadraceError(code, `MySQL '${name}': ${message}${inStatement(context.statement)}`, { details })
   if (isLost(error))
     return new HeadraceError(
       'engine-unavailable',
-      `MySQL '${name}' at ${address} cannot be reached: ${said} Start it, or correct its address.`,
+      `MySQL '${name}' at ${address} cannot be reached: ${message} Start it, or correct its address.`,
       { details },
     )
-  return new HeadraceError('engine-failed', `MySQL '${name}' at ${address}: ${said}${inStatement(context.statement)}`, { details })
+  return new HeadraceError('engine-failed', `MySQL '${name}' at ${address}: ${message}${inStatement(context.statement)}`, { details })
 }
 
 /** Names stand in the message alone, in the same order in every language. */
@@ -225,10 +227,10 @@ function violatedNames(number: number, { sqlState = '', sqlMessage = '' }: Mysql
 
 /** The server is there, and the client will not log in as it asks: what it asks, and the remedy. */
 function loginFailure(error: unknown): string | null {
-  const said = errorMessage(error)
-  if (said.includes('allowPublicKeyRetrieval')) return `requires the full password, as it does after each restart. ${plainLoginRemedy}`
-  if (!/Server request(s|ed) authentication using/.test(said)) return null
-  return `requires an authentication method that the client refuses: ${firstLine(said)} Give the account another authentication plugin, or add sslmode=require and the option from that message to the url.`
+  const message = errorMessage(error)
+  if (message.includes('allowPublicKeyRetrieval')) return `requires the full password, as it does after each restart. ${plainLoginRemedy}`
+  if (!/Server request(s|ed) authentication using/.test(message)) return null
+  return `requires an authentication method that the client refuses: ${firstLine(message)} Give the account another authentication plugin, or add sslmode=require and the option from that message to the url.`
 }
 
 /** For a login with a password and without TLS, which the client refuses once the server has forgotten it. */

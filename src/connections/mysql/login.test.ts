@@ -1,7 +1,7 @@
 /** A password without TLS, which `mysql2` withholds since 3.26.1 when MySQL asks for it after a restart. */
 import mysql2 from 'mysql2/promise'
 import { expect, it } from 'vitest'
-import { isShutOut } from '../../databases/failure-contract.ts'
+import { isConnectionRejected } from '../../databases/failure-contract.ts'
 import type { MysqlDriver } from './driver.ts'
 import { mysqlError } from './errors.ts'
 import { mysqlTarget } from './url.ts'
@@ -28,8 +28,8 @@ it.each([
 })
 
 it('names TLS as the remedy elsewhere, and blames no command', () => {
-  const said =
+  const message =
     "Server requested authentication using caching_sha2_password, which needs the server's RSA public key. Connect over TLS, or set `allowPublicKeyRetrieval` to `true` to accept this risk."
-  const error = mysqlError(Object.assign(new Error(said), { fatal: true }), { name: 'shop', address: 'db:3306/shop', connecting: true })
-  expect([isShutOut(error), error.message]).toEqual([true, expect.stringContaining('sslmode=verify-ca')])
+  const error = mysqlError(Object.assign(new Error(message), { fatal: true }), { name: 'shop', address: 'db:3306/shop', connecting: true })
+  expect([isConnectionRejected(error), error.message]).toEqual([true, expect.stringContaining('sslmode=verify-ca')])
 })

@@ -14,13 +14,13 @@ import { errorMessage } from '../../std/errors/thrown.ts'
 import { errno, errnoOf } from './errors.ts'
 import {
   columnsProbe,
-  ended,
-  notedTable,
+  withSemicolon,
+  versionNoteTable,
   refuseNewer,
   type Step,
-  sqlText,
+  sqlLiteral,
   type Tables,
-  unknownMessage,
+  unknownLayoutMessage,
   type VersionRecord,
   versionRefusal,
 } from '../migration-steps.ts'
@@ -39,7 +39,7 @@ export const hasColumn = (table: string, column: string): string =>
 /** The note is the comment of the table. */
 function recordOf(tables: Tables): VersionRecord {
   if (tables.record !== undefined) return tables.record
-  const { name } = notedTable(tables)
+  const { name } = versionNoteTable(tables)
   return {
     table: name,
     read: `(select if(table_comment like 'headrace version %', substring_index(table_comment, ' ', -1) + 0, 1)
@@ -49,12 +49,12 @@ function recordOf(tables: Tables): VersionRecord {
 }
 
 /** Statements, and the condition in SQL under which they run. With a condition, it is one statement or none. */
-interface Move {
+interface GuardedStatement {
   readonly sql: string
   readonly when?: string
 }
 
-function movesOf(tables: Tables, { version, sql, done }: Step, place: number): Move[] {
+function statementsOf(tables: Tables, { version, sql, done }: Step, index: number): GuardedStatement[] {
   const record = recordOf(tables)
   const recorded = `coalesce(${record.read}, 0)`
   if (version === 1) {
@@ -63,7 +63,7 @@ function movesOf(tables: Tables, { version, sql, done }: Step, place: number): M
     return [{ sql }, { when, sql: `select ${columnsProbe(tables)}` }, { when, sql: record.write(1) }]
   }
   if (done === undefined) throw new HeadraceError('option-invalid', `Step ${version} of ${tables.name} needs 'done' on MySQL.`)
-  const isNext = `${recorded} = ${tables.steps[place - 1]?.version ?? 1}`
+  const isNext = `${recorded} = ${tables.steps[index - 1]?.version ?? 1}`
   return [
     { when: `${isNext} and not (${done})`, sql },
     { when: `${isNext} and (${done})`, sql: record.write(version) },
@@ -74,30 +74,30 @@ function movesOf(tables: Tables, { version, sql, done }: Step, place: number): M
  * Outside of a stored program, MySQL has no IF: the statement is chosen as a text. The commits are for a session
  * without autocommit: SET locks what it reads, and two that kept those locks would deadlock at the record.
  */
-const scripted = ({ when, sql }: Move): string =>
-  when === undefined ? sql : scriptedText(`if(${when},\n  ${sqlText(sql.trim().replace(/;$/, ''))}, 'do 0')`)
+const toScript = ({ when, sql }: GuardedStatement): string =>
+  when === undefined ? sql : dynamicSql(`if(${when},\n  ${sqlLiteral(sql.trim().replace(/;$/, ''))}, 'do 0')`)
 
 /** Runs the statement that an expression gives. */
-export const scriptedText = (text: string): string => `\nset @headrace_step = ${text}; commit;
+export const dynamicSql = (text: string): string => `\nset @headrace_step = ${text}; commit;
 prepare headrace_step from @headrace_step; execute headrace_step; deallocate prepare headrace_step; commit;\n`
 
 /** Makes or upgrades the tables, in one session. Safe to run again, and by several at once. It changes no table that is newer. */
 export function mysqlScript(tables: Tables): string {
-  const [made = '', ...changes] = tables.steps.map((step, place) => movesOf(tables, step, place).map(scripted).join(''))
-  if (changes.length === 0) return made
-  return `${ended(made)}\ndo get_lock(${lock}, ${scriptWaitS}); commit;${changes.join('')}do release_lock(${lock});\n`
+  const [createSql = '', ...changes] = tables.steps.map((step, index) => statementsOf(tables, step, index).map(toScript).join(''))
+  if (changes.length === 0) return createSql
+  return `${withSemicolon(createSql)}\ndo get_lock(${lock}, ${scriptWaitS}); commit;${changes.join('')}do release_lock(${lock});\n`
 }
 
 /** Sends statements, and answers the rows of a single one. */
-type Ask = (text: string) => Promise<readonly Readonly<Record<string, unknown>>[]>
+type Query = (text: string) => Promise<readonly Readonly<Record<string, unknown>>[]>
 
 /** The statement that answers `version`. It fails when the table of the record is missing. */
 export const selectVersion = (tables: Tables): string => `select coalesce(${recordOf(tables).read}, 0) as version`
 
 /** The session keeps the lock until it ends, and may take it again. Throws 'sql-busy' when another one has it for `waitS`. */
-export async function lockMysqlSteps(ask: Ask, where: string, waitS: number): Promise<void> {
-  await ask(`set autocommit = 1, wait_timeout = ${idleSMax}`)
-  const [got] = await ask(`select get_lock(${lock}, ${waitS}) as locked`)
+export async function lockMysqlSteps(query: Query, where: string, waitS: number): Promise<void> {
+  await query(`set autocommit = 1, wait_timeout = ${idleSMax}`)
+  const [got] = await query(`select get_lock(${lock}, ${waitS}) as locked`)
   if (Number(got?.['locked']) !== 1) throw new HeadraceError('sql-busy', `Another migration of ${where} is in progress.`)
 }
 
@@ -105,24 +105,24 @@ export async function lockMysqlSteps(ask: Ask, where: string, waitS: number): Pr
  * Does what the script does, in a session that takes several statements at once, and throws the driver's errors.
  * The session keeps the lock until it ends. Throws 'tables-outdated', and 'sql-busy' when another one has the lock for `waitS`.
  */
-export async function takeMysqlSteps(ask: Ask, tables: Tables, where: string, waitS: number): Promise<void> {
+export async function runMysqlSteps(query: Query, tables: Tables, where: string, waitS: number): Promise<void> {
   const version = async (): Promise<number> => {
     try {
-      return Number((await ask(selectVersion(tables)))[0]?.['version'])
+      return Number((await query(selectVersion(tables)))[0]?.['version'])
     } catch (error) {
       if (errnoOf(error) === errno.noSuchTable) return 0
       throw error
     }
   }
-  await lockMysqlSteps(ask, where, waitS)
+  await lockMysqlSteps(query, where, waitS)
   refuseNewer(tables, where, await version())
   try {
     // Not by PREPARE, which a server refuses at its max_prepared_stmt_count.
-    for (const { when, sql } of tables.steps.flatMap((step, place) => movesOf(tables, step, place)))
-      if (when === undefined || Number((await ask(`select ${when} as due`))[0]?.['due']) === 1) await ask(sql)
+    for (const { when, sql } of tables.steps.flatMap((step, index) => statementsOf(tables, step, index)))
+      if (when === undefined || Number((await query(`select ${when} as due`))[0]?.['due']) === 1) await query(sql)
   } catch (error) {
     if (errnoOf(error) !== errno.unknownColumn) throw error
-    throw new HeadraceError('tables-outdated', unknownMessage(tables, where, errorMessage(error)), { cause: error })
+    throw new HeadraceError('tables-outdated', unknownLayoutMessage(tables, where, errorMessage(error)), { cause: error })
   }
   const refusal = versionRefusal(tables, where, await version())
   if (refusal !== null) throw refusal

@@ -2,7 +2,7 @@
 import type { Connection, ConnectionOptions, Pool, PoolOptions } from 'mysql2/promise'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { type CoreConnection, cutOff, type MysqlDriver } from './driver.ts'
+import { type CoreConnection, destroyConnection, type MysqlDriver } from './driver.ts'
 import type { MysqlTarget } from './url.ts'
 
 const preparedStatementsMax = 64
@@ -33,24 +33,24 @@ export function openPool(driver: MysqlDriver, target: MysqlTarget, limits: PoolL
 
 /** Ends a pool, and waits for no server. The pool itself would wait for connections that are being made, and a silent server closes none. */
 export function endPool(pool: Pool): void {
-  const { _allConnections: all } = pool.pool as unknown as { _allConnections?: { length: number; get(place: number): CoreConnection } }
-  const connections = all === undefined ? [] : Array.from({ length: all.length }, (_, place) => all.get(place))
+  const { _allConnections: all } = pool.pool as unknown as { _allConnections?: { length: number; get(index: number): CoreConnection } }
+  const connections = all === undefined ? [] : Array.from({ length: all.length }, (_, index) => all.get(index))
   // It tells the server of those that idle.
   detach(pool.end().catch(() => undefined))
-  for (const connection of connections) cutOff(connection)
+  for (const connection of connections) destroyConnection(connection)
 }
 
 /** The options that say where the server is, and how to log in there. */
-const wayIn = `host port socketPath localAddress stream ssl database user password password2 password3 passwordSha1
+const connectionOptionNames = `host port socketPath localAddress stream ssl database user password password2 password3 passwordSha1
   authPlugins enableCleartextPlugin allowPublicKeyRetrieval serverPublicKey`.split(/\s+/)
 
 /** A connection beside those of the pool, made in the same way. It takes several statements in one call, and keeps the settings of the server. */
-export function connectBeside(driver: MysqlDriver, pool: Pool, connectTimeout: number): Promise<Connection> {
+export function connectOutsidePool(driver: MysqlDriver, pool: Pool, connectTimeout: number): Promise<Connection> {
   // A stream that is no function is one socket, and that is the pool's.
-  const given = Object.entries(configOf(pool).connectionConfig ?? {}).filter(
-    ([name, value]) => wayIn.includes(name) && (name === 'stream' ? typeof value === 'function' : Boolean(value)),
+  const options = Object.entries(configOf(pool).connectionConfig ?? {}).filter(
+    ([name, value]) => connectionOptionNames.includes(name) && (name === 'stream' ? typeof value === 'function' : Boolean(value)),
   )
-  return driver.createConnection({ ...Object.fromEntries(given), connectTimeout, multipleStatements: true })
+  return driver.createConnection({ ...Object.fromEntries(options), connectTimeout, multipleStatements: true })
 }
 
 interface PoolConfig {
@@ -87,4 +87,4 @@ export function addressOf(pool: Pool): string {
 }
 
 /** Whether its connections take several statements in one call. */
-export const takesSeveral = (pool: Pool): boolean => configOf(pool).connectionConfig?.multipleStatements === true
+export const allowsMultipleStatements = (pool: Pool): boolean => configOf(pool).connectionConfig?.multipleStatements === true

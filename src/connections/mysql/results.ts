@@ -9,7 +9,7 @@ import type { Row, SqlValue } from '../../databases/contract.ts'
 import type { CoreConnection } from './driver.ts'
 
 /** How every statement is read, whatever the pool's own settings are. */
-const reading = Object.freeze({
+const readOptions = Object.freeze({
   supportBigNumbers: true,
   bigNumberStrings: false,
   dateStrings: ['DATE'],
@@ -33,13 +33,13 @@ export type Result = Row[] | ResultSetHeader
 
 type Convert = (value: unknown) => SqlValue
 
-function whole(value: unknown): SqlValue {
+function toInteger(value: unknown): SqlValue {
   if (typeof value !== 'string') return value as SqlValue
   const number = Number(value)
   return Number.isSafeInteger(number) ? number : BigInt(value)
 }
 
-function bytes(value: unknown): SqlValue {
+function toBytes(value: unknown): SqlValue {
   return Buffer.isBuffer(value) ? new Uint8Array(value) : (value as SqlValue)
 }
 
@@ -52,8 +52,8 @@ function bitsOf({ schema, columnLength: width = 64 }: FieldPacket): Convert {
     if (!Buffer.isBuffer(value)) return value as SqlValue
     const number = BigInt(`0x0${value.toString('hex')}`)
     const digits = value.toString('latin1')
-    if (schema !== '' || !/^\d+$/.test(digits)) return whole(String(number))
-    return value.length === Math.ceil(width / 8) && number >> BigInt(width) === 0n ? bytes(value) : whole(digits)
+    if (schema !== '' || !/^\d+$/.test(digits)) return toInteger(String(number))
+    return value.length === Math.ceil(width / 8) && number >> BigInt(width) === 0n ? toBytes(value) : toInteger(digits)
   }
 }
 
@@ -61,7 +61,7 @@ function bitsOf({ schema, columnLength: width = 64 }: FieldPacket): Convert {
 const doubles = new WeakSet<FieldPacket>()
 
 /** The client reads a double digit by digit, and may miss the last bit of one with 16 digits. A decimal it leaves as it comes. */
-function leaveDoubles(fields: FieldPacket[] | undefined): void {
+function readDoublesAsText(fields: FieldPacket[] | undefined): void {
   for (const field of fields ?? []) {
     if (field.columnType !== double) continue
     field.columnType = newDecimal
@@ -75,27 +75,29 @@ function converterOf(field: FieldPacket): Convert | null {
     case bit:
       return bitsOf(field)
     case longlong:
-      return whole
+      return toInteger
     case decimal:
     case newDecimal:
-      return field.decimals === 0 ? whole : null
+      return field.decimals === 0 ? toInteger : null
     case json:
       return (value) => (value === null || typeof value === 'string' ? (value as SqlValue) : JSON.stringify(value))
     default:
-      return field.characterSet === 63 ? bytes : null
+      return field.characterSet === 63 ? toBytes : null
   }
 }
 
 /** Sends statements, and answers a result for each. Throws the errors of the client. */
 export function query(connection: CoreConnection, sql: string): Promise<Result[]> {
   return new Promise<[results: unknown, fields: unknown]>((resolve, reject) => {
-    connection.query({ sql, ...reading }, (error, ...answer) => (error ? reject(error) : resolve(answer)))?.on('fields', leaveDoubles)
+    connection
+      .query({ sql, ...readOptions }, (error, ...response) => (error ? reject(error) : resolve(response)))
+      ?.on('fields', readDoublesAsText)
   }).then(([results, fields]) => resultsOf(results, fields))
 }
 
 /** Sends one statement as a prepared one, whose numbers come as they are stored. The rows are those of the client. */
 export function execute(connection: CoreConnection, sql: string): Promise<Result[]> {
-  const options = { sql, ...reading }
+  const options = { sql, ...readOptions }
   return new Promise((resolve, reject) => {
     connection.execute(options, (error, result) => {
       if (error === null) resolve([result as Result])
@@ -113,19 +115,19 @@ export const shortFloatsOf = (rows: Row[]): readonly string[] => shortFloats.get
 
 function resultsOf(results: unknown, fields: unknown): Result[] {
   // Several statements: the fields are a list of lists, or undefined where a statement has no rows.
-  const several = Array.isArray(fields) && fields.length > 0 && fields.every((each) => each === undefined || Array.isArray(each))
-  if (!several) return [one(results, fields as FieldPacket[] | undefined)]
-  return (results as unknown[]).map((each, index) => one(each, (fields as (FieldPacket[] | undefined)[])[index]))
+  const isMultiple = Array.isArray(fields) && fields.length > 0 && fields.every((each) => each === undefined || Array.isArray(each))
+  if (!isMultiple) return [convertResult(results, fields as FieldPacket[] | undefined)]
+  return (results as unknown[]).map((each, index) => convertResult(each, (fields as (FieldPacket[] | undefined)[])[index]))
 }
 
-function one(result: unknown, fields: FieldPacket[] | undefined): Result {
+function convertResult(result: unknown, fields: FieldPacket[] | undefined): Result {
   if (!Array.isArray(result)) return result as ResultSetHeader
   const floats: string[] = []
-  const converted = (fields ?? []).flatMap((field, place, all) => {
+  const converted = (fields ?? []).flatMap((field, index, all) => {
     const convert = converterOf(field)
     const isShort = field.columnType === float && field.decimals >= anyPlaces
     // Of two columns of one name, a row has the later.
-    if ((convert === null && !isShort) || all.findLastIndex(({ name }) => name === field.name) > place) return []
+    if ((convert === null && !isShort) || all.findLastIndex(({ name }) => name === field.name) > index) return []
     if (isShort) floats.push(field.name)
     return convert === null || isShort ? [] : [[field.name, convert] as const]
   })
@@ -139,10 +141,10 @@ function one(result: unknown, fields: FieldPacket[] | undefined): Result {
 }
 
 export const rowsOf = (result: Result | undefined): Row[] => (Array.isArray(result) ? result : [])
-export const changedBy = (result: Result | undefined): number => (result === undefined || Array.isArray(result) ? 0 : result.affectedRows)
+export const changedRows = (result: Result | undefined): number => (result === undefined || Array.isArray(result) ? 0 : result.affectedRows)
 
 /** The rows that an UPDATE found, whether it changed them or not: the first number of `info`, in every language of a server. */
-export function matchedBy(result: Result | undefined): number {
+export function matchedRows(result: Result | undefined): number {
   if (result === undefined || Array.isArray(result)) return 0
   const match = /\d+/.exec(result.info)
   return match === null ? result.affectedRows : Number(match[0])

@@ -13,9 +13,9 @@ import type { Row } from '../../databases/contract.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
-import { unless, within } from '../../std/async/timeout.ts'
-import { trustedMs } from '../read-only-server.ts'
-import { coreOf, cutOff } from './driver.ts'
+import { withAbort, withTimeout } from '../../std/async/timeout.ts'
+import { readOnlyCheckIntervalMs } from '../read-only-server.ts'
+import { coreOf, destroyConnection } from './driver.ts'
 import { errno, errnoOf, type ErrorContext, mysqlError } from './errors.ts'
 import { rowsOf } from './results.ts'
 import { type ConnectionState, Connection, type ConnectionHost } from './connection.ts'
@@ -34,7 +34,7 @@ const utf8mb4 = 224
  * The SQL modes that change what the text of a statement means: those of the server are kept.
  * Not NO_BACKSLASH_ESCAPES, since the client escapes values with backslashes.
  */
-const meanings = [
+const syntaxModes = [
   'ANSI_QUOTES',
   'PIPES_AS_CONCAT',
   'HIGH_NOT_PRECEDENCE',
@@ -47,11 +47,11 @@ const meanings = [
 export const inUtf8mb4 = `session character_set_client = utf8mb4, session character_set_results = utf8mb4,
   session collation_connection = if(@@character_set_connection = 'utf8mb4', @@collation_connection, 'utf8mb4_unicode_ci')`
 
-function pin(idleS: number, sqlMode: ReadonlySet<string>): string {
+function sessionSettingsSql(idleS: number, sqlMode: ReadonlySet<string>): string {
   // The client turns IGNORE_SPACE on by itself, which makes names of functions reserved words.
-  const kept = [...meanings.filter((mode) => sqlMode.has(mode)), ...(sqlMode.has('ANSI') ? ['IGNORE_SPACE'] : [])]
+  const preservedModes = [...syntaxModes.filter((mode) => sqlMode.has(mode)), ...(sqlMode.has('ANSI') ? ['IGNORE_SPACE'] : [])]
   const settings = {
-    sql_mode: `'${['STRICT_TRANS_TABLES', 'ERROR_FOR_DIVISION_BY_ZERO', 'NO_ENGINE_SUBSTITUTION', ...kept].join()}'`,
+    sql_mode: `'${['STRICT_TRANS_TABLES', 'ERROR_FOR_DIVISION_BY_ZERO', 'NO_ENGINE_SUBSTITUTION', ...preservedModes].join()}'`,
     time_zone: "'+00:00'",
     wait_timeout: idleS,
     lock_wait_timeout: schemaWaitS,
@@ -64,30 +64,30 @@ function pin(idleS: number, sqlMode: ReadonlySet<string>): string {
   return `set ${[inUtf8mb4, ...Object.entries(settings).map(([name, value]) => `session ${name} = ${value}`)].join(', ')}`
 }
 
-export interface Server {
+export interface ServerInfo {
   readonly mariadb: boolean
-  /** The answers to `asks`. */
+  /** The answers to `serverInfoColumns`. */
   readonly row: Row | undefined
 }
 
-export interface ConnectionsOptions {
+export interface MysqlSessionsOptions {
   readonly pool: Pool
   /** Connections in use at the same time, at most. */
   readonly max: number
   readonly context: ErrorContext
   /** Its end closes the connections in use, and refuses whoever waits for one. */
-  readonly life: Lifetime
+  readonly lifetime: Lifetime
   /** How long a connection may be left without a statement, in milliseconds. */
   readonly idleMsMin: number
   /** Further columns for the select that asks the first connection about its server. */
-  readonly asks: string
+  readonly serverInfoColumns: string
   killQuery(connection: Connection): Promise<void>
   /** Called when all are in use: closes one that can be spared, if there is one. */
-  spare(): void
+  closeSpare(): void
 }
 
 /** What a connection is taken for. */
-export interface Use {
+export interface AcquireOptions {
   /** The longest wait for it. */
   readonly timeoutMs: number
   /** How long its statements wait for a row lock. */
@@ -96,7 +96,7 @@ export interface Use {
   readonly branchIdleS?: number | null
   readonly readOnly?: boolean
   /** It must read the last writes, which a server that has turned read-only may lack. */
-  readonly readsLast?: boolean
+  readonly needsLatestWrites?: boolean
   /** Ends the wait. */
   readonly signal?: AbortSignal | undefined
 }
@@ -104,26 +104,26 @@ export interface Use {
 const states = new WeakMap<object, ConnectionState>()
 const noListener = (): void => {}
 
-export class Connections implements ConnectionHost {
+export class MysqlSessions implements ConnectionHost {
   readonly context: ErrorContext
-  readonly #options: ConnectionsOptions
+  readonly #options: MysqlSessionsOptions
   readonly #idleS: number
   /** Each takes the place of a connection that is given back; the oldest first. */
   readonly #waiting = new Set<() => void>()
-  readonly #taken = new Set<Connection>()
+  readonly #acquired = new Set<Connection>()
   #used = 0
-  #server: Server | null = null
+  #server: ServerInfo | null = null
 
-  constructor(options: ConnectionsOptions) {
+  constructor(options: MysqlSessionsOptions) {
     this.#options = options
     this.context = options.context
     this.#idleS = Math.max(idleSMin, Math.ceil(options.idleMsMin / 1_000))
-    options.life.atClose(() => {
-      for (const connection of this.#taken) connection.destroy()
+    options.lifetime.onClose(() => {
+      for (const connection of this.#acquired) connection.destroy()
     })
   }
 
-  get server(): Server | null {
+  get server(): ServerInfo | null {
     return this.#server
   }
 
@@ -131,59 +131,59 @@ export class Connections implements ConnectionHost {
     return this.#options.killQuery(connection)
   }
 
-  acquire(use: Use): Promise<Connection> {
+  acquire(options: AcquireOptions): Promise<Connection> {
     const refuse = (): never => {
       throw new HeadraceError('wait-aborted', `The caller aborted the wait for a connection to MySQL '${this.context.name}'.`)
     }
-    return unless(this.#acquire(use), use.signal, refuse, (unwanted) => unwanted.release())
+    return withAbort(this.#acquire(options), options.signal, refuse, (unwanted) => unwanted.release())
   }
 
-  give(connection: Connection, whole: boolean): void {
-    this.#taken.delete(connection)
-    if (whole) connection.client.release()
-    else cutOff(coreOf(connection.client))
-    this.#free()
+  release(connection: Connection, isReusable: boolean): void {
+    this.#acquired.delete(connection)
+    if (isReusable) connection.client.release()
+    else destroyConnection(coreOf(connection.client))
+    this.#releaseSlot()
   }
 
-  async #acquire(use: Use): Promise<Connection> {
-    const { timeoutMs, readsLast = false, signal } = use
-    const { life, max } = this.#options
+  async #acquire(options: AcquireOptions): Promise<Connection> {
+    const { timeoutMs, needsLatestWrites = false, signal } = options
+    const { lifetime, max } = this.#options
     const deadline = performance.now() + timeoutMs
-    life.check()
+    lifetime.throwIfClosed()
     if (this.#used < max) this.#used += 1
-    else await this.#waitForPlace(timeoutMs, signal)
+    else await this.#waitForSlot(timeoutMs, signal)
     const leftMs = (): number => Math.max(1, deadline - performance.now())
     let connection: Connection | null = null
     try {
       for (;;) {
-        life.check()
+        lifetime.throwIfClosed()
         const client = await this.#connect(leftMs())
         connection = new Connection(client, this.#stateOf(client), this)
-        life.check()
-        this.#taken.add(connection)
-        if (!readsLast || (await isTrusted(connection, leftMs()))) break
+        lifetime.throwIfClosed()
+        this.#acquired.add(connection)
+        if (!needsLatestWrites || (await isTrusted(connection, leftMs()))) break
         // Its place is kept for the next one.
-        this.#taken.delete(connection)
-        cutOff(coreOf(client))
+        this.#acquired.delete(connection)
+        destroyConnection(coreOf(client))
         connection = null
       }
-      await this.#ready(connection, leftMs(), use)
+      await this.#prepareSession(connection, leftMs(), options)
       return connection
     } catch (error) {
-      if (connection === null) this.#free()
+      if (connection === null) this.#releaseSlot()
       else connection.destroy()
       throw mysqlError(error, { ...this.context, connecting: true })
     }
   }
 
-  async #waitForPlace(timeoutMs: number, signal: AbortSignal | undefined): Promise<void> {
-    const { life, max, spare } = this.#options
-    const place = deferred<void>()
-    this.#waiting.add(place.resolve)
+  async #waitForSlot(timeoutMs: number, signal: AbortSignal | undefined): Promise<void> {
+    const { lifetime, max, closeSpare } = this.#options
+    const slot = deferred<void>()
+    this.#waiting.add(slot.resolve)
     // A branch may be prepared later, and keep its connection for long.
-    const stopLooking = life.every(spareEveryMs, 'busy', () => {
+    const stopPolling = lifetime.every(spareEveryMs, 'busy', () => {
       const [first] = this.#waiting
-      if (first === place.resolve) spare()
+      if (first === slot.resolve) closeSpare()
     })
     const refuse = (): never => {
       throw new HeadraceError(
@@ -192,20 +192,20 @@ export class Connections implements ConnectionHost {
       )
     }
     try {
-      spare()
-      await within(unless(life.during(place.promise), signal, refuse), timeoutMs, refuse)
+      closeSpare()
+      await withTimeout(withAbort(lifetime.untilClosed(slot.promise), signal, refuse), timeoutMs, refuse)
     } catch (error) {
       // It may have got the place in this very turn.
-      if (!this.#waiting.delete(place.resolve)) this.#free()
+      if (!this.#waiting.delete(slot.resolve)) this.#releaseSlot()
       // Ends the watches of its wait.
-      place.resolve()
+      slot.resolve()
       throw error
     } finally {
-      stopLooking()
+      stopPolling()
     }
   }
 
-  #free(): void {
+  #releaseSlot(): void {
     const [next] = this.#waiting
     if (next === undefined) this.#used -= 1
     else {
@@ -215,8 +215,8 @@ export class Connections implements ConnectionHost {
   }
 
   #connect(timeoutMs: number): Promise<PoolConnection> {
-    const { pool, life } = this.#options
-    const giveBack = (unwanted: PoolConnection): void => unwanted.release()
+    const { pool, lifetime } = this.#options
+    const release = (unwanted: PoolConnection): void => unwanted.release()
     const refuse = (): never => {
       const { name, address } = this.context
       throw new HeadraceError(
@@ -224,7 +224,7 @@ export class Connections implements ConnectionHost {
         `MySQL '${name}' at ${address} did not provide a connection within ${Math.round(timeoutMs)} ms.`,
       )
     }
-    return within(life.during(pool.getConnection(), giveBack), timeoutMs, refuse, giveBack)
+    return withTimeout(lifetime.untilClosed(pool.getConnection(), release), timeoutMs, refuse, release)
   }
 
   #stateOf(client: PoolConnection): ConnectionState {
@@ -246,21 +246,25 @@ export class Connections implements ConnectionHost {
       readOnly: false,
       lockWaitS: null,
       owner: null,
-      mark: null,
+      sessionLockName: null,
       trustedUntil: 0,
     }
     states.set(connection, state)
     return state
   }
 
-  async #ready(connection: Connection, timeoutMs: number, { lockWaitS, branchIdleS = null, readOnly = false }: Use): Promise<void> {
+  async #prepareSession(
+    connection: Connection,
+    timeoutMs: number,
+    { lockWaitS, branchIdleS = null, readOnly = false }: AcquireOptions,
+  ): Promise<void> {
     const { state } = connection
     const run = (text: string) => connection.run(text, { timeoutMs, shape: text, interruptible: false })
     if (state.idleS === null) {
-      state.trustedUntil = performance.now() + trustedMs
+      state.trustedUntil = performance.now() + readOnlyCheckIntervalMs
       const mark = `headrace ${randomUUID()}`
       // Clusters may refuse named locks.
-      state.mark = await run(`do get_lock('${mark}', 0)`).then(
+      state.sessionLockName = await run(`do get_lock('${mark}', 0)`).then(
         () => mark,
         (error: unknown) => {
           if (connection.lost) throw error
@@ -275,12 +279,12 @@ export class Connections implements ConnectionHost {
       state.packetBytesMax = Number(settings?.['packet'] ?? 1024 ** 2)
     }
     if (state.idleS === null || state.idleS < this.#idleS) {
-      await run(pin(this.#idleS, state.sqlMode))
+      await run(sessionSettingsSql(this.#idleS, state.sqlMode))
       await run('set session transaction isolation level read committed')
       state.idleS = this.#idleS
     }
     // The sessions of a pool that is handed over may have been pinned by an earlier participant.
-    this.#server ??= await serverOf(connection, this.#options.asks, timeoutMs)
+    this.#server ??= await readServerInfo(connection, this.#options.serverInfoColumns, timeoutMs)
     if (state.lockWaitS !== lockWaitS) {
       // MySQL waits a second at least; MariaDB takes 0 as not at all.
       await run(`set session innodb_lock_wait_timeout = ${Math.max(lockWaitS, this.#server?.mariadb === true ? 0 : 1)}`)
@@ -300,15 +304,15 @@ export class Connections implements ConnectionHost {
 /** Whether it reads the last writes: it is new, or its server takes writes. */
 async function isTrusted(connection: Connection, timeoutMs: number): Promise<boolean> {
   const { state } = connection
-  const askedAt = performance.now()
-  if (state.idleS === null || askedAt < state.trustedUntil) return true
-  const takesWrites = await connection.takesWrites(timeoutMs)
-  state.trustedUntil = askedAt + trustedMs
-  return takesWrites
+  const checkedAt = performance.now()
+  if (state.idleS === null || checkedAt < state.trustedUntil) return true
+  const acceptsWrites = await connection.acceptsWrites(timeoutMs)
+  state.trustedUntil = checkedAt + readOnlyCheckIntervalMs
+  return acceptsWrites
 }
 
-async function serverOf(connection: Connection, asks: string, timeoutMs: number): Promise<Server> {
-  const [result] = await connection.run(`select version() as version, ${asks}`, {
+async function readServerInfo(connection: Connection, serverInfoColumns: string, timeoutMs: number): Promise<ServerInfo> {
+  const [result] = await connection.run(`select version() as version, ${serverInfoColumns}`, {
     timeoutMs,
     interruptible: false,
   })

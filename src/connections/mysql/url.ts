@@ -2,7 +2,7 @@
 import { connect, isIP, type Socket } from 'node:net'
 import type { ConnectionOptions, SslOptions } from 'mysql2/promise'
 import { tlsOptions } from '../tls.ts'
-import { readUrl } from '../url.ts'
+import { parseServerUrl } from '../url.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { MysqlDriver } from './driver.ts'
 
@@ -30,19 +30,19 @@ const dialect = {
  */
 const keyRetrieval = 'allowPublicKeyRetrieval'
 
-/** `of` names the database in messages. Throws 'option-invalid' and 'option-unknown'. */
-export function mysqlTarget(of: string, given: string): MysqlTarget {
-  const refuse = (why: string): HeadraceError =>
-    new HeadraceError('option-invalid', `The url of ${of} ${why}: write mysql://user:password@host:port/database.`)
-  if (typeof given !== 'string') throw refuse('is not a string')
-  if (!URL.canParse(given)) throw refuse('is not a URL')
-  const { protocol, hostname, port: givenPort, pathname } = new URL(given)
+/** `server` names the database in messages. Throws 'option-invalid' and 'option-unknown'. */
+export function mysqlTarget(server: string, input: string): MysqlTarget {
+  const refuse = (reason: string): HeadraceError =>
+    new HeadraceError('option-invalid', `The url of ${server} ${reason}: write mysql://user:password@host:port/database.`)
+  if (typeof input !== 'string') throw refuse('is not a string')
+  if (!URL.canParse(input)) throw refuse('is not a URL')
+  const { protocol, hostname, port: urlPort, pathname } = new URL(input)
   if (protocol !== 'mysql:' && protocol !== 'mariadb:') throw refuse(`must start with mysql:// or mariadb://, not ${protocol}//`)
   if (hostname === '') throw refuse('has no host')
   if (pathname.length < 2) throw refuse('has no database')
-  const { url, parameters, tls } = readUrl(of, given, dialect)
+  const { url, parameters, tls } = parseServerUrl(server, input, dialect)
   const uri = url.replace(/^mariadb:/, 'mysql:')
-  const [host, port] = [hostname.replace(/^\[|\]$/g, ''), Number(givenPort || 3306)]
+  const [host, port] = [hostname.replace(/^\[|\]$/g, ''), Number(urlPort || 3306)]
   const isOnThisMachine = host === 'localhost' || host === '::1' || (isIP(host) === 4 && host.startsWith('127.'))
   return {
     address: `${hostname}:${port}${pathname}`,
@@ -54,17 +54,17 @@ export function mysqlTarget(of: string, given: string): MysqlTarget {
         }
       const authorities = tls.profile === undefined ? {} : (settingsOf(driver, { ssl: tls.profile }).ssl as SslOptions)
       // `mysql2` checks no name unless it is told to.
-      const ssl = tlsOptions(of, tls, { ...authorities, verifyIdentity: tls.check === 'name' }) as SslOptions
+      const ssl = tlsOptions(server, tls, { ...authorities, verifyIdentity: tls.check === 'name' }) as SslOptions
       return { uri, ssl, ...(isIP(host) === 0 || parameters.has('socketPath') ? {} : { stream: () => socketTo(host, port) }) }
     },
   }
 }
 
 /** For the command line: a url without a password gets that of MYSQL_PWD, as in the programs of MySQL. `mysql2` does not read it. */
-export function withMysqlPassword(given: string): string {
-  const url = new URL(given)
+export function withMysqlPassword(input: string): string {
+  const url = new URL(input)
   const password = process.env['MYSQL_PWD'] ?? ''
-  if (url.password !== '' || password === '') return given
+  if (url.password !== '' || password === '') return input
   url.password = encodeURIComponent(password)
   return url.href
 }

@@ -33,12 +33,12 @@ export function requestCancel(client: PoolClient, timeoutMs: number, isPooled: b
   const { host, port, ssl, sslNegotiation, processID, secretKey } = client as unknown as Session
   if (typeof processID !== 'number' || typeof secretKey !== 'number') return
   const request = message(cancelCode, processID, secretKey)
-  const bounded = (socket: Socket): Socket => {
+  const withSocketTimeout = (socket: Socket): Socket => {
     if (isPooled) socket.unref()
     socket.setTimeout(isPooled ? pooledMsMax : timeoutMs, () => socket.destroy())
     return socket.on('error', () => socket.destroy())
   }
-  const socket = bounded(host.startsWith('/') ? connect(`${host}/.s.PGSQL.${port}`) : connect(port, host))
+  const socket = withSocketTimeout(host.startsWith('/') ? connect(`${host}/.s.PGSQL.${port}`) : connect(port, host))
   if (!ssl) {
     socket.write(request)
     socket.resume()
@@ -50,14 +50,14 @@ export function requestCancel(client: PoolClient, timeoutMs: number, isPooled: b
     const own = ssl === true ? {} : { ...ssl, key: ssl.key }
     const names = { ...serverName(host), ...(isDirect ? { ALPNProtocols: ['postgresql'] } : {}) }
     try {
-      const secure = bounded(connectTls({ host, ...own, ...names, socket }, () => secure.write(request)))
+      const secure = withSocketTimeout(connectTls({ host, ...own, ...names, socket }, () => secure.write(request)))
       secure.resume()
     } catch {
       socket.destroy()
     }
   }
   if (isDirect) socket.once('connect', encrypt)
-  else socket.once('data', (answer) => (answer.toString() === 'S' ? encrypt() : socket.destroy())).write(message(sslCode))
+  else socket.once('data', (response) => (response.toString() === 'S' ? encrypt() : socket.destroy())).write(message(sslCode))
 }
 
 /** Its length, and numbers of four bytes. */

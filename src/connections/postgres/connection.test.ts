@@ -6,12 +6,12 @@ import { postgres } from '../../databases/postgres/database.ts'
 import { type PostgresPool, postgresLocks } from '../../lock/postgres/engine.ts'
 import { postgresFenced, postgresFenceSql } from '../../lock/postgres/fence.ts'
 import { postgresQueue } from '../../queue/postgres/engine.ts'
-import { meddled } from '../../queue/test-support/protocol-proxy.ts'
+import { interceptedUrl } from '../../queue/test-support/protocol-proxy.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { PostgresListener } from './listener.ts'
 import { ConnectionPool } from './pool.ts'
-import { trustedMs } from '../read-only-server.ts'
+import { readOnlyCheckIntervalMs } from '../read-only-server.ts'
 
 const missing = serverMissing('postgres')
 const timeoutMs = 20_000
@@ -52,7 +52,7 @@ function locks(where: { url: string } | { pool: PostgresPool }): User {
 }
 
 /** No more than the type asks for. */
-function lookAlike(pool: pg.Pool): PostgresPool {
+function poolWrapper(pool: pg.Pool): PostgresPool {
   return {
     query: (query) => pool.query(query as pg.QueryConfig),
     async connect() {
@@ -74,7 +74,7 @@ const users: Readonly<Record<string, (url: string) => User | Promise<User>>> = {
   },
   'locks': (url) => locks({ url }),
   'locks on a pool of the app': (url) => locks({ pool: poolOfApp(url) }),
-  'locks on what looks like a pool': (url) => locks({ pool: lookAlike(poolOfApp(url)) }),
+  'locks on what looks like a pool': (url) => locks({ pool: poolWrapper(poolOfApp(url)) }),
 }
 
 /** Stops the monotonic clock for this test, so that the trust in a connection lasts until the returned function advances the clock. */
@@ -124,73 +124,75 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
   describe.each(Object.entries(users))('of %s', (_, open) => {
     /** The socket stays open behind an answer that is put in: only its words tell what it means. */
     async function opened() {
-      const way = { connections: 0, nextAnswer: null as Buffer | null }
-      const through = await meddled(url, (piece, direction) => {
-        if (direction === 'up' && piece.includes('user\0')) way.connections += 1
-        const answer = direction === 'down' ? way.nextAnswer : null
-        if (answer !== null) way.nextAnswer = null
-        return answer ?? piece
+      const proxy = { connections: 0, nextResponse: null as Buffer | null }
+      const through = await interceptedUrl(url, (piece, direction) => {
+        if (direction === 'up' && piece.includes('user\0')) proxy.connections += 1
+        const response = direction === 'down' ? proxy.nextResponse : null
+        if (response !== null) proxy.nextResponse = null
+        return response ?? piece
       })
       const user = await open(through)
       onTestFinished(async () => {
         await user.close()
       })
-      return { way, write: user.write }
+      return { proxy, write: user.write }
     }
 
     it('are lost with every error that is FATAL, and not used again', async () => {
-      const { way, write } = await opened()
+      const { proxy, write } = await opened()
       await write()
       for (const code of ['XX000', '25P04', '40001']) {
-        const before = way.connections
-        way.nextAnswer = errorResponse('FATAL', code)
+        const before = proxy.connections
+        proxy.nextResponse = errorResponse('FATAL', code)
         await expect(write()).rejects.toMatchObject({ code: 'engine-unavailable', details: { sqlState: code } })
         await write()
-        expect(way.connections).toBe(before + 1)
+        expect(proxy.connections).toBe(before + 1)
       }
     })
 
     it('are away while a pooler is full, and refused for a wrong password or database', async () => {
-      const { way, write } = await opened()
+      const { proxy, write } = await opened()
       for (const [state, code] of Object.entries({ 'XX000': 'engine-unavailable', '28P01': 'engine-refused', '3D000': 'engine-refused' })) {
-        way.nextAnswer = errorResponse('FATAL', state)
+        proxy.nextResponse = errorResponse('FATAL', state)
         await expect(write()).rejects.toMatchObject({ code })
       }
     })
 
     it('are away when they answer read-only, and not used again', async () => {
       stopClock()
-      const { way, write } = await opened()
+      const { proxy, write } = await opened()
       await whileReadOnly(() => expect(write()).rejects.toMatchObject({ code: 'engine-unavailable', details: { readOnly: true } }))
       await write()
-      expect(way.connections).toBe(2)
+      expect(proxy.connections).toBe(2)
     })
   })
 
   it('that only read for a queue or for locks are replaced when their server has turned read-only', async () => {
     const advance = stopClock()
-    const asked = 'pg_is_in_recovery() or'
-    const way = { connections: 0, isOld: false }
-    const through = await meddled(url, (piece, direction) => {
+    const readOnlyCheck = 'pg_is_in_recovery() or'
+    const proxy = { connections: 0, isOld: false }
+    const through = await interceptedUrl(url, (piece, direction) => {
       if (direction !== 'up') return piece
-      if (piece.includes('user\0')) Object.assign(way, { connections: way.connections + 1, isOld: false })
-      return way.isOld ? Buffer.from(piece.toString('latin1').replace(asked, 'true or'.padEnd(asked.length)), 'latin1') : piece
+      if (piece.includes('user\0')) Object.assign(proxy, { connections: proxy.connections + 1, isOld: false })
+      return proxy.isOld
+        ? Buffer.from(piece.toString('latin1').replace(readOnlyCheck, 'true or'.padEnd(readOnlyCheck.length)), 'latin1')
+        : piece
     })
     const [queue, engine] = [postgresQueue({ url: through, timeoutMs }), postgresLocks({ url: through, timeoutMs })]
     onTestFinished(() => Promise.all([queue.close(), engine.close()]).then(() => {}))
     const reads = [() => queue.topics(), () => engine.list(0)]
-    const answers = [await queue.topics(), await engine.list(0)]
-    advance(trustedMs + 5)
+    const results = [await queue.topics(), await engine.list(0)]
+    advance(readOnlyCheckIntervalMs + 5)
     for (const [index, read] of reads.entries()) {
-      Object.assign(way, { connections: 0, isOld: true })
-      expect(await read()).toEqual(answers[index])
-      expect(way.connections).toBe(1)
+      Object.assign(proxy, { connections: 0, isOld: true })
+      expect(await read()).toEqual(results[index])
+      expect(proxy.connections).toBe(1)
     }
   })
 
   it('are greeted and listened to once when a pool hands out bare wrappers', async () => {
     const pool = poolOfApp(url)
-    const user = locks({ pool: lookAlike(pool) })
+    const user = locks({ pool: poolWrapper(pool) })
     const listeners: number[] = []
     pool.on('release', (_, client) => listeners.push(client.listenerCount('error') + client.listenerCount('end')))
     for (let call = 0; call < 3; call++) await user.write()
@@ -204,15 +206,17 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
     for (let copy = 0; copy < 2; copy++) {
       vi.resetModules()
       const copied = await import('./pool.ts')
-      const connection = await copied.ConnectionPool.over(pool, { name: 'main', connectTimeoutMs: timeoutMs, statementsMax: 1 }).take()
-      await connection.flight([{ text, values: [], keep: true, rows: true }], 'call', timeoutMs).finally(() => connection.release())
+      const connection = await copied.ConnectionPool.wrap(pool, { name: 'main', connectTimeoutMs: timeoutMs, statementsMax: 1 }).acquire()
+      await connection
+        .sendPipeline([{ text, values: [], cacheable: true, rows: true }], 'call', timeoutMs)
+        .finally(() => connection.release())
     }
     expect((await pool.query('select from pg_prepared_statements where statement = $1', [text])).rowCount).toBe(2)
   })
 
   it('keep their statements apart when a pool wraps each client anew', async () => {
     const pool = poolOfApp(url)
-    const user = locks({ pool: { ...lookAlike(pool), connect: async () => new Proxy(await pool.connect(), {}) } })
+    const user = locks({ pool: { ...poolWrapper(pool), connect: async () => new Proxy(await pool.connect(), {}) } })
     try {
       await user.write()
       await user.write()
@@ -231,27 +235,27 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
 
   it('that listen are replaced when their server is read-only, and the gap is told', async () => {
     vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
-    const life = new Lifetime()
+    const lifetime = new Lifetime()
     const pool = ConnectionPool.open({ connectionString: url }, { name: 'main', connectTimeoutMs: timeoutMs, statementsMax: 0 })
     onTestFinished(async () => {
-      await life.close(() => pool.close())
+      await lifetime.close(() => pool.close())
       vi.useRealTimers()
     })
-    const told: string[] = []
+    const events: string[] = []
     const listener = new PostgresListener({
-      life,
+      lifetime,
       timeoutMs,
-      take: () => pool.take(),
+      acquire: () => pool.acquire(),
       listen: (send) => send('listen news'),
-      hear: (payload) => told.push(payload),
-      lost: () => told.push('lost'),
-      gap: () => told.push('gap'),
+      onNotification: (payload) => events.push(payload),
+      onLost: () => events.push('lost'),
+      onReconnected: () => events.push('gap'),
     })
     await whileReadOnly(() => listener.ready())
     vi.advanceTimersToNextTimer()
     vi.useRealTimers()
-    await expect.poll(() => told, { interval: 5 }).toEqual(['lost', 'gap'])
+    await expect.poll(() => events, { interval: 5 }).toEqual(['lost', 'gap'])
     await admin.query("notify news, 'heard'")
-    await expect.poll(() => told, { interval: 5 }).toEqual(['lost', 'gap', 'heard'])
+    await expect.poll(() => events, { interval: 5 }).toEqual(['lost', 'gap', 'heard'])
   })
 })

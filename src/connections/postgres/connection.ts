@@ -11,14 +11,21 @@
  * or answers too late, is lost: it takes no query any more.
  */
 import type { CustomTypesConfig, PoolClient } from 'pg'
-import { answerLimit } from '../../std/async/io-timeout.ts'
+import { ioTimeout } from '../../std/async/io-timeout.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { within } from '../../std/async/timeout.ts'
-import { connectionLost, type Doing, isPlanTrouble, isRefusedAsReadOnly, postgresError, sqlState } from './errors.ts'
-import { readOnlyNow, trustedMs } from '../read-only-server.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
+import { isConnectionLost, type QueryPhase, isStalePlan, isRefusedAsReadOnly, postgresError, sqlState } from './errors.ts'
+import { transientReadOnlyError, readOnlyCheckIntervalMs } from '../read-only-server.ts'
 import { requestCancel } from './cancel.ts'
-import { failedParts, flightClassOf, fly, noteFailedPart, type Part, type Result } from './pipeline.ts'
+import {
+  failedStatements,
+  pipelineQueryClassOf,
+  sendPipeline,
+  recordFailedStatement,
+  type PipelineStatement,
+  type Result,
+} from './pipeline.ts'
 import type { PreparedStatements } from './prepared-statements.ts'
 
 /** How long a cancel request may take, in milliseconds; then the connection is destroyed. */
@@ -28,12 +35,17 @@ export const deadlineGraceMs = 1_000
 
 /** Whether the server takes no writes, whatever this session has set for itself. */
 export const serverIsReadOnly = "pg_is_in_recovery() or set_config('default_transaction_read_only', null, true) = 'on'"
-const askReadOnly: Part = { text: `select ${serverIsReadOnly} as read_only`, values: [], keep: false, rows: true }
+const readOnlyQuery: PipelineStatement = { text: `select ${serverIsReadOnly} as read_only`, values: [], cacheable: false, rows: true }
 /** A branch leaves its short wait for locks in the session. */
-const waitForLocks: Part = { text: "select set_config('lock_timeout', null, true)", values: [], keep: true, rows: true }
+const resetLockTimeout: PipelineStatement = {
+  text: "select set_config('lock_timeout', null, true)",
+  values: [],
+  cacheable: true,
+  rows: true,
+}
 
 /** What a connection says about its server when it is used for the first time. */
-export interface Greeting {
+export interface ServerInfo {
   readonly version: number
   readonly preparedMax: number
   /** A pooler is between, which may give each transaction another session: nothing may be left in one. */
@@ -48,19 +60,19 @@ export interface Greeting {
 }
 
 /** What is known of a client from one use to the next. */
-export interface Memory {
-  readonly greeting: Greeting
+export interface ClientState {
+  readonly serverInfo: ServerInfo
   readonly prepared: PreparedStatements
   /** The statement that set its session as it is; null: as the server starts it; empty: not known. */
   settings: string | null
   /** Code of the app has had the client. */
-  wasLent: boolean
+  wasExposed: boolean
   /** By `performance.now()`. */
-  readonly greetedAt: number
+  readonly connectedAt: number
   /** Until when, by `performance.now()`, its server counts as the one that its address leads to. */
   trustedUntil: number
   /** Tells the connection that has the client now that it has broken. */
-  broke: ((error?: Error) => void) | null
+  onBroken: ((error?: Error) => void) | null
 }
 
 /** What a connection has from its pool. */
@@ -81,13 +93,13 @@ export class PostgresConnection {
   readonly #name: string
   readonly #types: CustomTypesConfig | undefined
   readonly #statementsMax: number
-  readonly #memory: Memory
-  readonly #over: (connection: PostgresConnection) => void
+  readonly #state: ClientState
+  readonly #onFinished: (connection: PostgresConnection) => void
   readonly #deadlines: number[] = []
-  readonly #idle = new Set<() => void>()
+  readonly #idleWaiters = new Set<() => void>()
   #watchdog: (() => void) | null = null
-  #atLoss: (() => void) | null = null
-  #atEnd: (() => void) | null = null
+  #lossListener: (() => void) | null = null
+  #endListener: (() => void) | null = null
   #lost: HeadraceError | null = null
   #tainted = false
   /** As of when it was taken, so that a new one is trusted however slow its server is. */
@@ -98,22 +110,22 @@ export class PostgresConnection {
   constructor(
     { name, types, statementsMax }: ConnectionOptions,
     client: PoolClient,
-    memory: Memory,
-    over: (connection: PostgresConnection) => void,
+    state: ClientState,
+    onFinished: (connection: PostgresConnection) => void,
   ) {
     this.#name = name
     this.#types = types
-    this.#statementsMax = memory.greeting.pooled ? 0 : statementsMax
+    this.#statementsMax = state.serverInfo.pooled ? 0 : statementsMax
     this.client = client
-    this.#memory = memory
-    this.pipelined = client.pipeline === true && flightClassOf(client) !== null
-    this.#over = over
-    this.#isTrusted = performance.now() < memory.trustedUntil
-    memory.broke = this.#broke
+    this.#state = state
+    this.pipelined = client.pipeline === true && pipelineQueryClassOf(client) !== null
+    this.#onFinished = onFinished
+    this.#isTrusted = performance.now() < state.trustedUntil
+    state.onBroken = this.#onBroken
   }
 
-  get greeting(): Greeting {
-    return this.#memory.greeting
+  get serverInfo(): ServerInfo {
+    return this.#state.serverInfo
   }
 
   /** Why it takes no queries any more; null while it does. Made when it is asked for: each transaction gives its connection back. */
@@ -143,54 +155,56 @@ export class PostgresConnection {
     return (this.client as { getTransactionStatus?: () => string | null }).getTransactionStatus?.() ?? null
   }
 
-  /** Calls `tell` when it is lost. It has one such listener. */
-  atLoss(tell: () => void): void {
-    this.#atLoss = tell
+  /** Calls `listener` when it is lost. It has one such listener. */
+  onLoss(listener: () => void): void {
+    this.#lossListener = listener
   }
 
-  /** Calls `tell` when it is released or destroyed. It has one such listener. */
-  atEnd(tell: () => void): void {
-    this.#atEnd = tell
+  /** Calls `listener` when it is released or destroyed. It has one such listener. */
+  onEnd(listener: () => void): void {
+    this.#endListener = listener
   }
 
   /** Several statements in one round trip, without parameters: it stops at the first that fails. */
-  async script(text: string, doing: Doing, deadlineMs: number): Promise<Result[]> {
-    const results = await this.#within(text, doing, deadlineMs, () => this.#sent({ text, types: this.#types }))
+  async script(text: string, phase: QueryPhase, deadlineMs: number): Promise<Result[]> {
+    const results = await this.#runWithDeadline(text, phase, deadlineMs, () => this.#send({ text, types: this.#types }))
     return Array.isArray(results) ? results : [results]
   }
 
   /** One statement with parameters. */
-  query(text: string, values: readonly unknown[], doing: Doing, deadlineMs: number): Promise<Result> {
+  query(text: string, values: readonly unknown[], phase: QueryPhase, deadlineMs: number): Promise<Result> {
     // The extended protocol takes one statement only, also when there are no parameters.
     const query = { text, values, types: this.#types, queryMode: 'extended' }
-    return this.#within(text, doing, deadlineMs, () => this.#sent(query)) as Promise<Result>
+    return this.#runWithDeadline(text, phase, deadlineMs, () => this.#send(query)) as Promise<Result>
   }
 
   /** Several statements with parameters in one round trip; it stops at the first that fails. Results in their order. */
-  async flight(parts: readonly Part[], doing: Doing, deadlineMs: number): Promise<Result[]> {
+  async sendPipeline(parts: readonly PipelineStatement[], phase: QueryPhase, deadlineMs: number): Promise<Result[]> {
     const { client } = this
-    const Flight = flightClassOf(client)
-    const said = parts.at(parts.at(-1)?.isAside ? -2 : -1)?.text ?? ''
+    const PipelineQuery = pipelineQueryClassOf(client)
+    const statement = parts.at(parts.at(-1)?.isAuxiliary ? -2 : -1)?.text ?? ''
     const send = (): Promise<Result[]> =>
-      Flight === null ? this.#oneByOne(parts) : fly(client, Flight, parts, this.#memory.prepared, this.#statementsMax, this.#types)
-    return (await this.#within(said, doing, deadlineMs, send)) as Result[]
+      PipelineQuery === null
+        ? this.#sendOneByOne(parts)
+        : sendPipeline(client, PipelineQuery, parts, this.#state.prepared, this.#statementsMax, this.#types)
+    return (await this.#runWithDeadline(statement, phase, deadlineMs, send)) as Result[]
   }
 
   /** A flight outside of branches. Null: its server has turned read-only and may lack the last writes, so ask over another connection. */
-  async read(parts: readonly Part[], doing: Doing, deadlineMs: number): Promise<Result[] | null> {
-    const askedAt = performance.now()
-    const ahead = [...(this.#isTrusted ? [] : [askReadOnly]), ...(this.#memory.settings === null ? [] : [waitForLocks])]
-    const results = await this.flight([...ahead, ...parts], doing, deadlineMs)
+  async read(parts: readonly PipelineStatement[], phase: QueryPhase, deadlineMs: number): Promise<Result[] | null> {
+    const checkedAt = performance.now()
+    const ahead = [...(this.#isTrusted ? [] : [readOnlyQuery]), ...(this.#state.settings === null ? [] : [resetLockTimeout])]
+    const results = await this.sendPipeline([...ahead, ...parts], phase, deadlineMs)
     if (!this.#isTrusted) {
-      if (this.#noteReadOnly(results)) return null
-      this.#memory.trustedUntil = askedAt + trustedMs
+      if (this.#recordReadOnly(results)) return null
+      this.#state.trustedUntil = checkedAt + readOnlyCheckIntervalMs
     }
     return results.slice(ahead.length)
   }
 
   /** Asks whether the server has turned read-only: a connection that does not write hears of it in no other way. */
-  async askReadOnly(deadlineMs: number): Promise<boolean> {
-    return this.#noteReadOnly(await this.flight([askReadOnly], 'call', deadlineMs))
+  async checkReadOnly(deadlineMs: number): Promise<boolean> {
+    return this.#recordReadOnly(await this.sendPipeline([readOnlyQuery], 'call', deadlineMs))
   }
 
   /** Undoes the open transaction, if need be by closing the connection. Never rejects. */
@@ -199,90 +213,100 @@ export class PostgresConnection {
   }
 
   /** Sets the session once, until another text is asked for. Settings that the app changes through its client are set again. */
-  async settle(settings: string, deadlineMs: number): Promise<void> {
-    if (this.#memory.settings === settings) return
+  async applySettings(settings: string, deadlineMs: number): Promise<void> {
+    if (this.#state.settings === settings) return
     await this.script(settings, 'statement', deadlineMs)
-    this.#memory.settings = settings
+    this.#state.settings = settings
   }
 
   /** Whoever gets the client may set the session otherwise. */
-  unsettle(): void {
+  invalidateSettings(): void {
     // Not null: what a branch has set is there still.
-    this.#memory.settings &&= ''
-    this.#memory.wasLent = true
+    this.#state.settings &&= ''
+    this.#state.wasExposed = true
   }
 
   /** Its session may have lost what it was given when it was opened. */
-  get wasLent(): boolean {
-    return this.#memory.wasLent
+  get wasExposed(): boolean {
+    return this.#state.wasExposed
   }
 
-  #noteReadOnly([answer]: readonly Result[]): boolean {
-    this.#isReadOnly ||= answer?.rows[0]?.['read_only'] === true
+  #recordReadOnly([result]: readonly Result[]): boolean {
+    this.#isReadOnly ||= result?.rows[0]?.['read_only'] === true
     return this.#isReadOnly
   }
 
   /** For clients that take one statement at a time. What is cancelled ends there, as it would in one message. */
-  async #oneByOne(parts: readonly Part[]): Promise<Result[]> {
+  async #sendOneByOne(parts: readonly PipelineStatement[]): Promise<Result[]> {
     const results: Result[] = []
     try {
       for (const { text, values } of parts) {
-        if (this.#tainted) throw cancelled(this.#name)
-        results.push((await this.#sent({ text, values, types: this.#types, queryMode: 'extended' })) as Result)
+        if (this.#tainted) throw cancelledError(this.#name)
+        results.push((await this.#send({ text, values, types: this.#types, queryMode: 'extended' })) as Result)
       }
     } catch (error) {
-      noteFailedPart(error, parts[results.length])
+      recordFailedStatement(error, parts[results.length])
       throw error
     }
     return results
   }
 
-  #sent(query: object): Promise<Result | Result[]> {
+  #send(query: object): Promise<Result | Result[]> {
     return this.client.query(query as never) as unknown as Promise<Result | Result[]>
   }
 
-  async #within(text: string, doing: Doing, deadlineMs: number, send: () => Promise<Result | Result[]>): Promise<Result | Result[]> {
-    const before = this.lost
-    if (before !== null) throw before
+  async #runWithDeadline(
+    text: string,
+    phase: QueryPhase,
+    deadlineMs: number,
+    send: () => Promise<Result | Result[]>,
+  ): Promise<Result | Result[]> {
+    const alreadyLost = this.lost
+    if (alreadyLost !== null) throw alreadyLost
     this.#deadlines.push(deadlineMs)
-    if (this.#deadlines.length === 1) this.#watch()
+    if (this.#deadlines.length === 1) this.#restartWatchdog()
     try {
       return await send()
     } catch (error) {
       // The words of the deadline rather than those of the socket that it closed; but a commit stays unknown.
-      const late = this.lost
-      if (late?.code === 'engine-timeout') {
-        if (doing === 'commit')
+      const lostError = this.lost
+      if (lostError?.code === 'engine-timeout') {
+        if (phase === 'commit')
           throw new HeadraceError(
             'transaction-unknown',
             `PostgreSQL '${this.#name}' did not answer COMMIT in time. The marker of the transaction shows whether it committed.`,
             { details: { database: this.#name }, cause: error },
           )
-        throw late
+        throw lostError
       }
-      if (isPlanTrouble(error)) this.#memory.prepared.renewPlans()
-      if (sqlState(error) === '26000') this.#memory.prepared.doubtAll()
-      const part = failedParts.get(error as object)
-      const [what, said] = part?.doing === undefined ? [doing, text] : [part.doing, part.text]
-      const known = postgresError(this.#name, error, what, what === 'statement' || what === 'read' ? said : undefined)
-      if (connectionLost(error)) this.#lose(postgresError(this.#name, error, 'statement'))
+      if (isStalePlan(error)) this.#state.prepared.invalidatePlans()
+      if (sqlState(error) === '26000') this.#state.prepared.markAllUnconfirmed()
+      const part = failedStatements.get(error as object)
+      const [failedPhase, statement] = part?.phase === undefined ? [phase, text] : [part.phase, part.text]
+      const translated = postgresError(
+        this.#name,
+        error,
+        failedPhase,
+        failedPhase === 'statement' || failedPhase === 'read' ? statement : undefined,
+      )
+      if (isConnectionLost(error)) this.#markLost(postgresError(this.#name, error, 'statement'))
       // Where queries read, it is the session that is read-only.
-      if (!isRefusedAsReadOnly(error) || doing === 'read') throw known
+      if (!isRefusedAsReadOnly(error) || phase === 'read') throw translated
       this.#isReadOnly = true
-      throw readOnlyNow(known)
+      throw transientReadOnlyError(translated)
     } finally {
       this.#deadlines.shift()
-      this.#watch()
+      this.#restartWatchdog()
       if (this.#deadlines.length === 0) {
-        for (const wake of this.#idle) wake()
-        this.#idle.clear()
+        for (const wake of this.#idleWaiters) wake()
+        this.#idleWaiters.clear()
       }
     }
   }
 
   /** Resolves when nothing is under way. */
   async settled(): Promise<void> {
-    if (this.#deadlines.length > 0) await new Promise<void>((resolve) => this.#idle.add(resolve))
+    if (this.#deadlines.length > 0) await new Promise<void>((resolve) => this.#idleWaiters.add(resolve))
   }
 
   /**
@@ -293,8 +317,8 @@ export class PostgresConnection {
   cancel(): void {
     if (this.#done || this.#lost !== null || this.#tainted) return
     this.#tainted = true
-    requestCancel(this.client, cancelTimeoutMs, this.greeting.pooled)
-    detach(within(this.settled(), cancelTimeoutMs, () => this.#lose(late(this.#name))))
+    requestCancel(this.client, cancelTimeoutMs, this.serverInfo.pooled)
+    detach(withTimeout(this.settled(), cancelTimeoutMs, () => this.#markLost(timeoutError(this.#name))))
   }
 
   /** Back to the pool when it is idle and clean; else it is closed. */
@@ -313,40 +337,40 @@ export class PostgresConnection {
     if (this.#done) return
     this.#finish()
     this.client.release(true)
-    cutOff(this.client)
+    destroySocket(this.client)
   }
 
-  readonly #broke = (error?: Error): void => {
-    this.#lose(postgresError(this.#name, error ?? new Error('the connection ended'), 'statement'))
+  readonly #onBroken = (error?: Error): void => {
+    this.#markLost(postgresError(this.#name, error ?? new Error('the connection ended'), 'statement'))
   }
 
-  #lose(why: HeadraceError): void {
+  #markLost(error: HeadraceError): void {
     // Once it is given back, others may have it.
     if (this.#done || this.#lost !== null) return
-    this.#lost = why
-    cutOff(this.client)
-    this.#atLoss?.()
+    this.#lost = error
+    destroySocket(this.client)
+    this.#lossListener?.()
   }
 
   /** The deadline of the oldest query runs from when it is the oldest. */
-  #watch(): void {
+  #restartWatchdog(): void {
     this.#watchdog?.()
     this.#watchdog = null
     const [deadlineMs] = this.#deadlines
-    if (deadlineMs !== undefined) this.#watchdog = answerLimit(deadlineMs, () => this.#lose(late(this.#name, deadlineMs)))
+    if (deadlineMs !== undefined) this.#watchdog = ioTimeout(deadlineMs, () => this.#markLost(timeoutError(this.#name, deadlineMs)))
   }
 
   #finish(): void {
     this.#done = true
     this.#watchdog?.()
-    this.#memory.broke = null
-    this.#over(this)
-    this.#atEnd?.()
+    this.#state.onBroken = null
+    this.#onFinished(this)
+    this.#endListener?.()
   }
 }
 
 /** Closes the socket. The client itself would wait for answers that are under way, and for the server to close its side. */
-export function cutOff(client: object): void {
+export function destroySocket(client: object): void {
   const { connection } = client as { readonly connection?: { readonly stream?: { destroy(): void } } }
   connection?.stream?.destroy()
 }
@@ -356,7 +380,7 @@ export function bytesReadBy(client: object): number | undefined {
   return (client as { readonly connection?: { readonly stream?: { readonly bytesRead?: number } } }).connection?.stream?.bytesRead
 }
 
-const cancelled = (name: string): HeadraceError =>
+const cancelledError = (name: string): HeadraceError =>
   new HeadraceError(
     'engine-timeout',
     `PostgreSQL '${name}' was asked to cancel a statement, so no further statement is sent on this connection.`,
@@ -365,7 +389,7 @@ const cancelled = (name: string): HeadraceError =>
     },
   )
 
-const late = (name: string, deadlineMs?: number): HeadraceError =>
+const timeoutError = (name: string, deadlineMs?: number): HeadraceError =>
   new HeadraceError(
     'engine-timeout',
     deadlineMs === undefined

@@ -1,7 +1,7 @@
 /** Headrace's tables in a database whose encoding lacks characters. */
 import fc from 'fast-check'
 import { describe, expect, it, onTestFinished } from 'vitest'
-import { because } from '../../../test/crash/disk.ts'
+import { skipSuffix } from '../../../test/crash/disk.ts'
 import { newDatabaseIn } from '../../../test/support/shared-servers.ts'
 import { createLocks } from '../../lock/locks.ts'
 import { postgres } from '../../entries/postgres.ts'
@@ -25,9 +25,9 @@ it('stores any text in the characters of the encoding, and reads the same text b
   fc.assert(
     fc.property(fc.string({ unit: fc.constantFrom(...pieces) }), (text) => {
       const json = JSON.stringify({ text })
-      expect(encoding.json(json) + encoding.text(text)).not.toMatch(/[€\ud800-\udfff]/)
-      expect(JSON.parse(encoding.json(json))).toEqual({ text })
-      expect([unescapedJson(encoding.json(json)), encoding.textIn(encoding.text(text))]).toEqual([json, text])
+      expect(encoding.encodeJson(json) + encoding.encodeText(text)).not.toMatch(/[€\ud800-\udfff]/)
+      expect(JSON.parse(encoding.encodeJson(json))).toEqual({ text })
+      expect([unescapedJson(encoding.encodeJson(json)), encoding.decodeText(encoding.encodeText(text))]).toEqual([json, text])
     }),
     { seed: testSeed },
   )
@@ -38,7 +38,7 @@ const missing = serverMissing('postgres')
 const text = 'é € ¥ 日 😀 \\uD83D\\uDE00 \\😀'
 const json = JSON.stringify({ text })
 
-describe.skipIf(missing !== null).each(['WIN1252', 'EUC_JP'])(`in a database in %s${because(missing)}`, (name) => {
+describe.skipIf(missing !== null).each(['WIN1252', 'EUC_JP'])(`in a database in %s${skipSuffix(missing)}`, (name) => {
   it('home keeps commands, outcomes, dead letters and events with any character', async () => {
     const at = await newStore(await newDatabaseIn(name))
     onTestFinished(() => at.remove())
@@ -59,12 +59,12 @@ describe.skipIf(missing !== null).each(['WIN1252', 'EUC_JP'])(`in a database in 
     })
     const [waiting, parked, plain, { suspect: _, ...died }] = [entryAt(1, text), entryAt(2, text), entryAt(3, 'é'), entryAt(4, text)]
     const outcome = { id: died.id, status: 'failed', digest: 'digest', body: json, position: 4, at: 1 } as const
-    const letter = { ...died, code: 'handler-failed', message: text, diedAt: 1, blocks: false } as const
+    const deadLetter = { ...died, code: 'handler-failed', message: text, diedAt: 1, blocks: false } as const
     const event = { topic: 'sold', key: text, id: 'event', headers: json, body: json, at: 1 }
 
     await home.append([waiting])
     const batch = await home.begin([], [])
-    const record = { outcomes: [outcome], parked: [parked, plain], dead: [letter], events: [event], stale: [text] }
+    const record = { outcomes: [outcome], parked: [parked, plain], dead: [deadLetter], events: [event], stale: [text] }
     await batch.commit({ position: 4, done: [], blocked: [], ...record })
 
     const page = { after: 0, limit: 10, bytesMax: 10_000 }
@@ -72,7 +72,7 @@ describe.skipIf(missing !== null).each(['WIN1252', 'EUC_JP'])(`in a database in 
     expect(await home.parked({ ...page, keys: [text, 'é'], keyLimit: 10 })).toEqual([parked, plain])
     expect((await home.blockedKeys()).map(({ key }) => key).sort()).toEqual(['é', text])
     expect((await home.outcomes([outcome.id])).get(outcome.id)).toEqual(outcome)
-    expect(await home.deadLetters(page)).toEqual([letter])
+    expect(await home.deadLetters(page)).toEqual([deadLetter])
     expect(await home.events(10)).toMatchObject([event])
     // Earlier releases look for a key by this text.
     expect(await at.sql(`select from headrace.headrace_blocked_key where key = '"é"'`)).toHaveLength(1)
@@ -129,8 +129,8 @@ describe.skipIf(missing !== null).each(['WIN1252', 'EUC_JP'])(`in a database in 
 
     const feed = new OutboxFeed(transact, { batch: 10, pollMs: 25, leaseTtlMs: 60_000 })
     const refusal = { code: 'message-invalid', message: text, diedAt: 1 } as const
-    await feed.setAside((await feed.page([])).items.map((item) => ({ item, refusal })))
-    expect(await feed.dead(0, 10)).toMatchObject([refusal])
+    await feed.moveToDeadLetters((await feed.readPage([])).items.map((item) => ({ item, refusal })))
+    expect(await feed.listDeadLetters(0, 10)).toMatchObject([refusal])
   })
 
   it('locks refuse only the key that they cannot store', async () => {

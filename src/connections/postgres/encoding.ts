@@ -28,7 +28,7 @@ export class ServerEncoding {
   }
 
   /** JSON with the same meaning that the server can store. Inside an array literal, `backslash` must be doubled. */
-  json(json: string, backslash = '\\'): string {
+  encodeJson(json: string, backslash = '\\'): string {
     const characters = this.#characters
     if (characters === null) return json
     return json.replace(beyondAscii, (unit) =>
@@ -36,17 +36,17 @@ export class ServerEncoding {
     )
   }
 
-  jsonIn(stored: string): string {
+  decodeJson(stored: string): string {
     return this.isComplete ? stored : unescapedJson(stored)
   }
 
   /** Any text in a form that the server can store. */
-  text(text: string): string {
-    if (this.isComplete || (this.json(text) === text && !text.startsWith(jsonPrefix))) return text
-    return jsonPrefix + this.json(JSON.stringify(text))
+  encodeText(text: string): string {
+    if (this.isComplete || (this.encodeJson(text) === text && !text.startsWith(jsonPrefix))) return text
+    return jsonPrefix + this.encodeJson(JSON.stringify(text))
   }
 
-  textIn(stored: string): string {
+  decodeText(stored: string): string {
     if (this.isComplete || !stored.startsWith(`${jsonPrefix}"`)) return stored
     try {
       return JSON.parse(stored.slice(jsonPrefix.length)) as string
@@ -87,16 +87,16 @@ end $$;
 select current_setting('headrace.code_points') as points`
 
 /** SQL_ASCII stores the bytes that it gets. */
-const known = new Map(['UTF8', 'SQL_ASCII'].map((name) => [name, completeEncoding]))
+const encodings = new Map(['UTF8', 'SQL_ASCII'].map((name) => [name, completeEncoding]))
 
 /** Asks the server once per process and encoding, and never for UTF8. The connection must be outside of a transaction. */
 export async function encodingOf(connection: PostgresConnection, deadlineMs: number): Promise<ServerEncoding> {
-  const name = connection.greeting.encoding
-  let encoding = known.get(name)
+  const name = connection.serverInfo.encoding
+  let encoding = encodings.get(name)
   if (encoding === undefined) {
     const points = String((await connection.script(codePointsSql, 'call', deadlineMs)).at(-1)?.rows[0]?.['points'])
     encoding = new ServerEncoding(new Set(points.split(' ').map((point) => String.fromCharCode(Number(point)))))
-    known.set(name, encoding)
+    encodings.set(name, encoding)
   }
   return encoding
 }

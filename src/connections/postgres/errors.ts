@@ -8,14 +8,14 @@
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage, textFieldOf } from '../../std/errors/thrown.ts'
-import { refusedByPolicy } from './row-security.ts'
-import { rowSecurityWords } from './schema.ts'
-import { stepsRefused } from './migration-steps.ts'
+import { tableRefusedByPolicy } from './row-security.ts'
+import { rowSecurityMessages } from './schema.ts'
+import { stepsRefusedSqlState } from './migration-steps.ts'
 import { tlsFailure } from '../tls.ts'
-import { notNullNames, violated } from '../constraint-violation.ts'
+import { notNullNames, violationDetails } from '../constraint-violation.ts'
 
 /** What was under way: some codes mean another thing at `prepare`, and a lost connection another thing at `commit`. */
-export type Doing = 'connect' | 'statement' | 'prepare' | 'commit' | 'read' | 'call'
+export type QueryPhase = 'connect' | 'statement' | 'prepare' | 'commit' | 'read' | 'call'
 
 interface PostgresError extends Error {
   readonly code?: string
@@ -27,7 +27,7 @@ interface PostgresError extends Error {
   readonly constraint?: string
 }
 
-const what: Readonly<Record<Doing, string>> = {
+const phaseLabels: Readonly<Record<QueryPhase, string>> = {
   connect: 'a new connection',
   statement: 'a statement',
   prepare: 'PREPARE TRANSACTION',
@@ -40,7 +40,7 @@ const statementCharactersMax = 200
 const messageCharactersMax = 300
 
 /** How a pool of `pg` says that no connection came free in time. */
-export const noneFreeText = 'timeout exceeded when trying to connect'
+export const poolTimeoutMessage = 'timeout exceeded when trying to connect'
 
 export const sqlState = (error: unknown): string => textFieldOf(error, 'code')
 
@@ -59,7 +59,7 @@ function imitatesOutage(error: unknown): boolean {
 const isFatal = (error: unknown): boolean => /^(FATAL|PANIC)/.test(textFieldOf(error, 'severity'))
 
 /** Whether the connection is gone, or about to be: what was under way may have happened or not. */
-export function connectionLost(error: unknown): boolean {
+export function isConnectionLost(error: unknown): boolean {
   if (imitatesOutage(error)) return false
   const code = sqlState(error)
   // Without a SQLSTATE it is the client's own: a socket error, or a connection that was ended.
@@ -69,8 +69,8 @@ export function connectionLost(error: unknown): boolean {
 }
 
 /** Whether the code of an error that ends a session tells more than that: why none is begun, or that the disk is full. */
-function tellsWhy(code: string, doing: Doing): boolean {
-  return doing === 'connect' ? /^(0A|22|28|3D|42|53[123]00|55)/.test(code) : doing !== 'commit' && code === '53100'
+function hasSpecificCause(code: string, phase: QueryPhase): boolean {
+  return phase === 'connect' ? /^(0A|22|28|3D|42|53[123]00|55)/.test(code) : phase !== 'commit' && code === '53100'
 }
 
 /** Where the server finds out that it cannot use a planned statement any more; the same SQLSTATEs have other causes, too. */
@@ -92,7 +92,7 @@ export class OutdatedParameters extends Error {
 }
 
 /** A statement that was planned before cannot be used any more, or it was closed (26000). */
-export function isPlanTrouble(error: unknown): boolean {
+export function isStalePlan(error: unknown): boolean {
   const code = sqlState(error)
   return (
     error instanceof OutdatedParameters || code === '26000' || planRoutines[code]?.test((error as PostgresError).routine ?? '') === true
@@ -140,112 +140,113 @@ export function isRefusedAsReadOnly(error: unknown): boolean {
 }
 
 /** An error of PostgreSQL `name` in the words of Headrace. Errors that are ours already pass through. */
-export function postgresError(name: string, error: unknown, doing: Doing, statement?: string): HeadraceError {
+export function postgresError(name: string, error: unknown, phase: QueryPhase, statement?: string): HeadraceError {
   if (HeadraceError.is(error)) return error
   const constraint = textFieldOf(error, 'constraint')
   const code = sqlState(error)
   const lockedTable = lockedTableOf(error)
   const lockedRow = lockedTable === undefined ? undefined : lockedRowOf(error)
-  const said = shortened(errorMessage(error).split('\n')[0] ?? '', messageCharactersMax)
-  const shown = statement?.replace(typesLine, (_, and) => (and === undefined ? ' ' : ' where'))
-  const at = shown === undefined ? '' : ` in ${JSON.stringify(shortened(shown, statementCharactersMax))}`
-  const refusing = refusedByPolicy(error)
-  const guarded = refusing === null ? null : rowSecurityWords(refusing)
+  const summary = truncate(errorMessage(error).split('\n')[0] ?? '', messageCharactersMax)
+  const displayedSql = statement?.replace(typesLine, (_, and) => (and === undefined ? ' ' : ' where'))
+  const at = displayedSql === undefined ? '' : ` in ${JSON.stringify(truncate(displayedSql, statementCharactersMax))}`
+  const refusingTable = tableRefusedByPolicy(error)
+  const rowSecurity = refusingTable === null ? null : rowSecurityMessages(refusingTable)
   const make = (entry: ErrorCode, message: string): HeadraceError =>
     new HeadraceError(entry, `PostgreSQL '${name}' ${message}`, {
       details: {
         database: name,
         ...(code === '' ? {} : { sqlState: code }),
         ...(constraint === '' ? {} : { constraint }),
-        ...violated(violatedNames(error, doing)),
+        ...violationDetails(violatedNames(error, phase)),
         ...(lockedTable === undefined ? {} : { lockedTable }),
         ...(lockedRow === undefined ? {} : { lockedRow }),
-        ...(doing === 'connect' ? { connecting: true } : {}),
+        ...(phase === 'connect' ? { connecting: true } : {}),
       },
       cause: error,
     })
 
-  if (imitatesOutage(error)) return make('sql-failed', `${said}${at}.`)
-  if (connectionLost(error) && !tellsWhy(code, doing)) {
+  if (imitatesOutage(error)) return make('sql-failed', `${summary}${at}.`)
+  if (isConnectionLost(error) && !hasSpecificCause(code, phase)) {
     // No second try mends it, though no server has said it: the client gives up while it connects.
-    if (said.startsWith('SASL: SCRAM-SERVER-FIRST-MESSAGE: client password must be'))
+    if (summary.startsWith('SASL: SCRAM-SERVER-FIRST-MESSAGE: client password must be'))
       return make('engine-refused', 'requires a password, but its url has none.')
-    if (doing === 'commit')
-      return make('transaction-unknown', `was lost during COMMIT: ${said}. The marker of the transaction shows whether it committed.`)
-    const failure = tlsFailure(`PostgreSQL '${name}'`, said, { database: name })
+    if (phase === 'commit')
+      return make('transaction-unknown', `was lost during COMMIT: ${summary}. The marker of the transaction shows whether it committed.`)
+    const failure = tlsFailure(`PostgreSQL '${name}'`, summary, { database: name })
     if (failure !== null) return failure
-    if (said === noneFreeText)
+    if (summary === poolTimeoutMessage)
       return make(
         'engine-timeout',
         'had no free connection in its pool before the timeout. Raise poolMax or connectTimeoutMs (for a queue or locks: connectionsMax or timeoutMs).',
       )
     // By `query_timeout` of the url, or of a pool of the user.
-    if (said === 'Query read timeout') return make('engine-timeout', `did not answer ${what[doing]} in time.`)
-    return make('engine-unavailable', `cannot be reached for ${what[doing]}: ${said}.`)
+    if (summary === 'Query read timeout') return make('engine-timeout', `did not answer ${phaseLabels[phase]} in time.`)
+    return make('engine-unavailable', `cannot be reached for ${phaseLabels[phase]}: ${summary}.`)
   }
-  if (isPlanTrouble(error)) return make('sql-conflict', `can no longer use a prepared statement: ${said}${at}.`)
-  if (isTypeChange(error, statement)) return make('sql-conflict', `has a column whose type has changed: ${said}${at}.`)
+  if (isStalePlan(error)) return make('sql-conflict', `can no longer use a prepared statement: ${summary}${at}.`)
+  if (isTypeChange(error, statement)) return make('sql-conflict', `has a column whose type has changed: ${summary}${at}.`)
   if (code === '22P02' && statement?.startsWith(versionCheck) === true)
     return make('sql-conflict', 'has a table whose definition has changed.')
   switch (code) {
     case '40001':
     case '40P01':
-      return make('sql-conflict', `aborted the transaction because of a conflict with another transaction: ${said}${at}.`)
+      return make('sql-conflict', `aborted the transaction because of a conflict with another transaction: ${summary}${at}.`)
     case '55P03':
-      return make(doing === 'statement' ? 'row-locked' : 'sql-busy', `kept ${what[doing]} waiting for a lock: ${said}${at}.`)
+      return make(phase === 'statement' ? 'row-locked' : 'sql-busy', `kept ${phaseLabels[phase]} waiting for a lock: ${summary}${at}.`)
     case '57014':
-      return make('engine-timeout', `did not finish ${what[doing]} in time${at}.`)
+      return make('engine-timeout', `did not finish ${phaseLabels[phase]} in time${at}.`)
     case '28000':
       return make(
         'engine-refused',
-        said.endsWith('no encryption')
-          ? `refuses the connection: ${said}. Encrypt the connection with sslmode=verify-full in the url, or allow the connection in pg_hba.conf.`
-          : `refuses the connection: ${said}. Correct the user in the url, or allow the connection in pg_hba.conf.`,
+        summary.endsWith('no encryption')
+          ? `refuses the connection: ${summary}. Encrypt the connection with sslmode=verify-full in the url, or allow the connection in pg_hba.conf.`
+          : `refuses the connection: ${summary}. Correct the user in the url, or allow the connection in pg_hba.conf.`,
       )
     case '28P01':
       return make('engine-refused', 'refuses the user or the password. Correct them in its url, or in pg_hba.conf.')
     case '3D000':
-      return make('engine-refused', `has no such database: ${said}. Correct the database in its url.`)
+      return make('engine-refused', `has no such database: ${summary}. Correct the database in its url.`)
     case '25006':
-      return make('engine-refused', `is read-only: ${said}. Use the url of the primary.`)
+      return make('engine-refused', `is read-only: ${summary}. Use the url of the primary.`)
     case '42501':
-      if (guarded !== null) return make('engine-refused', `${guarded.problem} ${guarded.remedy}`)
-      if (ownTable(said) && /^(ExecWithCheckOptions|check_enable_rls)$/.test(textFieldOf(error, 'routine')))
+      if (rowSecurity !== null) return make('engine-refused', `${rowSecurity.problem} ${rowSecurity.remedy}`)
+      if (mentionsOwnTable(summary) && /^(ExecWithCheckOptions|check_enable_rls)$/.test(textFieldOf(error, 'routine')))
         return make(
           'engine-refused',
-          `has row-level security on a table of Headrace: ${said}. Turn it off, or see docs/engines/postgres.md#row-level-security.`,
+          `has row-level security on a table of Headrace: ${summary}. Turn it off, or see docs/engines/postgres.md#row-level-security.`,
         )
       return make(
         'engine-refused',
-        `does not allow ${what[doing]}: ${said}. Grant the privilege to the user in the url (docs/engines/postgres.md)${at}.`,
+        `does not allow ${phaseLabels[phase]}: ${summary}. Grant the privilege to the user in the url (docs/engines/postgres.md)${at}.`,
       )
     case '53100':
-      return make('disk-full', `has no disk space left: ${said}.`)
+      return make('disk-full', `has no disk space left: ${summary}.`)
     case '53300':
-      return make('engine-unavailable', `has too many connections: ${said}. Raise max_connections, or lower poolMax.`)
+      return make('engine-unavailable', `has too many connections: ${summary}. Raise max_connections, or lower poolMax.`)
     case '53200':
       // PREPARE also runs deferred triggers, which may use up the locks.
-      return doing === 'prepare' && /^(?:MarkAsPreparing)?$/.test(textFieldOf(error, 'routine'))
+      return phase === 'prepare' && /^(?:MarkAsPreparing)?$/.test(textFieldOf(error, 'routine'))
         ? make(
             'prepare-full',
             'has reached its limit of prepared transactions. Wait, or raise max_prepared_transactions and restart PostgreSQL.',
           )
-        : make('engine-unavailable', `is out of memory: ${said}.`)
+        : make('engine-unavailable', `is out of memory: ${summary}.`)
     case '55000':
-      if (doing === 'connect') return make('engine-refused', `refuses the connection: ${said}. Set ALLOW_CONNECTIONS of the database.`)
-      if (doing === 'prepare')
+      if (phase === 'connect') return make('engine-refused', `refuses the connection: ${summary}. Set ALLOW_CONNECTIONS of the database.`)
+      if (phase === 'prepare')
         return make('prepare-unavailable', 'has max_prepared_transactions = 0. Set it to 64, and restart PostgreSQL.')
       break
     case '42710':
-      if (doing === 'prepare') return make('gid-taken', `already has a prepared transaction of this name: ${said}.`)
+      if (phase === 'prepare') return make('gid-taken', `already has a prepared transaction of this name: ${summary}.`)
       break
     case '42P01':
-      if (ownTable(said)) return make('tables-missing', `lacks a table of Headrace: ${said}. Run headrace migrate.`)
+      if (mentionsOwnTable(summary)) return make('tables-missing', `lacks a table of Headrace: ${summary}. Run headrace migrate.`)
       break
-    case stepsRefused:
+    case stepsRefusedSqlState:
       return make('tables-outdated', `refuses the migration. ${errorMessage(error)}`)
     case '42703':
-      if (ownTable(said)) return make('tables-outdated', `has another version of the Headrace tables: ${said}. Run headrace migrate.`)
+      if (mentionsOwnTable(summary))
+        return make('tables-outdated', `has another version of the Headrace tables: ${summary}. Run headrace migrate.`)
       break
     case '23505':
       if (/^headrace_(branch|decision)_/.test(constraint))
@@ -257,8 +258,8 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
         )
       break
   }
-  if (/^(53|58|XX|F0|57)/.test(code)) return make('engine-failed', `answered ${what[doing]} with an error: ${said}${at}.`)
-  return make('sql-failed', `${said}${at}.`)
+  if (/^(53|58|XX|F0|57)/.test(code)) return make('engine-failed', `answered ${phaseLabels[phase]} with an error: ${summary}${at}.`)
+  return make('sql-failed', `${summary}${at}.`)
 }
 
 /**
@@ -271,19 +272,19 @@ export function lostInCommit(name: string, error: unknown): unknown {
 }
 
 /** Class 23, also of a constraint that is deferred, and class 22 but for a wrong setting and a sequence at its end. */
-function violatedNames(error: unknown, doing: Doing): string[] | null {
+function violatedNames(error: unknown, phase: QueryPhase): string[] | null {
   const code = sqlState(error)
   // With COMMIT and PREPARE go statements of Headrace, and the fence divides by zero.
-  if (code.startsWith('22')) return doing === 'statement' && code !== '22023' && code !== '2200H' ? [] : null
+  if (code.startsWith('22')) return phase === 'statement' && code !== '22023' && code !== '2200H' ? [] : null
   // A value that is too large for an index.
-  if (code === '54000') return doing === 'statement' && /^(?:index_form_tuple|_bt_)/.test(textFieldOf(error, 'routine')) ? [] : null
+  if (code === '54000') return phase === 'statement' && /^(?:index_form_tuple|_bt_)/.test(textFieldOf(error, 'routine')) ? [] : null
   const [constraint, table, column] = [textFieldOf(error, 'constraint'), textFieldOf(error, 'table'), textFieldOf(error, 'column')]
   if (!code.startsWith('23') || constraint.startsWith('headrace_') || table.startsWith('headrace_')) return null
   return [...(code === '23502' && column !== '' ? notNullNames(table, column) : []), ...(constraint === '' ? [] : [constraint])]
 }
 
-const ownTable = (message: string): boolean => message.includes('headrace_')
+const mentionsOwnTable = (message: string): boolean => message.includes('headrace_')
 
-function shortened(text: string, charactersMax: number): string {
+function truncate(text: string, charactersMax: number): string {
   return text.length > charactersMax ? `${text.slice(0, charactersMax)}…` : text
 }

@@ -4,7 +4,7 @@
  *   none ── ready() ──> opening ──> listening ── lost ──> none, and opening again
  *
  * What must hold: a session that breaks, falls silent, or whose server turns read-only
- * is replaced, and then `gap` is called: what was notified meanwhile has reached nobody.
+ * is replaced, and then `onReconnected` is called: what was notified meanwhile has reached nobody.
  * Its connection never goes back to a pool, for it would go on listening there.
  */
 import { backoffMs } from '../../std/async/backoff.ts'
@@ -13,18 +13,18 @@ import type { PostgresConnection } from './connection.ts'
 
 export interface ListenerOptions<Session> {
   /** The session ends with it. */
-  readonly life: Lifetime
+  readonly lifetime: Lifetime
   /** Longest time for one statement, in milliseconds. */
   readonly timeoutMs: number
-  take(): Promise<PostgresConnection>
+  acquire(): Promise<PostgresConnection>
   /** Makes a new session listen. `ready` gives what it returns. */
   listen(send: (text: string) => Promise<unknown>): Promise<Session>
-  hear(payload: string): void
+  onNotification(payload: string): void
   /** Whether a lost session is replaced before somebody asks for one. Default: always. */
   isWanted?(): boolean
-  lost?(): void
+  onLost?(): void
   /** A session listens again. */
-  gap(): void
+  onReconnected(): void
 }
 
 const reconnectBaseMs = 50
@@ -45,22 +45,22 @@ export class PostgresListener<Session = void> {
   ready(): Promise<Session> {
     this.#current ??= this.#open().catch((error: unknown) => {
       this.#current = null
-      this.#options.life.check()
+      this.#options.lifetime.throwIfClosed()
       throw error
     })
     return this.#current
   }
 
   async #open(): Promise<Session> {
-    const { life, timeoutMs, take, listen, hear, lost } = this.#options
-    life.check()
-    const connection = await take()
+    const { lifetime, timeoutMs, acquire, listen, onNotification, onLost } = this.#options
+    lifetime.throwIfClosed()
+    const connection = await acquire()
     const session = new Lifetime()
     const end = (): void => session.end()
-    session.atClose(() => connection.destroy())
-    session.atClose(life.atClose(end))
-    connection.atLoss(end)
-    connection.client.on('notification', ({ payload = '' }) => hear(payload))
+    session.onClose(() => connection.destroy())
+    session.onClose(lifetime.onClose(end))
+    connection.onLoss(end)
+    connection.client.on('notification', ({ payload = '' }) => onNotification(payload))
     let listening: Session
     try {
       listening = await listen((text) => connection.script(text, 'call', timeoutMs))
@@ -71,21 +71,21 @@ export class PostgresListener<Session = void> {
       throw error
     }
     // After a switchover the old primary keeps its sessions, and notifies them of nothing.
-    session.every(heartbeatMs, 'idle', () => connection.askReadOnly(timeoutMs).then((isReadOnly) => isReadOnly && end(), end))
-    session.atClose(() => {
+    session.every(heartbeatMs, 'idle', () => connection.checkReadOnly(timeoutMs).then((isReadOnly) => isReadOnly && end(), end))
+    session.onClose(() => {
       this.#current = null
-      if (life.isOver) return
-      lost?.()
-      this.#openAgain(0)
+      if (lifetime.isClosed) return
+      onLost?.()
+      this.#scheduleReconnect(0)
     })
     return listening
   }
 
   /** Whatever the error: who calls `ready` meanwhile hears it. */
-  #openAgain(attempt: number): void {
-    const { life, isWanted, gap } = this.#options
-    life.after(backoffMs(attempt, reconnectBaseMs, reconnectMaxMs), 'idle', () =>
-      isWanted?.() === false ? undefined : this.ready().then(gap, () => this.#openAgain(attempt + 1)),
+  #scheduleReconnect(attempt: number): void {
+    const { lifetime, isWanted, onReconnected } = this.#options
+    lifetime.after(backoffMs(attempt, reconnectBaseMs, reconnectMaxMs), 'idle', () =>
+      isWanted?.() === false ? undefined : this.ready().then(onReconnected, () => this.#scheduleReconnect(attempt + 1)),
     )
   }
 }

@@ -6,27 +6,27 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import {
   allSchemas,
   inSchema,
-  nameText,
+  nameLiteral,
   notePrefix,
-  type Placed,
-  quoted,
+  type TableGroup,
+  quoteIdentifier,
   refuseRowSecurity,
   rowSecuritySql,
-  whereOf,
-  whereSql,
+  locationOf,
+  locationSql,
 } from './schema.ts'
-import { makeSchema } from './migration-steps.ts'
+import { createSchemaSql } from './migration-steps.ts'
 
 /** Runs statements in the transaction of the move, and gives the rows of the last. */
 export type Run = (text: string) => Promise<readonly Readonly<Record<string, unknown>>[]>
 
-export interface Movable extends Placed {
+export interface MovableTables extends TableGroup {
   /** Of `stepLocks`. */
   readonly lock: string
   /** Tables, views, and sequences of no table. Those that are missing are passed over. */
   readonly relations: readonly string[]
   /** The tables that are empty until somebody has used any. */
-  readonly telling: readonly string[]
+  readonly usageTables: readonly string[]
   /** Functions that go along, as a pattern of LIKE. */
   readonly functions?: string
   /** Where a move finds none, new ones are made next: it is refused if there are some that the search path does not lead to. */
@@ -46,16 +46,16 @@ export interface Move {
 }
 
 /** Who is everybody on a hosted database: a move is how tables get out of their reach. */
-export const strangers = "('anon', 'authenticated')"
+export const publicRoles = "('anon', 'authenticated')"
 
 /** Gives what was done, in sentences: none where there are no tables, or they are there already. Throws 'tables-outdated'. */
-export async function moveTables(run: Run, movable: Movable, { to, named, database }: Move): Promise<string[]> {
+export async function moveTables(run: Run, movable: MovableTables, { to, named, database }: Move): Promise<string[]> {
   const { name, table, column } = movable
   await run(`select pg_advisory_xact_lock(${movable.lock})`)
-  const where = async (schema: string) => whereOf(movable, schema, database, (await run(whereSql(movable, schema)))[0])
+  const where = async (schema: string) => locationOf(movable, schema, database, (await run(locationSql(movable, schema)))[0])
   const { isMade: isTaken, byPath, base } = await where(to)
-  const isApart = named !== undefined && !byPath.includes(named) && (await where(named)).isMade
-  const sets = isApart ? [named] : byPath
+  const isSeparate = named !== undefined && !byPath.includes(named) && (await where(named)).isMade
+  const sets = isSeparate ? [named] : byPath
   const refusal = (message: string): HeadraceError => new HeadraceError('tables-outdated', `${database} ${message} Nothing was changed.`)
   if (sets.length === 0 && !isTaken && movable.isExpected === true) {
     const [{ others } = {}] = await run(`select ${allSchemas(movable)} as others`)
@@ -68,27 +68,27 @@ export async function moveTables(run: Run, movable: Movable, { to, named, databa
   if (isTaken && !sets.includes(to))
     throw refusal(`has ${name} in ${sets.join(' and ')}, and the tables of another app in ${to}. Specify another schema.`)
 
-  const found: Found[] = []
-  for (const schema of sets) found.push(await locked(run, movable, schema, { to, database }, sets.length === 1))
+  const found: TableSet[] = []
+  for (const schema of sets) found.push(await lockTableSet(run, movable, schema, { to, database }, sets.length === 1))
   const used = found.filter(({ isUsed }) => isUsed)
   if (used.length > 1)
     throw refusal(
       `has ${name} in ${used.map(({ schema }) => schema).join(' and ')}, and each set has been used. Drop the sets that you do not need, and run this again. ${used.map((each) => `For ${each.schema}: ${dropSql(each)}`).join(' ')}`,
     )
-  const kept = used[0] ?? found.find(({ schema }) => schema === to) ?? (found[0] as Found)
+  const survivor = used[0] ?? found.find(({ schema }) => schema === to) ?? (found[0] as TableSet)
   const done: string[] = []
-  for (const each of found.filter((other) => other !== kept)) {
+  for (const each of found.filter((other) => other !== survivor)) {
     await run(dropSql(each))
     done.push(`Dropped ${name} in ${each.schema}, which were never used.`)
   }
-  if (kept.schema === to) return done
-  await run(moveSql(kept, to))
-  const note = isApart || base === null || base === to ? 'null' : nameText(notePrefix + base)
+  if (survivor.schema === to) return done
+  await run(moveSql(survivor, to))
+  const note = isSeparate || base === null || base === to ? 'null' : nameLiteral(notePrefix + base)
   await run(`comment on column ${inSchema(to, table)}.${column} is ${note}; ${movable.after?.(to) ?? ''}`)
-  return [...done, `Moved ${name} from ${kept.schema} to ${to}.`]
+  return [...done, `Moved ${name} from ${survivor.schema} to ${to}.`]
 }
 
-interface Found {
+interface TableSet {
   readonly schema: string
   readonly isUsed: boolean
   /** Views come first, which depend on tables. */
@@ -97,20 +97,28 @@ interface Found {
   readonly accounts: readonly string[]
 }
 
-async function locked(run: Run, movable: Movable, schema: string, { to, database }: Omit<Move, 'named'>, isOnly: boolean): Promise<Found> {
-  const { relations, telling, functions = '' } = movable
-  const here = `(select oid from pg_namespace where nspname = ${nameText(schema)})`
-  const own = `relnamespace = ${here} and relname in (${relations.map(nameText).join(', ')})`
+async function lockTableSet(
+  run: Run,
+  movable: MovableTables,
+  schema: string,
+  { to, database }: Omit<Move, 'named'>,
+  isOnly: boolean,
+): Promise<TableSet> {
+  const { relations, usageTables, functions = '' } = movable
+  const here = `(select oid from pg_namespace where nspname = ${nameLiteral(schema)})`
+  const own = `relnamespace = ${here} and relname in (${relations.map(nameLiteral).join(', ')})`
   const objects = (await run(
     `select case relkind when 'v' then 'view' when 'S' then 'sequence' else 'table' end as kind, relname::text as name from pg_class where ${own}
 union all select 'function', format('%I(%s)', proname, pg_get_function_identity_arguments(oid)) from pg_proc
 where pronamespace = ${here} and proname like '${functions}' order by 1 desc, 2`,
-  )) as unknown as Found['objects']
+  )) as unknown as TableSet['objects']
   const tables = objects.flatMap(({ kind, name }) => (kind === 'table' || kind === 'view' ? [name] : []))
-  const holds = telling.filter((name) => tables.includes(name)).map((name) => `exists (select from ${inSchema(schema, name)})`)
-  const reading = Object.fromEntries(relations.map((name) => [name, ['select']]))
+  const hasRowsConditions = usageTables
+    .filter((name) => tables.includes(name))
+    .map((name) => `exists (select from ${inSchema(schema, name)})`)
+  const selectPrivileges = Object.fromEntries(relations.map((name) => [name, ['select']]))
   const [{ grants, hidden } = {}] = await run(
-    `select string_agg(distinct format('GRANT %I TO %I;', pg_get_userbyid(relowner), current_user), ' ') as grants, ${rowSecuritySql(schema, reading)} as hidden
+    `select string_agg(distinct format('GRANT %I TO %I;', pg_get_userbyid(relowner), current_user), ' ') as grants, ${rowSecuritySql(schema, selectPrivileges)} as hidden
 from pg_class where ${own} and not pg_has_role(relowner, 'usage')`,
   )
   if (schema !== to && typeof grants === 'string')
@@ -119,22 +127,22 @@ from pg_class where ${own} and not pg_has_role(relowner, 'usage')`,
       `${database} allows only the table owner to move ${movable.name} in ${schema}. Use that account or a superuser, or have one of them run: ${grants} Nothing was changed.`,
     )
   refuseRowSecurity(database, hidden)
-  const look = async (): Promise<boolean> => {
-    const [{ used } = {}] = await run(`select ${holds.join(' or ') || 'false'} as used`)
+  const checkUsed = async (): Promise<boolean> => {
+    const [{ used } = {}] = await run(`select ${hasRowsConditions.join(' or ') || 'false'} as used`)
     if (schema !== to && (isOnly || used === true)) await movable.refuseInUse?.(run, schema)
     return used === true
   }
-  await look()
+  await checkUsed()
   await run(`lock table ${tables.map((name) => inSchema(schema, name)).join(', ')}`)
-  const isUsed = await look()
+  const isUsed = await checkUsed()
   const accounts = await run(
     `select distinct quote_ident(rolname) as account from pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner))), pg_roles r
-where ${own} and r.oid = grantee and rolname not in ${strangers} and has_schema_privilege(r.oid, relnamespace, 'usage')`,
+where ${own} and r.oid = grantee and rolname not in ${publicRoles} and has_schema_privilege(r.oid, relnamespace, 'usage')`,
   )
   return { schema, isUsed, objects, accounts: accounts.map(({ account }) => String(account)) }
 }
 
-function dropSql({ schema, objects }: Found): string {
+function dropSql({ schema, objects }: TableSet): string {
   return (['function', 'view', 'table', 'sequence'] as const)
     .flatMap((wanted) => {
       const names = objects.flatMap(({ kind, name }) => (kind === wanted ? [inSchema(schema, name)] : []))
@@ -143,10 +151,10 @@ function dropSql({ schema, objects }: Found): string {
     .join(' ')
 }
 
-function moveSql({ schema, objects, accounts }: Found, to: string): string {
+function moveSql({ schema, objects, accounts }: TableSet, to: string): string {
   return [
-    `do $move$ declare headrace_schema text := ${nameText(to)}; begin ${makeSchema} end $move$`,
-    ...objects.map(({ kind, name }) => `alter ${kind} ${inSchema(schema, name)} set schema ${quoted(to)}`),
-    ...(accounts.length === 0 ? [] : [`grant usage on schema ${quoted(to)} to ${accounts.join(', ')}`]),
+    `do $move$ declare headrace_schema text := ${nameLiteral(to)}; begin ${createSchemaSql} end $move$`,
+    ...objects.map(({ kind, name }) => `alter ${kind} ${inSchema(schema, name)} set schema ${quoteIdentifier(to)}`),
+    ...(accounts.length === 0 ? [] : [`grant usage on schema ${quoteIdentifier(to)} to ${accounts.join(', ')}`]),
   ].join(';\n')
 }

@@ -12,8 +12,8 @@
  */
 import type { CustomTypesConfig, PoolClient } from 'pg'
 import type { Row } from '../../databases/contract.ts'
-import { connectionLost, type Doing, OutdatedParameters } from './errors.ts'
-import type { PreparedStatements, Use } from './prepared-statements.ts'
+import { isConnectionLost, type QueryPhase, OutdatedParameters } from './errors.ts'
+import type { PreparedStatements, StatementUse } from './prepared-statements.ts'
 
 export interface Result {
   readonly command: string
@@ -24,11 +24,11 @@ export interface Result {
 export const noResult: Result = { rows: [], rowCount: 0, command: '' }
 
 /** One statement of a message. */
-export interface Part {
+export interface PipelineStatement {
   readonly text: string
   readonly values: readonly (string | Buffer | null)[]
   /** Whether it may be kept parsed on the connection: not for texts that hold values. */
-  readonly keep: boolean
+  readonly cacheable: boolean
   /** Whether it may return rows. */
   readonly rows: boolean
   /**
@@ -37,16 +37,16 @@ export interface Part {
    */
   readonly locks?: object | undefined
   /** It only goes along: an error names the statement before it. */
-  readonly isAside?: true
+  readonly isAuxiliary?: true
   /** What an error of this statement means, if that differs from the rest of its message. */
-  readonly doing?: Doing
+  readonly phase?: QueryPhase
 }
 
 /** By the error of a server that is still connected, the statement of the message that failed. */
-export const failedParts = new WeakMap<object, Part>()
+export const failedStatements = new WeakMap<object, PipelineStatement>()
 
-export function noteFailedPart(error: unknown, part: Part | undefined): void {
-  if (part !== undefined && typeof error === 'object' && error !== null && !connectionLost(error)) failedParts.set(error, part)
+export function recordFailedStatement(error: unknown, part: PipelineStatement | undefined): void {
+  if (part !== undefined && typeof error === 'object' && error !== null && !isConnectionLost(error)) failedStatements.set(error, part)
 }
 
 /** The part of the connection of `pg` that is used here. */
@@ -58,25 +58,25 @@ interface Wire {
   execute(message: undefined): void
   close(message: { readonly type: 'S'; readonly name: string }): void
   sync(): void
-  on(event: 'parameterDescription', hear: (message: { readonly dataTypeIDs: readonly number[] }) => void): void
+  on(event: 'parameterDescription', listener: (message: { readonly dataTypeIDs: readonly number[] }) => void): void
 }
 
 /** By wire, the types of parameters in the answer that is being read. The client of `pg` tells them to no query. */
-const described = new WeakMap<object, string | null>()
+const parameterTypes = new WeakMap<object, string | null>()
 
-function askForTypes(wire: Wire, name: string): void {
-  if (!described.has(wire)) {
-    described.set(wire, null)
-    wire.on('parameterDescription', ({ dataTypeIDs }) => described.set(wire, dataTypeIDs.join()))
+function requestParameterTypes(wire: Wire, name: string): void {
+  if (!parameterTypes.has(wire)) {
+    parameterTypes.set(wire, null)
+    wire.on('parameterDescription', ({ dataTypeIDs }) => parameterTypes.set(wire, dataTypeIDs.join()))
   }
   wire.describe({ type: 'S', name })
 }
 
 /** At the very end of an answer: the next one may be read in the same turn. */
-function takeTypes(client: PoolClient): string | null {
+function takeParameterTypes(client: PoolClient): string | null {
   const { connection } = client as unknown as { readonly connection: Wire }
-  const types = described.get(connection) ?? null
-  if (types !== null) described.set(connection, null)
+  const types = parameterTypes.get(connection) ?? null
+  if (types !== null) parameterTypes.set(connection, null)
   return types
 }
 
@@ -86,38 +86,38 @@ type QueryClass = new (
   values: undefined,
   callback: Done,
 ) => { readonly _result: { _types: unknown }; submit(wire: Wire): Error | null; handleCommandComplete(message: unknown, wire: Wire): void }
-type FlightClass = new (
-  parts: readonly Part[],
-  uses: readonly Use[],
+type PipelineQueryClass = new (
+  parts: readonly PipelineStatement[],
+  uses: readonly StatementUse[],
   unused: readonly string[],
   types: unknown,
   done: Done,
 ) => { readonly completed: number }
 
 /** By the class Query that they extend: an app may have several versions of `pg`. */
-const classes = new WeakMap<QueryClass, FlightClass>()
+const classes = new WeakMap<QueryClass, PipelineQueryClass>()
 
 /** Null: the client is of another kind, and takes one statement at a time. */
-export function flightClassOf(client: PoolClient): FlightClass | null {
+export function pipelineQueryClassOf(client: PoolClient): PipelineQueryClass | null {
   const { Query } = client.constructor as { readonly Query?: QueryClass }
   const { connection } = client as unknown as { readonly connection?: Partial<Wire> }
   if (typeof Query !== 'function' || typeof connection?.parse !== 'function') return null
   const known = classes.get(Query)
   if (known !== undefined) return known
-  const made = extend(Query)
-  classes.set(Query, made)
-  return made
+  const created = createPipelineQueryClass(Query)
+  classes.set(Query, created)
+  return created
 }
 
-function extend(Query: QueryClass): FlightClass {
-  return class Flight extends Query {
+function createPipelineQueryClass(Query: QueryClass): PipelineQueryClass {
+  return class PipelineQuery extends Query {
     /** How many statements have succeeded. */
     completed = 0
-    readonly #parts: readonly Part[]
-    readonly #uses: readonly Use[]
+    readonly #parts: readonly PipelineStatement[]
+    readonly #uses: readonly StatementUse[]
     readonly #unused: readonly string[]
 
-    constructor(parts: readonly Part[], uses: readonly Use[], unused: readonly string[], types: unknown, done: Done) {
+    constructor(parts: readonly PipelineStatement[], uses: readonly StatementUse[], unused: readonly string[], types: unknown, done: Done) {
       super('several statements', undefined, done)
       this._result._types = types
       this.#parts = parts
@@ -134,12 +134,12 @@ function extend(Query: QueryClass): FlightClass {
       wire.stream.cork()
       try {
         for (const [index, { text, values, rows, locks }] of this.#parts.entries()) {
-          const { name, parse, kept, expected } = this.#uses[index] as Use
+          const { name, parse, cached, expected } = this.#uses[index] as StatementUse
           if (parse) wire.parse({ name, text })
           if (expected !== undefined) {
             wire.parse({ name: '', text })
-            askForTypes(wire, '')
-          } else if (kept !== null && locks !== undefined) askForTypes(wire, name)
+            requestParameterTypes(wire, '')
+          } else if (cached !== null && locks !== undefined) requestParameterTypes(wire, name)
           wire.bind({ statement: name, values })
           if (rows) wire.describe({ type: 'P', name: '' })
           wire.execute(undefined)
@@ -156,37 +156,37 @@ function extend(Query: QueryClass): FlightClass {
 }
 
 /** Sends the parts as one message; resolves with a result for each. */
-export async function fly(
+export async function sendPipeline(
   client: PoolClient,
-  Flight: FlightClass,
-  parts: readonly Part[],
+  PipelineQuery: PipelineQueryClass,
+  parts: readonly PipelineStatement[],
   prepared: PreparedStatements,
   statementsMax: number,
   types: CustomTypesConfig | undefined,
 ): Promise<Result[]> {
   const unused = prepared.unused
-  const uses = parts.map(({ text, keep, locks }) => prepared.use(text, keep ? statementsMax : 0, locks))
+  const uses = parts.map(({ text, cacheable, locks }) => prepared.use(text, cacheable ? statementsMax : 0, locks))
   const closing = [...new Set([...unused, ...prepared.unused])]
-  let told: string | null = null
+  let reportedTypes: string | null = null
   try {
     const results = await new Promise<Result | Result[]>((resolve, reject) => {
-      const done: Done = (error, given) => {
-        told = takeTypes(client)
-        if (error !== null) noteFailedPart(error, parts[flight.completed])
-        const isOutdated = told !== null && uses.some(({ expected = told }) => expected !== told)
+      const done: Done = (error, results) => {
+        reportedTypes = takeParameterTypes(client)
+        if (error !== null) recordFailedStatement(error, parts[query.completed])
+        const isOutdated = reportedTypes !== null && uses.some(({ expected = reportedTypes }) => expected !== reportedTypes)
         // The old types may also be why it has failed.
-        if (isOutdated && (error === null || !connectionLost(error))) reject(new OutdatedParameters())
-        else if (error === null) resolve(given ?? [])
+        if (isOutdated && (error === null || !isConnectionLost(error))) reject(new OutdatedParameters())
+        else if (error === null) resolve(results ?? [])
         else reject(error)
       }
-      const flight = new Flight(parts, uses, closing, types, done)
-      client.query(flight as never)
+      const query = new PipelineQuery(parts, uses, closing, types, done)
+      client.query(query as never)
     })
-    prepared.confirm(uses, told)
-    prepared.closed(closing)
+    prepared.confirm(uses, reportedTypes)
+    prepared.markClosed(closing)
     return Array.isArray(results) ? results : [results]
   } catch (error) {
-    prepared.doubt(uses)
+    prepared.markUnconfirmed(uses)
     throw error
   }
 }

@@ -57,9 +57,9 @@ describe.skipIf(missing !== null)(`a session that PostgreSQL ends as it begins${
     const admin = new pg.Client(url)
     await admin.connect()
     const [run, close] = await (calls[name] as (url: string) => Call | Promise<Call>)(address.href)
-    const unheard: unknown[] = []
-    const hear = (error: unknown): unknown => unheard.push(error)
-    process.on('uncaughtException', hear)
+    const unhandled: unknown[] = []
+    const onUnhandled = (error: unknown): unknown => unhandled.push(error)
+    process.on('uncaughtException', onUnhandled)
     const others = `from pg_stat_activity where datname = current_database() and backend_type = 'client backend' and pid <> pg_backend_pid()`
     const sessions = async (): Promise<number[]> => (await admin.query(`select pid ${others}`)).rows.map(({ pid }) => pid)
     try {
@@ -72,9 +72,9 @@ describe.skipIf(missing !== null)(`a session that PostgreSQL ends as it begins${
       // That the session is ready, and that it is over, arrive as one.
       proxy.heal()
       await running
-      expect(unheard).toEqual([])
+      expect(unhandled).toEqual([])
     } finally {
-      process.off('uncaughtException', hear)
+      process.off('uncaughtException', onUnhandled)
       await Promise.all([close(), admin.end()])
       await proxy.close()
     }
@@ -88,21 +88,21 @@ it.skipIf(missing !== null)(
     const proxy = await TcpProxy.to(Number(url.port))
     url.port = String(proxy.port)
     const users = new pg.Pool({ connectionString: url.href })
-    const pool = ConnectionPool.over(users, { name: 'test', connectTimeoutMs: 20_000, statementsMax: 0 })
+    const pool = ConnectionPool.wrap(users, { name: 'test', connectTimeoutMs: 20_000, statementsMax: 0 })
     onTestFinished(async () => {
       await pool.destroy()
       await users.end()
       await proxy.close()
     })
-    const [waiting, resting, idle] = [await pool.take(), await pool.take(), await pool.take()]
+    const [waiting, resting, idle] = [await pool.acquire(), await pool.acquire(), await pool.acquire()]
     idle.release()
     proxy.forget()
-    const asked = waiting.script('select 1', 'call', 60_000)
-    const leave = pool.doubt()
-    const fresh = await pool.take()
+    const pending = waiting.script('select 1', 'call', 60_000)
+    const leave = pool.markSuspect()
+    const fresh = await pool.acquire()
     expect(await fresh.script('select 1', 'call', 60_000)).toHaveLength(1)
     leave()
-    await expect(asked).rejects.toMatchObject({ code: 'engine-unavailable' })
+    await expect(pending).rejects.toMatchObject({ code: 'engine-unavailable' })
     expect(resting.lost).toBeNull()
   },
 )

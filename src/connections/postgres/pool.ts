@@ -16,11 +16,11 @@ import { Client, type ClientConfig, Pool, type PoolClient, type PoolConfig } fro
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { Wakeup } from '../../std/async/wakeup.ts'
-import { within } from '../../std/async/timeout.ts'
-import { noneFreeText, postgresError } from './errors.ts'
-import { Plans, PreparedStatements } from './prepared-statements.ts'
-import { bytesReadBy, type ConnectionOptions, cutOff, type Memory, PostgresConnection, serverIsReadOnly } from './connection.ts'
-import { trustedMs } from '../read-only-server.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
+import { poolTimeoutMessage, postgresError } from './errors.ts'
+import { PlanGeneration, PreparedStatements } from './prepared-statements.ts'
+import { bytesReadBy, type ConnectionOptions, destroySocket, type ClientState, PostgresConnection, serverIsReadOnly } from './connection.ts'
+import { readOnlyCheckIntervalMs } from '../read-only-server.ts'
 
 export interface PoolOptions extends ConnectionOptions {
   /** How long a connection may take to open, or to become free, in milliseconds. */
@@ -34,16 +34,16 @@ const idleMsMax = 60_000
 /** A pool of the user that is bounded alike says so first, by this many milliseconds. */
 const poolGraceMs = 50
 
-const memories = new WeakMap<object, Memory>()
+const clientStates = new WeakMap<object, ClientState>()
 /** A pool of the user may wrap its client anew each time. */
 function wireOf(client: EventEmitter & { readonly connection?: object }): object {
   if (client.connection !== undefined) return client.connection
   // A wrapper that only passes `on` along returns the client behind it.
-  const behind: typeof client = client.on('end', ignored)
-  return behind instanceof EventEmitter ? (behind.off('end', ignored).connection ?? behind) : client
+  const wrapped: typeof client = client.on('end', ignored)
+  return wrapped instanceof EventEmitter ? (wrapped.off('end', ignored).connection ?? wrapped) : client
 }
 
-const greetingQuery = {
+const serverInfoQuery = {
   text: `select current_setting('server_version_num')::int as version,
   current_setting('max_prepared_transactions')::int as prepared_max, pg_is_in_recovery() as standby,
   ${serverIsReadOnly} as read_only, pg_backend_pid() as process, current_setting('timezone') as zone,
@@ -54,33 +54,33 @@ const greetingQuery = {
 
 export class ConnectionPool {
   /** Over when it is closed. */
-  readonly life: Lifetime
+  readonly lifetime: Lifetime
   readonly options: PoolOptions
   /** Connections at most; infinite when a pool of the user does not tell. */
   readonly max: number
   readonly #pool: Pool
-  readonly #plans = new Plans()
-  readonly #taken = new Set<PostgresConnection>()
-  readonly #givenBack = new Wakeup()
-  #doubtedAt = Number.NEGATIVE_INFINITY
+  readonly #plans = new PlanGeneration()
+  readonly #acquired = new Set<PostgresConnection>()
+  readonly #released = new Wakeup()
+  #suspectSince = Number.NEGATIVE_INFINITY
   /** Every client of a pool of our own, from before it connects until its socket is closed. Null: the pool is the user's. */
   readonly #clients: ReadonlySet<Client> | null
 
   private constructor(pool: Pool, options: PoolOptions, clients: ReadonlySet<Client> | null) {
-    this.life = new Lifetime(
+    this.lifetime = new Lifetime(
       () => new HeadraceError('engine-unavailable', `PostgreSQL '${options.name}' is closed: do not use it after close().`),
     )
     this.options = options
     this.max = (pool as { readonly options?: PoolConfig }).options?.max ?? Number.POSITIVE_INFINITY
     this.#pool = pool
     this.#clients = clients
-    hearClients(pool)
+    guardPoolErrors(pool)
   }
 
   /** A pool of our own. It connects when it is asked to. */
   static open(config: PoolConfig, options: PoolOptions): ConnectionPool {
     const clients = new Set<Client>()
-    class KnownClient extends Client {
+    class TrackedClient extends Client {
       constructor(settings?: ClientConfig) {
         super(settings)
         clients.add(this)
@@ -89,7 +89,7 @@ export class ConnectionPool {
     }
     const pool = new Pool({
       ...config,
-      Client: KnownClient,
+      Client: TrackedClient,
       connectionTimeoutMillis: options.connectTimeoutMs,
       keepAlive: true,
       // A process that has nothing else to do may end.
@@ -102,7 +102,7 @@ export class ConnectionPool {
   }
 
   /** Takes its connections from a pool of the user. */
-  static over(pool: Pool, options: PoolOptions): ConnectionPool {
+  static wrap(pool: Pool, options: PoolOptions): ConnectionPool {
     return new ConnectionPool(pool, options, null)
   }
 
@@ -112,23 +112,24 @@ export class ConnectionPool {
   }
 
   /** The caller releases or destroys it. */
-  async take(): Promise<PostgresConnection> {
+  async acquire(): Promise<PostgresConnection> {
     for (;;) {
-      this.life.check()
+      this.lifetime.throwIfClosed()
       let client: PoolClient
       try {
         client = await this.#checkOut()
       } catch (error) {
         throw postgresError(this.options.name, error, 'connect')
       }
-      const known = memories.get(wireOf(client))
-      const memory = known ?? (await this.#greet(client))
-      if (this.life.isOver) client.release()
-      this.life.check()
-      const connection = new PostgresConnection(this.options, client, memory, this.#over)
-      this.#taken.add(connection)
+      const known = clientStates.get(wireOf(client))
+      const state = known ?? (await this.#initializeClient(client))
+      if (this.lifetime.isClosed) client.release()
+      this.lifetime.throwIfClosed()
+      const connection = new PostgresConnection(this.options, client, state, this.#onFinished)
+      this.#acquired.add(connection)
       if (known === undefined) return connection
-      if (known.greetedAt > this.#doubtedAt && (!known.greeting.readOnly || performance.now() < known.trustedUntil)) return connection
+      if (known.connectedAt > this.#suspectSince && (!known.serverInfo.readOnly || performance.now() < known.trustedUntil))
+        return connection
       // Its address may lead to a new primary by now.
       connection.destroy()
     }
@@ -139,61 +140,62 @@ export class ConnectionPool {
    * wait for its own deadline. None that there is now is handed out again. Returns what closes those that are
    * taken now, and then wait for a server that has sent them nothing since.
    */
-  doubt(): () => void {
-    this.#doubtedAt = performance.now()
-    const before = new Map([...this.#taken].map((connection) => [connection, bytesReadBy(connection.client)]))
+  markSuspect(): () => void {
+    this.#suspectSince = performance.now()
+    const before = new Map([...this.#acquired].map((connection) => [connection, bytesReadBy(connection.client)]))
     return () => {
       for (const [connection, bytes] of before)
-        if (this.#taken.has(connection) && connection.pending > 0 && bytes === bytesReadBy(connection.client)) cutOff(connection.client)
+        if (this.#acquired.has(connection) && connection.pending > 0 && bytes === bytesReadBy(connection.client))
+          destroySocket(connection.client)
     }
   }
 
   /** Refuses who waits for a connection, and waits until those that are taken have come back. */
   close(): Promise<void> {
-    return this.life.close(async () => {
+    return this.lifetime.close(async () => {
       const ended = this.isOwn ? this.#end() : undefined
-      while (this.#taken.size > 0) await this.#givenBack.wait()
+      while (this.#acquired.size > 0) await this.#released.wait()
       // The pool has only said goodbye. It would wait for those that connect, and a silent server closes none.
-      for (const client of this.#clients ?? []) cutOff(client)
-      if (ended !== undefined) await within(ended, this.options.connectTimeoutMs)
+      for (const client of this.#clients ?? []) destroySocket(client)
+      if (ended !== undefined) await withTimeout(ended, this.options.connectTimeoutMs)
     })
   }
 
   /** As `close`, but destroys the connections that are taken. */
   destroy(): Promise<void> {
-    for (const connection of this.#taken) connection.destroy()
+    for (const connection of this.#acquired) connection.destroy()
     return this.close()
   }
 
-  readonly #over = (connection: PostgresConnection): void => {
-    this.#taken.delete(connection)
-    this.#givenBack.wake()
+  readonly #onFinished = (connection: PostgresConnection): void => {
+    this.#acquired.delete(connection)
+    this.#released.wake()
   }
 
   #end(): Promise<void> {
     // A pool that ends forgets who waits for it, and leaves their timers running.
     const { _pendingQueue: waiting = [] } = this.#pool as { _pendingQueue?: { callback(error: unknown): void }[] }
-    for (const waiter of waiting.splice(0)) waiter.callback(this.life.signal.reason)
+    for (const waiter of waiting.splice(0)) waiter.callback(this.lifetime.signal.reason)
     return this.#pool.end().catch(() => {})
   }
 
   /** A pool of our own bounds the wait itself; one of the user may wait for ever. */
   #checkOut(): Promise<PoolClient> {
-    const client = this.life.during(this.#pool.connect(), giveBack)
-    return this.isOwn ? client : within(client, this.options.connectTimeoutMs + poolGraceMs, noneFree, giveBack)
+    const client = this.lifetime.untilClosed(this.#pool.connect(), releaseClient)
+    return this.isOwn ? client : withTimeout(client, this.options.connectTimeoutMs + poolGraceMs, throwPoolTimeout, releaseClient)
   }
 
-  async #greet(client: PoolClient): Promise<Memory> {
+  async #initializeClient(client: PoolClient): Promise<ClientState> {
     const { name, connectTimeoutMs, sessionSettings } = this.options
-    const ask = async (): Promise<Memory> => {
-      const { rows } = await client.query(greetingQuery)
+    const readState = async (): Promise<ClientState> => {
+      const { rows } = await client.query(serverInfoQuery)
       const { version, prepared_max, standby, read_only, process, zone = 'UTC', encoding = 'UTF8' } = rows[0] as Record<string, unknown>
       // A pooler answers the start of a connection itself, with a number of its own.
       const { processID = Number(process) } = client as { readonly processID?: number }
       const pooled = processID !== Number(process)
       if (sessionSettings !== undefined && !pooled) await client.query(sessionSettings)
       return {
-        greeting: {
+        serverInfo: {
           version: Number(version),
           preparedMax: Number(prepared_max),
           pooled,
@@ -204,25 +206,25 @@ export class ConnectionPool {
         },
         prepared: new PreparedStatements(this.#plans),
         settings: null,
-        wasLent: false,
-        greetedAt: performance.now(),
-        trustedUntil: performance.now() + trustedMs,
-        broke: null,
+        wasExposed: false,
+        connectedAt: performance.now(),
+        trustedUntil: performance.now() + readOnlyCheckIntervalMs,
+        onBroken: null,
       }
     }
     try {
-      hearClient(client)
-      const memory = await within(this.life.during(ask()), connectTimeoutMs, () => {
+      guardClientErrors(client)
+      const state = await withTimeout(this.lifetime.untilClosed(readState()), connectTimeoutMs, () => {
         throw new Error(`no answer within ${connectTimeoutMs} ms`)
       })
-      const broke = (error?: Error): void => memory.broke?.(error)
-      client.on('error', broke)
-      client.on('end', broke)
-      memories.set(wireOf(client), memory)
-      return memory
+      const onBroken = (error?: Error): void => state.onBroken?.(error)
+      client.on('error', onBroken)
+      client.on('end', onBroken)
+      clientStates.set(wireOf(client), state)
+      return state
     } catch (error) {
       client.release(true)
-      cutOff(client)
+      destroySocket(client)
       throw postgresError(name, error, 'connect')
     }
   }
@@ -231,13 +233,13 @@ export class ConnectionPool {
 /** Some kinds of client read values by their own rules, whatever a query says. */
 const isTrue = (value: unknown): boolean => value === 't' || value === true
 
-const giveBack = (unwanted: PoolClient): void => unwanted.release()
+const releaseClient = (unwanted: PoolClient): void => unwanted.release()
 
-function noneFree(): never {
-  throw new Error(noneFreeText)
+function throwPoolTimeout(): never {
+  throw new Error(poolTimeoutMessage)
 }
 
-const heard = new WeakSet<object>()
+const guardedClients = new WeakSet<object>()
 const ignored = (): void => {}
 
 /**
@@ -245,13 +247,13 @@ const ignored = (): void => {}
  * listening then, and the server may have ended the session in the same turn: an
  * error that nobody hears ends the process.
  */
-export function hearClients(pool: object): void {
-  if (pool instanceof EventEmitter && !pool.listeners('acquire').includes(hearClient)) pool.on('acquire', hearClient)
+export function guardPoolErrors(pool: object): void {
+  if (pool instanceof EventEmitter && !pool.listeners('acquire').includes(guardClientErrors)) pool.on('acquire', guardClientErrors)
 }
 
 /** For a client of what only looks like a pool: as soon as it is there. */
-export function hearClient(client: EventEmitter): void {
-  if (heard.has(client)) return
-  heard.add(client)
+export function guardClientErrors(client: EventEmitter): void {
+  if (guardedClients.has(client)) return
+  guardedClients.add(client)
   client.on('error', ignored)
 }

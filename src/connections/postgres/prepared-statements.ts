@@ -29,7 +29,7 @@ const planAgeMaxMs = 30_000
 export const preparedStatementsMax = 100
 
 /** What all connections of a pool share. */
-export class Plans {
+export class PlanGeneration {
   #generation = 0
 
   get generation(): number {
@@ -37,17 +37,17 @@ export class Plans {
   }
 
   /** A table has changed: no plan is used again. */
-  renew(): void {
+  invalidate(): void {
     this.#generation += 1
   }
 }
 
-interface Kept {
+interface CachedStatement {
   readonly name: string
   /** 'sent': not answered yet. 'doubtful': it may be there or not. */
   state: 'sent' | 'ready' | 'doubtful'
   generation: number
-  usedUntil: number
+  expiresAt: number
   /** Of its parameters, where the server has told them. */
   types: string | null
   /** The locks under which it was parsed last. */
@@ -55,92 +55,92 @@ interface Kept {
 }
 
 /** How a statement goes into a message. */
-export interface Use {
+export interface StatementUse {
   /** Empty: not kept. */
   readonly name: string
   readonly parse: boolean
-  /** Told to `confirm` or `doubt` when the message is answered; null: nothing is. */
-  readonly kept: Kept | null
+  /** Told to `confirm` or `markUnconfirmed` when the message is answered; null: nothing is. */
+  readonly cached: CachedStatement | null
   /** It is parsed again beside, and its parameters must get these types. */
   readonly expected?: string
 }
 
-const unkept: Use = { name: '', parse: true, kept: null }
+const uncached: StatementUse = { name: '', parse: true, cached: null }
 
 export class PreparedStatements {
-  readonly #plans: Plans
+  readonly #plans: PlanGeneration
   /** The one that was used last comes last. */
-  readonly #byText = new Map<string, Kept>()
+  readonly #byText = new Map<string, CachedStatement>()
   /** Names that the server may have and nobody uses. */
   #unused: string[] = []
-  #numbers = 0
+  #nextNumber = 0
 
-  constructor(plans: Plans) {
+  constructor(plans: PlanGeneration) {
     this.#plans = plans
   }
 
   /** `statementsMax` is the caller's: those who share a pool of the user share its connections. 0: it is not kept. `locks`: see `Part`. */
-  use(text: string, statementsMax: number, locks?: object): Use {
-    if (statementsMax === 0) return unkept
+  use(text: string, statementsMax: number, locks?: object): StatementUse {
+    if (statementsMax === 0) return uncached
     const { generation } = this.#plans
     const now = performance.now()
     const known = this.#byText.get(text)
     // Its first use is on the way, and may fail.
-    if (known?.state === 'sent') return unkept
-    if (known?.state === 'ready' && known.generation === generation && now < known.usedUntil) {
+    if (known?.state === 'sent') return uncached
+    if (known?.state === 'ready' && known.generation === generation && now < known.expiresAt) {
       this.#byText.delete(text)
       this.#byText.set(text, known)
       const { name, types, parsedUnder } = known
-      if (locks === undefined || locks === parsedUnder || types === null) return { name, parse: false, kept: null }
+      if (locks === undefined || locks === parsedUnder || types === null) return { name, parse: false, cached: null }
       known.parsedUnder = locks
-      return { name, parse: false, kept: null, expected: types }
+      return { name, parse: false, cached: null, expected: types }
     }
     if (known !== undefined) {
       this.#byText.delete(text)
       this.#unused.push(known.name)
-    } else if (this.#byText.size >= statementsMax && !this.#dropOldest()) return unkept
-    const kept: Kept = {
-      name: `${namePrefix}${this.#numbers++}`,
+    } else if (this.#byText.size >= statementsMax && !this.#dropOldest()) return uncached
+    const cached: CachedStatement = {
+      name: `${namePrefix}${this.#nextNumber++}`,
       state: 'sent',
       generation,
-      usedUntil: now + planAgeMaxMs,
+      expiresAt: now + planAgeMaxMs,
       types: null,
       parsedUnder: locks,
     }
-    this.#byText.set(text, kept)
-    return { name: kept.name, parse: true, kept }
+    this.#byText.set(text, cached)
+    return { name: cached.name, parse: true, cached }
   }
 
-  /** Names to close at the end of the next message; told to `closed` when that message came through. */
+  /** Names to close at the end of the next message; told to `markClosed` when that message came through. */
   get unused(): readonly string[] {
     return this.#unused
   }
 
-  closed(names: readonly string[]): void {
+  markClosed(names: readonly string[]): void {
     if (names.length > 0) this.#unused = this.#unused.filter((name) => !names.includes(name))
   }
 
   /** `types`: what the server has told of the parameters of the one that was described. */
-  confirm(uses: readonly Use[], types: string | null): void {
-    for (const { kept } of uses) {
-      if (kept === null) continue
-      kept.state = 'ready'
-      if (kept.parsedUnder !== undefined) kept.types = types
+  confirm(uses: readonly StatementUse[], types: string | null): void {
+    for (const { cached } of uses) {
+      if (cached === null) continue
+      cached.state = 'ready'
+      if (cached.parsedUnder !== undefined) cached.types = types
     }
   }
 
-  doubt(uses: readonly Use[]): void {
-    for (const { kept } of uses) if (kept !== null) kept.state = 'doubtful'
+  markUnconfirmed(uses: readonly StatementUse[]): void {
+    for (const { cached } of uses) if (cached !== null) cached.state = 'doubtful'
   }
 
   /** A table has changed. In a pool of the user, the plans are those of whoever used the connection first. */
-  renewPlans(): void {
-    this.#plans.renew()
+  invalidatePlans(): void {
+    this.#plans.invalidate()
   }
 
   /** The server has forgotten some of them: somebody else has closed them on this connection. */
-  doubtAll(): void {
-    for (const kept of this.#byText.values()) if (kept.state === 'ready') kept.state = 'doubtful'
+  markAllUnconfirmed(): void {
+    for (const cached of this.#byText.values()) if (cached.state === 'ready') cached.state = 'doubtful'
   }
 
   #dropOldest(): boolean {

@@ -2,14 +2,14 @@ import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { type Movable, moveTables } from './move-tables.ts'
-import { type Placed, rowSecuritySql, whereOf, whereSql } from './schema.ts'
+import { type MovableTables, moveTables } from './move-tables.ts'
+import { type TableGroup, rowSecuritySql, locationOf, locationSql } from './schema.ts'
 import { postgresScript } from './migration-steps.ts'
 
 const missing = serverMissing('postgres')
 
-const placed: Placed = { name: 'the notes', table: 'headrace_note', column: 'id', option: 'schema' }
-const movable: Movable = { ...placed, lock: '1', relations: [placed.table], telling: [placed.table], functions: 'headrace_note%' }
+const placed: TableGroup = { name: 'the notes', table: 'headrace_note', column: 'id', option: 'schema' }
+const movable: MovableTables = { ...placed, lock: '1', relations: [placed.table], usageTables: [placed.table], functions: 'headrace_note%' }
 const tables = { name: placed.name, steps: [{ version: 1, sql: 'create table if not exists headrace_note (id int primary key);' }] }
 
 async function session() {
@@ -33,7 +33,7 @@ async function session() {
         await sql('commit')
       }
     },
-    where: async (schema?: string) => whereOf(placed, schema, 'It', (await sql(whereSql(placed, schema)))[0]),
+    where: async (schema?: string) => locationOf(placed, schema, 'It', (await sql(locationSql(placed, schema)))[0]),
   }
 }
 

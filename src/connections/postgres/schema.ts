@@ -13,10 +13,10 @@
  * Only catalogs are read here, which every account may.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { sqlText } from '../migration-steps.ts'
+import { sqlLiteral } from '../migration-steps.ts'
 
 /** Tables that stay together. */
-export interface Placed {
+export interface TableGroup {
   /** In messages, such as 'the tables of the queue'. */
   readonly name: string
   /** Where this table is, all are. */
@@ -36,20 +36,22 @@ export function checkSchemaName(what: string, name: unknown): asserts name is st
   )
 }
 
-export const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"`
+export const quoteIdentifier = (name: string): string => `"${name.replaceAll('"', '""')}"`
 
-export const inSchema = (schema: string, table: string): string => `${quoted(schema)}.${table}`
+export const inSchema = (schema: string, table: string): string => `${quoteIdentifier(schema)}.${table}`
 
 /** A name that was found, as a text in SQL, whatever `standard_conforming_strings` is. */
-export const nameText = (name: string): string => (name.includes('\\') ? `E${sqlText(name.replaceAll('\\', '\\\\'))}` : sqlText(name))
+export const nameLiteral = (name: string): string =>
+  name.includes('\\') ? `E${sqlLiteral(name.replaceAll('\\', '\\\\'))}` : sqlLiteral(name)
 
 export const notePrefix = 'headrace: for the search path '
 
-const leading = ({ table }: Placed): string =>
+const leadingTableSql = ({ table }: TableGroup): string =>
   `pg_class c join pg_namespace n on n.oid = c.relnamespace where c.relname = '${table}' and c.relpersistence <> 't'`
 
 /** A condition. Here and below, `schema` and `base` are expressions in SQL. */
-export const hasTables = (placed: Placed, schema: string): string => `exists (select from ${leading(placed)} and n.nspname = ${schema})`
+export const hasTables = (group: TableGroup, schema: string): string =>
+  `exists (select from ${leadingTableSql(group)} and n.nspname = ${schema})`
 
 const isNoted = (base: string): string => `col_description(c.oid, 1) = '${notePrefix}' || ${base}`
 
@@ -60,20 +62,20 @@ const isTrusted = (base: string): string => `(pg_get_userbyid(c.relowner) = curr
   or n.nspname::text in ('headrace_' || ${base}, 'headrace_' || md5(${base})) or (n.nspname = 'headrace' and ${base} = 'public'))`
 
 /** An array: the schemas whose tables belong to the schema `base` of a search path. More than one is a fault. */
-export const schemasFor = (placed: Placed, base: string): string =>
-  `array(select n.nspname::text from ${leading(placed)}
+export const schemasFor = (group: TableGroup, base: string): string =>
+  `array(select n.nspname::text from ${leadingTableSql(group)}
   and (n.nspname = ${base} or (${isNoted(base)} and ${isTrusted(base)})) order by 1)`
 
 /** A text or null: the schemas with a note for `base`, whether it counts or not. Where none counts, they may be ours after a REVOKE. */
-export const notedFor = (placed: Placed, base: string): string =>
-  `(select string_agg(n.nspname::text, ' and ' order by n.nspname) from ${leading(placed)} and ${isNoted(base)})`
+export const notedFor = (group: TableGroup, base: string): string =>
+  `(select string_agg(n.nspname::text, ' and ' order by n.nspname) from ${leadingTableSql(group)} and ${isNoted(base)})`
 
-export const doubtMessage = ({ name }: Placed, schemas: string): string =>
+export const untrustedOwnerMessage = ({ name }: TableGroup, schemas: string): string =>
   `${name} in ${schemas}, but their owner may create neither schemas nor tables in the search path, so the tables may belong to someone else. If the tables are yours, set the option 'headraceSchema' to their schema. Otherwise drop them.`
 
 /** A text or null: all schemas that have such tables. */
-export const allSchemas = (placed: Placed): string =>
-  `(select string_agg(n.nspname::text, ' and ' order by n.nspname) from ${leading(placed)})`
+export const allSchemas = (group: TableGroup): string =>
+  `(select string_agg(n.nspname::text, ' and ' order by n.nspname) from ${leadingTableSql(group)})`
 
 /** A schema with the name of a role would come first in the search path of that role, and get its new tables. */
 export const defaultSchema = `(case when current_schema() = 'headrace' or (current_schema() = 'public' and to_regrole('headrace') is null) then 'headrace'
@@ -83,16 +85,16 @@ export const defaultSchema = `(case when current_schema() = 'headrace' or (curre
 export const schemaForNew = `(select case when coalesce(has_schema_privilege(to_regnamespace(wanted)::oid, 'create'), has_database_privilege(current_database(), 'create'))
   then wanted else current_schema()::text end from (select ${defaultSchema} as wanted) as chosen)`
 
-/** One row, for `whereOf`. */
-export const whereSql = (placed: Placed, named: string | undefined): string =>
-  `select ${named === undefined ? 'false' : hasTables(placed, nameText(named))} as is_named, ${schemaForNew} as for_new,
+/** One row, for `locationOf`. */
+export const locationSql = (group: TableGroup, named: string | undefined): string =>
+  `select ${named === undefined ? 'false' : hasTables(group, nameLiteral(named))} as is_named, ${schemaForNew} as for_new,
   found.base, to_json(found.schemas)::text as schemas, found.noted
 from (select) as one left join (
   select base::text, schemas, noted from unnest(current_schemas(false)) with ordinality as path (base, place),
-    lateral (select ${schemasFor(placed, 'base')} as schemas, ${notedFor(placed, 'base')} as noted) as each
+    lateral (select ${schemasFor(group, 'base')} as schemas, ${notedFor(group, 'base')} as noted) as each
   where schemas <> '{}' or noted is not null order by place limit 1) as found on true`
 
-export interface Where {
+export interface TableLocation {
   /** Where the tables are, or are to be. */
   readonly schema: string
   readonly isMade: boolean
@@ -102,17 +104,23 @@ export interface Where {
 }
 
 /** Throws 'tables-outdated' where the search path leads to two sets of tables, or only to a note that does not count. `database`: such as "PostgreSQL 'shop'". */
-export function whereOf(placed: Placed, named: string | undefined, database: string, row: Readonly<Record<string, unknown>> = {}): Where {
+export function locationOf(
+  group: TableGroup,
+  named: string | undefined,
+  database: string,
+  row: Readonly<Record<string, unknown>> = {},
+): TableLocation {
   const byPath = JSON.parse(String(row['schemas'] ?? '[]')) as string[]
   const base = (row['base'] ?? null) as string | null
   if (named !== undefined) return { schema: named, isMade: row['is_named'] === true, byPath, base }
-  if (byPath.length > 1) throw new HeadraceError('tables-outdated', `${database} has ${twiceMessage(placed, byPath.join(' and '))}`)
+  if (byPath.length > 1)
+    throw new HeadraceError('tables-outdated', `${database} has ${duplicateTablesMessage(group, byPath.join(' and '))}`)
   if (byPath.length === 0 && typeof row['noted'] === 'string')
-    throw new HeadraceError('tables-outdated', `${database} has ${doubtMessage(placed, row['noted'])}`)
+    throw new HeadraceError('tables-outdated', `${database} has ${untrustedOwnerMessage(group, row['noted'])}`)
   return { schema: byPath[0] ?? String(row['for_new'] ?? 'headrace'), isMade: byPath.length === 1, byPath, base }
 }
 
-export const twiceMessage = ({ name, option }: Placed, schemas: string): string =>
+export const duplicateTablesMessage = ({ name, option }: TableGroup, schemas: string): string =>
   `${name} twice, in the schemas ${schemas}. An older Headrace may have recreated the tables after a move. Run headrace migrate --schema with the schema that holds your data. That command drops the other copies if they were never used. Alternatively, set the option '${option}' to that schema.`
 
 /** The letter of each right in `pg_policy`. TRUNCATE heeds no policy. */
@@ -122,15 +130,15 @@ const policyCommands: Readonly<Record<string, string>> = { select: 'r', insert: 
  * An expression: the tables of which row-level security may hide or refuse rows to this account,
  * with commas between them; null if there are none. Only a policy that is plainly `true`, or names the account, lets it through.
  */
-export const rowSecuritySql = (schema: string, rights: Rights): string => hiddenIn(nameText(schema), rights)
+export const rowSecuritySql = (schema: string, privileges: TablePrivileges): string => hiddenTablesSql(nameLiteral(schema), privileges)
 
 /** What the account needs on each table. */
-export type Rights = Readonly<Record<string, readonly string[]>>
+export type TablePrivileges = Readonly<Record<string, readonly string[]>>
 
 /** As `rowSecuritySql`, for a schema that an expression gives. */
-export function hiddenIn(schema: string, rights: Rights): string {
-  const needed = Object.entries(rights).flatMap(([table, all]) =>
-    all.flatMap((right) => (right in policyCommands ? [`('${table}', '${policyCommands[right]}')`] : [])),
+export function hiddenTablesSql(schema: string, privileges: TablePrivileges): string {
+  const needed = Object.entries(privileges).flatMap(([table, all]) =>
+    all.flatMap((privilege) => (privilege in policyCommands ? [`('${table}', '${policyCommands[privilege]}')`] : [])),
   )
   const policies = `select from pg_policy p where p.polrelid = c.oid and p.polcmd::text in ('*', needed.command)
     and exists (select from unnest(p.polroles) as role where case role when 0 then true else pg_has_role(role, 'usage') end)`
@@ -146,7 +154,7 @@ export function hiddenIn(schema: string, rights: Rights): string {
 }
 
 /** `tables`: what `rowSecuritySql` gave. The problem follows the name of the database. */
-export function rowSecurityWords(tables: string): { readonly problem: string; readonly remedy: string } {
+export function rowSecurityMessages(tables: string): { readonly problem: string; readonly remedy: string } {
   const statements = tables.split(', ').map((table) => `ALTER TABLE ${table} DISABLE ROW LEVEL SECURITY;`)
   return {
     problem: `has row-level security on ${tables}, which can hide rows from the database user. Headrace would treat hidden rows as missing.`,
@@ -157,6 +165,6 @@ export function rowSecurityWords(tables: string): { readonly problem: string; re
 /** Throws 'engine-refused' unless `tables`, which `rowSecuritySql` gave, is null. */
 export function refuseRowSecurity(database: string, tables: unknown): void {
   if (typeof tables !== 'string') return
-  const { problem, remedy } = rowSecurityWords(tables)
+  const { problem, remedy } = rowSecurityMessages(tables)
   throw new HeadraceError('engine-refused', `${database} ${problem} ${remedy}`)
 }

@@ -11,23 +11,23 @@
  * The option `schema` is for a further set, apart from that one: it is neither found nor guarded.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { sqlText } from '../migration-steps.ts'
-import { type Movable, moveTables, type Run } from './move-tables.ts'
+import { sqlLiteral } from '../migration-steps.ts'
+import { type MovableTables, moveTables, type Run } from './move-tables.ts'
 import {
   checkSchemaName,
-  doubtMessage,
+  untrustedOwnerMessage,
   hasTables,
   inSchema,
-  nameText,
+  nameLiteral,
   notedFor,
   notePrefix,
   rowSecuritySql,
   schemasFor,
-  twiceMessage,
+  duplicateTablesMessage,
 } from './schema.ts'
-import { makeSchema, stepsRefused } from './migration-steps.ts'
+import { createSchemaSql, stepsRefusedSqlState } from './migration-steps.ts'
 
-export interface SharedTables extends Movable {
+export interface SharedTables extends MovableTables {
   /** How the `application_name` of their users begins. */
   readonly sessions: string
   /** The exported function that gives their script, in messages. */
@@ -58,32 +58,36 @@ export function checkSchemaOptions(owner: string, { headraceSchema, schema }: Sc
 const base = "'public'"
 const migrated = { name: 'the tables of Headrace', table: 'headrace_meta', column: 'name', option: 'headraceSchema' }
 
-/** One row, for `placeOf`. */
-export function placeSql(tables: SharedTables, { headraceSchema, schema = headraceSchema }: SchemaOptions): string {
-  const beside = `(select place from unnest(${schemasFor(migrated, base)}) as place
+/** One row, for `sharedLocationOf`. */
+export function sharedLocationSql(tables: SharedTables, { headraceSchema, schema = headraceSchema }: SchemaOptions): string {
+  const migratedSchema = `(select place from unnest(${schemasFor(migrated, base)}) as place
   where ${hasTables(tables, 'place')} or has_schema_privilege(place, 'create') limit 1)`
   return `select wanted, ${hasTables(tables, 'wanted')} as is_made, to_json(${schemasFor(tables, base)})::text as found,
   ${notedFor(tables, base)} as noted
-from (select ${schema === undefined ? `coalesce(${beside}, ${base})` : nameText(schema)}::text as wanted) as chosen`
+from (select ${schema === undefined ? `coalesce(${migratedSchema}, ${base})` : nameLiteral(schema)}::text as wanted) as chosen`
 }
 
-export interface Place {
+export interface SharedLocation {
   /** Where the tables are, or are to be. A plain name. */
   readonly schema: string
   readonly isMade: boolean
 }
 
 /** Throws 'tables-outdated' where there are two sets, or would be. */
-export function placeOf(tables: SharedTables, options: SchemaOptions, row: Readonly<Record<string, unknown>> = {}): Place {
+export function sharedLocationOf(
+  tables: SharedTables,
+  options: SchemaOptions,
+  row: Readonly<Record<string, unknown>> = {},
+): SharedLocation {
   const wanted = { schema: String(row['wanted']), isMade: row['is_made'] === true }
   if (options.schema !== undefined) return wanted
   const found = JSON.parse(String(row['found'])) as string[]
   const [first] = found
   const named = options.headraceSchema
   if (found.length > 1 && (named === undefined || found.includes(named)))
-    throw new HeadraceError('tables-outdated', `PostgreSQL has ${twiceMessage(tables, found.join(' and '))}`)
+    throw new HeadraceError('tables-outdated', `PostgreSQL has ${duplicateTablesMessage(tables, found.join(' and '))}`)
   if (first === undefined && typeof row['noted'] === 'string' && (named === undefined || !wanted.isMade))
-    throw new HeadraceError('tables-outdated', `PostgreSQL has ${doubtMessage(tables, row['noted'])}`)
+    throw new HeadraceError('tables-outdated', `PostgreSQL has ${untrustedOwnerMessage(tables, row['noted'])}`)
   if (named !== undefined && first !== undefined && wanted.isMade && !found.includes(named))
     throw new HeadraceError(
       'tables-outdated',
@@ -94,25 +98,25 @@ export function placeOf(tables: SharedTables, options: SchemaOptions, row: Reado
       'tables-outdated',
       `PostgreSQL has ${tables.name} in the schema ${first}, not in ${named}. Leave headraceSchema out, or move the tables: headrace migrate --schema ${named}.`,
     )
-  const place = named === undefined && first !== undefined ? { schema: first, isMade: true } : wanted
-  checkSchemaName(`The location of ${tables.name}`, place.schema)
-  return place
+  const location = named === undefined && first !== undefined ? { schema: first, isMade: true } : wanted
+  checkSchemaName(`The location of ${tables.name}`, location.schema)
+  return location
 }
 
 /** One row with `hidden`, for `refuseRowSecurity`. */
 export function hiddenSql({ relations }: SharedTables, schema: string): string {
-  const rights = Object.fromEntries(relations.map((table) => [table, ['select', 'insert', 'update', 'delete']]))
-  return `select ${rowSecuritySql(schema, rights)} as hidden`
+  const privileges = Object.fromEntries(relations.map((table) => [table, ['select', 'insert', 'update', 'delete']]))
+  return `select ${rowSecuritySql(schema, privileges)} as hidden`
 }
 
 const raise = (message: string, ...values: string[]): string =>
-  `raise exception ${[sqlText(message), ...values].join(', ')} using errcode = '${stepsRefused}';`
+  `raise exception ${[sqlLiteral(message), ...values].join(', ')} using errcode = '${stepsRefusedSqlState}';`
 
 const hasDomain = ({ table }: SharedTables): string =>
   `exists (select from pg_type where typnamespace = to_regnamespace(${base}) and typname = '${table}' and typtype = 'd')`
 
 /** A statement. An account that may create nothing in `public` makes no second set there either. */
-const keepName = (tables: SharedTables): string => `do $name$ begin
+const reserveNameSql = (tables: SharedTables): string => `do $name$ begin
 if ${schemasFor(tables, base)} <> '{}' and not ${hasTables(tables, base)} and not ${hasDomain(tables)}
   and has_schema_privilege(to_regnamespace(${base})::oid, 'create') then
   create domain public.${tables.table} as boolean;
@@ -135,16 +139,16 @@ ${script}end $guarded$;
 }
 
 /** Statements for one transaction, which make or upgrade the tables in their place. */
-export function setUpSql(tables: SharedTables, options: SchemaOptions, { schema, isMade }: Place): string {
+export function setUpSql(tables: SharedTables, options: SchemaOptions, { schema, isMade }: SharedLocation): string {
   if (isMade || schema === 'public' || options.schema !== undefined) return tables.after(schema)
-  return `do $place$ declare headrace_schema text := ${nameText(schema)}; begin
+  return `do $place$ declare headrace_schema text := ${nameLiteral(schema)}; begin
 perform pg_advisory_xact_lock(${tables.lock});
 if ${schemasFor(tables, base)} not in ('{}', array[headrace_schema]) then ${raise(`Another program has just created ${tables.name} in a schema other than %. Try again.`, 'headrace_schema')} end if;
-${makeSchema}
+${createSchemaSql}
 end $place$;
 ${tables.after(schema)}
 comment on column ${inSchema(schema, tables.table)}.${tables.column} is '${notePrefix}public';
-${keepName(tables)}`
+${reserveNameSql(tables)}`
 }
 
 /** As `moveTables`, in its transaction, after the tables of Headrace: they go with those that belong to `public`, and with no other app's. Throws 'engine-refused' while programs are connected that use the tables. */
@@ -161,7 +165,7 @@ where datname = current_database() and starts_with(application_name, '${tables.s
     )
   }
   const [{ stay } = {}] = await run(
-    `select homes <> '{}' and ${nameText(to)} <> all (homes) as stay from (select ${schemasFor(migrated, base)} as homes) as found`,
+    `select homes <> '{}' and ${nameLiteral(to)} <> all (homes) as stay from (select ${schemasFor(migrated, base)} as homes) as found`,
   )
   if (stay === true) return []
   const [{ path } = {}] = await run("select current_setting('search_path') as path")
@@ -171,6 +175,6 @@ where datname = current_database() and starts_with(application_name, '${tables.s
       `do $name$ begin if ${hasDomain(tables)} and ${schemasFor(tables, base)} <> '{}' then drop domain public.${tables.table}; end if; end $name$`,
     )
   const done = await moveTables(run, { ...tables, refuseInUse }, { to, named: undefined, database })
-  await run(`${keepName(tables)} select set_config('search_path', ${nameText(String(path))}, true)`)
+  await run(`${reserveNameSql(tables)} select set_config('search_path', ${nameLiteral(String(path))}, true)`)
   return done
 }

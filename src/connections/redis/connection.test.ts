@@ -5,7 +5,7 @@ import { Redis } from 'ioredis'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { type Server, serverMissing, startRedis } from '../../dev-servers/test-support/servers.ts'
-import { standStill } from '../../../test/support/process-pause.ts'
+import { blockEventLoop } from '../../../test/support/process-pause.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { RedisConnection, type RedisConnectionOptions } from './connection.ts'
 
@@ -59,7 +59,7 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
   afterAll(() => server.stop())
 
   const ping = (connection: RedisConnection): Promise<string> => connection.call('a ping', (client) => client.ping())
-  const answers = (connection: RedisConnection): Promise<void> =>
+  const responds = (connection: RedisConnection): Promise<void> =>
     expect.poll(() => ping(connection).catch(() => 'not yet'), { interval: 20 }).toBe('PONG')
 
   it('tells a wrong password apart, and never prints it', async () => {
@@ -79,26 +79,26 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
 
   it('bounds every call while the server is stopped, and goes on by itself afterwards', async () => {
     await withConnection({ url: server.url, timeoutMs: 150 }, async (connection) => {
-      await answers(connection)
+      await responds(connection)
       server.pause()
       const start = performance.now()
       const errors = await Promise.all([failure(ping(connection)), failure(ping(connection))])
       expect(errors.map((error) => error.code)).toEqual(['engine-timeout', 'engine-timeout'])
       expect(performance.now() - start).toBeLessThan(15_000)
       server.resume()
-      await answers(connection)
+      await responds(connection)
     })
   })
 
   it('takes no answer for missing that came while the process stood still', async () => {
     await withConnection({ url: server.url, timeoutMs: 150 }, async (connection) => {
-      await answers(connection)
-      const answer = ping(connection)
+      await responds(connection)
+      const response = ping(connection)
       await new Promise(setImmediate)
       // The server answers in the order in which it was asked: with this answer (it wants a password), ours is there.
       execFileSync('redis-cli', ['-p', String(server.port), 'ping'])
-      standStill(150)
-      expect(await answer).toBe('PONG')
+      blockEventLoop(150)
+      expect(await response).toBe('PONG')
     })
   })
 
@@ -113,7 +113,7 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
       expect((await failure(ping(connection))).code).toBe('engine-unavailable')
       expect(performance.now() - start).toBeLessThan(9_000)
       await server.restart()
-      await answers(connection)
+      await responds(connection)
     })
   })
 
@@ -135,8 +135,8 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
     await admin.call('acl', 'setuser', 'reader', 'on', '>pw', '~*', '+@read', '+ping', '+info', '+hello')
     const eval1 = (connection: RedisConnection): Promise<unknown> =>
       connection.call('running a script', (client) => client.eval('return 1', 0))
-    const noRights = await withConnection({ url: `redis://reader:pw@127.0.0.1:${server.port}` }, (connection) => failure(eval1(connection)))
-    expect([noRights.code, noRights.message]).toEqual(['engine-refused', expect.stringContaining('+eval')])
+    const denied = await withConnection({ url: `redis://reader:pw@127.0.0.1:${server.port}` }, (connection) => failure(eval1(connection)))
+    expect([denied.code, denied.message]).toEqual(['engine-refused', expect.stringContaining('+eval')])
     await admin.call('replicaof', '127.0.0.1', '1')
     const replica = await withConnection({ url: server.url }, (connection) =>
       failure(connection.call('writing', (client) => client.set('a', '1'))),
@@ -160,9 +160,9 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
   it('leaves no rejected promise to the process when it closes as a subscriber has come back', async () => {
     const admin = new Redis(server.url)
     const proxy = await TcpProxy.to(server.port)
-    const unheard: unknown[] = []
-    const hear = (reason: unknown): void => void unheard.push(reason)
-    process.on('unhandledRejection', hear)
+    const unhandled: unknown[] = []
+    const onUnhandled = (reason: unknown): void => void unhandled.push(reason)
+    process.on('unhandledRejection', onUnhandled)
     try {
       const connection = new RedisConnection({ url: server.url.replace(`:${server.port}`, `:${proxy.port}`) })
       const subscriber = connection.subscriber()
@@ -177,9 +177,9 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
       await admin.call('CLIENT', 'KILL', 'TYPE', 'pubsub')
       await closed
       await new Promise((resolve) => setImmediate(resolve))
-      expect(unheard).toEqual([])
+      expect(unhandled).toEqual([])
     } finally {
-      process.off('unhandledRejection', hear)
+      process.off('unhandledRejection', onUnhandled)
       admin.disconnect()
       await proxy.close()
     }
@@ -195,10 +195,10 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
     const client = new Redis(server.url)
     const connection = new RedisConnection({ client })
     const subscriber = connection.subscriber()
-    await connection.within('subscribing', subscriber.subscribe('news'))
-    const heard = once(subscriber, 'message')
+    await connection.withTimeout('subscribing', subscriber.subscribe('news'))
+    const received = once(subscriber, 'message')
     await connection.call('publishing', (own) => own.publish('news', 'one'))
-    expect(await heard).toEqual(['news', 'one'])
+    expect(await received).toEqual(['news', 'one'])
     const ended = once(subscriber, 'end')
     await connection.close()
     await ended

@@ -18,13 +18,13 @@
 import { createHash } from 'node:crypto'
 import { inspect } from 'node:util'
 import { type Cluster, Redis, type RedisOptions } from 'ioredis'
-import { answerLimit } from '../../std/async/io-timeout.ts'
-import { checkWhole } from '../../std/options/bounds.ts'
+import { ioTimeout } from '../../std/async/io-timeout.ts'
+import { checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { backoffMs } from '../../std/async/backoff.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
-import { clean, isReadOnly, redisRefusal } from './errors.ts'
+import { firstLine, isReadOnly, redisRefusal } from './errors.ts'
 import { type Unpipelined, unpipelined } from './unpipelined.ts'
 import { parseUrl } from './url.ts'
 import { tlsFailure } from '../tls.ts'
@@ -63,8 +63,8 @@ const reconnectMaxMs = 1_000
 const retryStrategy = (times: number): number => backoffMs(times, reconnectBaseMs, reconnectMaxMs)
 const ignore = (): void => {}
 
-interface Pending {
-  readonly what: string
+interface PendingCall {
+  readonly operation: string
   readonly deadline: number
   /** False for what was asked of another client than the main one. */
   readonly isMain: boolean
@@ -81,29 +81,29 @@ export class RedisConnection {
   readonly database: number
   readonly timeoutMs: number
   /** Whatever runs on this connection ends with it. */
-  readonly life = new Lifetime(() => this.#isClosed())
+  readonly lifetime = new Lifetime(() => this.#closedError())
   readonly #owned: boolean
   readonly #connectTimeoutMs: number
   readonly #evalsha: Unpipelined
   readonly #eval: Unpipelined
   readonly #subscribers = new Set<RedisClient>()
   /** Calls without an answer. All have the same bound, so they run out in the order of their start: one timer, for the oldest. */
-  readonly #pending = new Set<Pending>()
-  #endLimit: (() => void) | null = null
+  readonly #pending = new Set<PendingCall>()
+  #cancelTimeout: (() => void) | null = null
   #lastError: Error | null = null
-  #gathering = false
+  #isCorked = false
   /** Of the present connection of the client. */
   #wasReady: boolean
-  #leftReplicaAt = Number.NEGATIVE_INFINITY
+  #replicaReconnectAt = Number.NEGATIVE_INFINITY
   /** What the socket had read when a call first ran out of time. */
-  #silence: { readonly stream: object; readonly bytesRead: number; readonly since: number } | null = null
+  #stall: { readonly stream: object; readonly bytesRead: number; readonly since: number } | null = null
 
   constructor(options: RedisConnectionOptions = {}) {
     const { url, client, timeoutMs = 1_000, connectTimeoutMs = 2_000, connectionName = 'headrace' } = options
     if (url !== undefined && client !== undefined)
       throw new HeadraceError('option-invalid', 'Give the url of Redis or a client of your own, not both.')
-    checkWhole('timeoutMs', timeoutMs, 10, 60_000)
-    checkWhole('connectTimeoutMs', connectTimeoutMs, 10, 60_000)
+    checkInteger('timeoutMs', timeoutMs, 10, 60_000)
+    checkInteger('connectTimeoutMs', connectTimeoutMs, 10, 60_000)
     this.timeoutMs = timeoutMs
     this.#connectTimeoutMs = connectTimeoutMs
     this.#owned = client === undefined
@@ -129,26 +129,26 @@ export class RedisConnection {
     this.keyPrefix = this.client.options.keyPrefix ?? ''
     this.database = this.cluster ? 0 : Number((this.client as Redis).options.db ?? 0)
     this.client.on('error', this.#rememberError)
-    this.client.on('ready', this.#noteReady)
-    this.client.on('close', this.#takeSubscribersAlong)
+    this.client.on('ready', this.#onReady)
+    this.client.on('close', this.#reconnectSubscribers)
     this.#wasReady = this.client.status === 'ready'
   }
 
-  /** Runs a call on the client within the bound. `what` names it in messages: 'taking a lock'. */
-  call<T>(what: string, run: (client: RedisClient) => Promise<T>): Promise<T> {
-    if (this.life.isOver) return Promise.reject(this.#isClosed())
-    this.#gather()
-    return this.#bound(what, run(this.client), true)
+  /** Runs a call on the client within the bound. `operation` names it in messages: 'taking a lock'. */
+  call<T>(operation: string, run: (client: RedisClient) => Promise<T>): Promise<T> {
+    if (this.lifetime.isClosed) return Promise.reject(this.#closedError())
+    this.#corkUntilNextTick()
+    return this.#trackCall(operation, run(this.client), true)
   }
 
   /** Bounds and translates what was asked of a subscriber, or of one of the `masters`. */
-  within<T>(what: string, work: Promise<T>): Promise<T> {
-    return this.life.isOver ? this.life.during(work) : this.#bound(what, work, false)
+  withTimeout<T>(operation: string, work: Promise<T>): Promise<T> {
+    return this.lifetime.isClosed ? this.lifetime.untilClosed(work) : this.#trackCall(operation, work, false)
   }
 
-  #bound<T>(what: string, work: Promise<T>, isMain: boolean): Promise<T> {
+  #trackCall<T>(operation: string, work: Promise<T>, isMain: boolean): Promise<T> {
     return new Promise((resolve, reject) => {
-      const pending = this.#begin(what, reject, isMain)
+      const pending = this.#begin(operation, reject, isMain)
       work.then(
         (value) => {
           this.#pending.delete(pending)
@@ -165,24 +165,24 @@ export class RedisConnection {
    * A client with `stringNumbers` gives numbers as text.
    */
   script(
-    what: string,
+    operation: string,
     script: RedisScript,
     key: string,
     args: readonly (string | number | Buffer)[],
     as: 'text' | 'bytes' = 'text',
   ): Promise<unknown> {
-    if (this.life.isOver) return Promise.reject(this.#isClosed())
-    this.#gather()
+    if (this.lifetime.isClosed) return Promise.reject(this.#closedError())
+    this.#corkUntilNextTick()
     return new Promise((resolve, reject) => {
-      const pending = this.#begin(what, reject, true)
-      const answer = (value: unknown): void => {
+      const pending = this.#begin(operation, reject, true)
+      const onReply = (value: unknown): void => {
         this.#pending.delete(pending)
         resolve(value)
       }
-      this.#evalsha[as](script.sha, 1, key, ...args).then(answer, (error: unknown) => {
+      this.#evalsha[as](script.sha, 1, key, ...args).then(onReply, (error: unknown) => {
         // A call that nobody waits for is not sent again: it would come after the calls that were made to undo it.
         if (!errorMessage(error).startsWith('NOSCRIPT') || !this.#pending.has(pending)) return this.#fail(pending, error)
-        this.#eval[as](script.text, 1, key, ...args).then(answer, (reason: unknown) => this.#fail(pending, reason))
+        this.#eval[as](script.text, 1, key, ...args).then(onReply, (reason: unknown) => this.#fail(pending, reason))
       })
     })
   }
@@ -191,16 +191,16 @@ export class RedisConnection {
    * Calls that are made in one turn of the event loop go to the server in one
    * write: a system call for each of them would cost more than all else.
    */
-  #gather(): void {
+  #corkUntilNextTick(): void {
     // A call that is alone has nobody to wait for.
-    if (this.#gathering || this.#pending.size === 0 || this.cluster) return
+    if (this.#isCorked || this.#pending.size === 0 || this.cluster) return
     const { stream } = this.client as Redis
     if (stream === undefined || stream.destroyed) return
-    this.#gathering = true
+    this.#isCorked = true
     stream.cork()
     // Runs once the promises that are ready now have been continued.
     process.nextTick(() => {
-      this.#gathering = false
+      this.#isCorked = false
       stream.uncork()
     })
   }
@@ -211,7 +211,7 @@ export class RedisConnection {
    * nobody would hear when that fails, which ends the process.
    */
   subscriber(): RedisClient {
-    this.life.check()
+    this.lifetime.throwIfClosed()
     const client: RedisClient = this.cluster
       ? (this.client as Cluster).duplicate([], {
           lazyConnect: false,
@@ -240,29 +240,29 @@ export class RedisConnection {
   }
 
   /** Our own error for what the client said, without anything secret in it. */
-  explain(what: string, error: unknown): HeadraceError {
+  translateError(operation: string, error: unknown): HeadraceError {
     const message = errorMessage(error)
     const where = `Redis at ${this.address}`
     if (error instanceof HeadraceError) return error
-    const refusal = redisRefusal(where, what, error)
+    const refusal = redisRefusal(where, operation, error)
     if (refusal !== null) return refusal
-    if (message === 'Command timed out') return this.#timedOut(what)
+    if (message === 'Command timed out') return this.#timeoutError(operation)
     const reason = this.#reason(message)
     const failure = tlsFailure(where, reason)
     if (failure !== null) return failure
-    return new HeadraceError('engine-unavailable', `${where} cannot be reached while ${what}: ${reason}`)
+    return new HeadraceError('engine-unavailable', `${where} cannot be reached while ${operation}: ${reason}`)
   }
 
   /** Closes the subscribers, and the client when it was made here. Calls in flight are answered 'engine-unavailable'. */
   close(): Promise<void> {
-    return this.life.close(() => {
-      this.#endLimit?.()
-      for (const pending of this.#pending) pending.reject(this.#isClosed())
+    return this.lifetime.close(() => {
+      this.#cancelTimeout?.()
+      for (const pending of this.#pending) pending.reject(this.#closedError())
       this.#pending.clear()
       for (const subscriber of this.#subscribers) subscriber.disconnect()
       this.client.off('error', this.#rememberError)
-      this.client.off('ready', this.#noteReady)
-      this.client.off('close', this.#takeSubscribersAlong)
+      this.client.off('ready', this.#onReady)
+      this.client.off('close', this.#reconnectSubscribers)
       if (this.#owned) (this.client as Redis).on('error', ignore).disconnect()
       return undefined
     })
@@ -273,20 +273,20 @@ export class RedisConnection {
     return `RedisConnection(${this.address})`
   }
 
-  #isClosed(): HeadraceError {
+  #closedError(): HeadraceError {
     return new HeadraceError('engine-unavailable', `The connection to Redis at ${this.address} is closed.`)
   }
 
-  #timedOut(what: string): HeadraceError {
+  #timeoutError(operation: string): HeadraceError {
     return new HeadraceError(
       'engine-timeout',
-      `Redis at ${this.address} did not answer within ${this.timeoutMs} ms while ${what}${this.#lastError === null ? '' : ` (last: ${clean(errorMessage(this.#lastError))})`}.`,
+      `Redis at ${this.address} did not answer within ${this.timeoutMs} ms while ${operation}${this.#lastError === null ? '' : ` (last: ${firstLine(errorMessage(this.#lastError))})`}.`,
     )
   }
 
   /** Flushed calls are told about the retry limit; what broke the connection says more. */
   #reason(message: string): string {
-    return clean(
+    return firstLine(
       this.#lastError !== null && /max retries per request|Connection is closed/.test(message) ? errorMessage(this.#lastError) : message,
     )
   }
@@ -295,62 +295,61 @@ export class RedisConnection {
     this.#lastError = error
   }
 
-  #noteReady = (): void => {
+  #onReady = (): void => {
     this.#wasReady = true
     // A certificate that was refused once is not why a later connection is lost.
     this.#lastError = null
   }
 
-  #begin(what: string, reject: (error: HeadraceError) => void, isMain: boolean): Pending {
-    const pending: Pending = { what, reject, isMain, deadline: performance.now() + this.timeoutMs }
+  #begin(operation: string, reject: (error: HeadraceError) => void, isMain: boolean): PendingCall {
+    const pending: PendingCall = { operation, reject, isMain, deadline: performance.now() + this.timeoutMs }
     this.#pending.add(pending)
-    this.#endLimit ??= answerLimit(this.timeoutMs, this.#expire)
+    this.#cancelTimeout ??= ioTimeout(this.timeoutMs, this.#expire)
     return pending
   }
 
-  #fail(pending: Pending, error: unknown): void {
+  #fail(pending: PendingCall, error: unknown): void {
     // A call that ran out of time has had its answer.
-    if (this.#pending.delete(pending)) pending.reject(this.explain(pending.what, error))
-    if (isReadOnly(errorMessage(error))) this.#leaveReplica()
+    if (this.#pending.delete(pending)) pending.reject(this.translateError(pending.operation, error))
+    if (isReadOnly(errorMessage(error))) this.#reconnectFromReplica()
   }
 
   /** The address may lead to the new primary by now. The client of a cluster follows its masters by itself. */
-  #leaveReplica(): void {
+  #reconnectFromReplica(): void {
     const now = performance.now()
-    if (this.cluster || this.life.isOver || this.client.status !== 'ready' || now - this.#leftReplicaAt < reconnectMaxMs) return
-    this.#leftReplicaAt = now
+    if (this.cluster || this.lifetime.isClosed || this.client.status !== 'ready' || now - this.#replicaReconnectAt < reconnectMaxMs) return
+    this.#replicaReconnectAt = now
     const connectsAgain = typeof (this.client as Redis).options.retryStrategy?.(1) === 'number'
     if (connectsAgain) this.client.disconnect(true)
   }
 
   /** Subscribers go where the next connection leads: a primary counts only its own listeners, though its replicas pass messages on. */
-  #takeSubscribersAlong = (): void => {
+  #reconnectSubscribers = (): void => {
     if (!this.#wasReady || this.cluster) return
     this.#wasReady = false
     for (const subscriber of this.#subscribers) if (subscriber.status === 'ready') subscriber.disconnect(true)
   }
 
   /** A server that is gone without a word would be asked until TCP gives up, and the client would keep every call until then. */
-  #leaveSilence(): void {
+  #reconnectIfStalled(): void {
     const { stream, status } = this.client as Redis
     if (!this.#owned || (status !== 'ready' && status !== 'connect')) return
     const now = performance.now()
-    const silence = this.#silence
-    if (silence?.stream !== stream || silence.bytesRead !== stream.bytesRead)
-      this.#silence = { stream, bytesRead: stream.bytesRead, since: now }
-    else if (now - silence.since >= this.#connectTimeoutMs) stream.destroy()
+    const stall = this.#stall
+    if (stall?.stream !== stream || stall.bytesRead !== stream.bytesRead) this.#stall = { stream, bytesRead: stream.bytesRead, since: now }
+    else if (now - stall.since >= this.#connectTimeoutMs) stream.destroy()
   }
 
   #expire = (readUntil: number): void => {
-    this.#endLimit = null
+    this.#cancelTimeout = null
     for (const pending of this.#pending) {
       if (pending.deadline > readUntil) {
-        this.#endLimit = answerLimit(Math.max(0, Math.ceil(pending.deadline - performance.now())), this.#expire)
+        this.#cancelTimeout = ioTimeout(Math.max(0, Math.ceil(pending.deadline - performance.now())), this.#expire)
         return
       }
       this.#pending.delete(pending)
-      pending.reject(this.#timedOut(pending.what))
-      if (pending.isMain) this.#leaveSilence()
+      pending.reject(this.#timeoutError(pending.operation))
+      if (pending.isMain) this.#reconnectIfStalled()
     }
   }
 }

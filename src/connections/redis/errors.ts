@@ -2,45 +2,45 @@
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage, fieldOf } from '../../std/errors/thrown.ts'
 
-/** Our own error for what the server has answered; null when it is no answer of a server. `where` names the server. */
-export function redisRefusal(where: string, what: string, error: unknown): HeadraceError | null {
+/** Our own error for what the server has answered; null when it is no answer of a server. `server` names the server. */
+export function redisRefusal(server: string, operation: string, error: unknown): HeadraceError | null {
   const message = errorMessage(error)
   if (/^(WRONGPASS|NOAUTH|ERR invalid password|ERR AUTH|ERR Client sent AUTH)/.test(message)) {
-    return new HeadraceError('engine-refused', `${where} refused the user or password while ${what}. Correct them in its url.`)
+    return new HeadraceError('engine-refused', `${server} refused the user or password while ${operation}. Correct them in its url.`)
   }
   if (/^(NOPERM|ERR unknown command|ERR This instance has)|The user executing the script|ACL failure in script/.test(message)) {
     return new HeadraceError(
       'engine-refused',
-      `${where} denied permission for ${what}: ${clean(message)} The user needs +eval +evalsha, each command in the scripts, and access to the keys and channels. docs/engines/redis.md lists the permissions.`,
+      `${server} denied permission for ${operation}: ${firstLine(message)} The user needs +eval +evalsha, each command in the scripts, and access to the keys and channels. docs/engines/redis.md lists the permissions.`,
     )
   }
   if (isReadOnly(message))
     return new HeadraceError(
       'engine-unavailable',
-      `${where} is a read-only replica: ${what} needs the primary. Unless a failover is in progress, correct its url.`,
+      `${server} is a read-only replica: ${operation} needs the primary. Unless a failover is in progress, correct its url.`,
     )
   if (/^(MOVED|ASK) /.test(message))
     return new HeadraceError(
       'engine-refused',
-      `${where} is one node of a cluster, and ${what} needs another node. Pass client: new Cluster([{ host, port }]) of ioredis instead.`,
+      `${server} is one node of a cluster, and ${operation} needs another node. Pass client: new Cluster([{ host, port }]) of ioredis instead.`,
     )
   if (message.startsWith('MISCONF'))
     return new HeadraceError(
       'engine-refused',
-      `${where} refuses writes because it cannot save to its disk. Free up disk space, or correct its settings.`,
+      `${server} refuses writes because it cannot save to its disk. Free up disk space, or correct its settings.`,
     )
   if (/(^|-)OOM /.test(message))
     return new HeadraceError(
       'engine-refused',
-      `${where} is full while ${what}: raise its maxmemory, or delete keys. If it holds locks, keep its policy at noeviction: an evicted lock can be granted to a second holder.`,
+      `${server} is full while ${operation}: raise its maxmemory, or delete keys. If it holds locks, keep its policy at noeviction: an evicted lock can be granted to a second holder.`,
     )
   if (message.startsWith('CROSSSLOT'))
-    return new HeadraceError('engine-failed', `${where} is a cluster, and ${what} touched keys of several slots.`)
+    return new HeadraceError('engine-failed', `${server} is a cluster, and ${operation} touched keys of several slots.`)
   if (/^(LOADING|BUSY|CLUSTERDOWN|TRYAGAIN|NOREPLICAS|UNBLOCKED)/.test(message)) {
-    return new HeadraceError('engine-unavailable', `${where} is not ready for ${what}: ${clean(message)}`)
+    return new HeadraceError('engine-unavailable', `${server} is not ready for ${operation}: ${firstLine(message)}`)
   }
   if (fieldOf(error, 'name') === 'ReplyError')
-    return new HeadraceError('engine-failed', `${where} returned an error while ${what}: ${clean(message)}`)
+    return new HeadraceError('engine-failed', `${server} returned an error while ${operation}: ${firstLine(message)}`)
   return null
 }
 
@@ -48,7 +48,7 @@ export function redisRefusal(where: string, what: string, error: unknown): Headr
 export const isReadOnly = (message: string): boolean => /(^|-)(READONLY|MASTERDOWN) /.test(message)
 
 /** The first line of what a server said, bounded. */
-export function clean(message: string): string {
+export function firstLine(message: string): string {
   const line = (message.split('\n')[0] ?? '').trim().slice(0, 200)
   return /[.!?]$/.test(line) ? line : `${line}.`
 }

@@ -27,16 +27,16 @@ async function redis({ onTestFinished }: TestContext) {
 /** An address whose old connections stay where they are when it moves. */
 async function addressOf({ onTestFinished }: TestContext, port: number) {
   const sockets = new Set<Socket>()
-  const way = { port, subscribeDelayMs: 0 }
+  const proxy = { port, subscribeDelayMs: 0 }
   const server = createServer((client) => {
-    const target = connect(way.port, '127.0.0.1')
+    const target = connect(proxy.port, '127.0.0.1')
     for (const socket of [client, target]) {
       sockets.add(socket)
       socket.on('error', () => {}).on('close', () => [client.destroy(), target.destroy()])
     }
     target.on('data', (piece) => client.write(piece))
     client.on('data', (piece) => {
-      if (/subscribe/i.test(String(piece))) setTimeout(() => target.write(piece), way.subscribeDelayMs)
+      if (/subscribe/i.test(String(piece))) setTimeout(() => target.write(piece), proxy.subscribeDelayMs)
       else target.write(piece)
     })
   }).listen(0, '127.0.0.1')
@@ -45,10 +45,10 @@ async function addressOf({ onTestFinished }: TestContext, port: number) {
     server.close()
     for (const socket of sockets) socket.destroy()
   })
-  const silence = (): void => {
+  const dropTraffic = (): void => {
     for (const socket of sockets) socket.removeAllListeners('data')
   }
-  return { url: `redis://127.0.0.1:${(server.address() as AddressInfo).port}`, way, silence }
+  return { url: `redis://127.0.0.1:${(server.address() as AddressInfo).port}`, proxy, dropTraffic }
 }
 
 function join(context: TestContext, url: string) {
@@ -61,11 +61,11 @@ function join(context: TestContext, url: string) {
 describe.skipIf(missing !== null).concurrent(`a client of Redis${missing === null ? '' : ` (${missing})`}`, () => {
   it('follows a failover behind one address, with its subscription', async (context) => {
     const [old, next] = await Promise.all([redis(context), redis(context)])
-    const { url, way } = await addressOf(context, old.port)
+    const { url, proxy } = await addressOf(context, old.port)
     const locks = createLocks(redisLocks({ url, timeoutMs: 20_000 }), { ttlMs: 60_000, waitMs: 30_000 })
     context.onTestFinished(() => locks.close())
     await locks.using('k', () => {})
-    way.port = next.port
+    proxy.port = next.port
     await old.admin.replicaof('127.0.0.1', next.port)
     const lease = await locks.acquire('k')
     const waiting = locks.acquire('k')
@@ -76,7 +76,7 @@ describe.skipIf(missing !== null).concurrent(`a client of Redis${missing === nul
 
   it.for(['url', 'client'])('brings locks, cache and bus to the new primary, by %s', async (by, context) => {
     const [old, next] = await Promise.all([redis(context), redis(context)])
-    const { url, way } = await addressOf(context, old.port)
+    const { url, proxy } = await addressOf(context, old.port)
     const options = () => {
       if (by === 'url') return { url, timeoutMs: 20_000 }
       const client = new Redis(url)
@@ -88,7 +88,7 @@ describe.skipIf(missing !== null).concurrent(`a client of Redis${missing === nul
     context.onTestFinished(() => locks.close().then(() => cache.close()))
     await cache.ready()
     await locks.using('k', () => cache.get('k', () => 1))
-    way.port = next.port
+    proxy.port = next.port
     await old.admin.replicaof('127.0.0.1', next.port)
     await locks.using('k', () => {})
     await until(() => cache.invalidate('k', 2))
@@ -102,7 +102,7 @@ describe.skipIf(missing !== null).concurrent(`a client of Redis${missing === nul
     ['MASTERDOWN', 'no'],
   ] as const)('waits for the primary when its first lock is answered with %s', async ([error, servesStale], context) => {
     const [old, next] = await Promise.all([redis(context), redis(context)])
-    const { url, way } = await addressOf(context, old.port)
+    const { url, proxy } = await addressOf(context, old.port)
     await next.admin.config('SET', 'repl-diskless-sync-delay', '600')
     await old.admin.config('SET', 'replica-serve-stale-data', servesStale)
     await old.admin.replicaof('127.0.0.1', next.port)
@@ -110,7 +110,7 @@ describe.skipIf(missing !== null).concurrent(`a client of Redis${missing === nul
     context.onTestFinished(() => locks.close())
     const move = async (): Promise<void> => {
       await until(async () => expect(await old.admin.info('errorstats')).toContain(error))
-      way.port = next.port
+      proxy.port = next.port
     }
     const [lease] = await Promise.all([locks.acquire('k'), move()])
     expect(lease.held).toBe(true)
@@ -128,41 +128,41 @@ describe.skipIf(missing !== null).concurrent(`a client of Redis${missing === nul
 
   it('takes its subscription along when a client of the app has found the new primary', async (context) => {
     const [old, next] = await Promise.all([redis(context), redis(context)])
-    const { url, way } = await addressOf(context, old.port)
+    const { url, proxy } = await addressOf(context, old.port)
     const client = new Redis(url)
     const locks = createLocks(redisLocks({ client, timeoutMs: 20_000 }))
     context.onTestFinished(() => locks.close().then(() => client.disconnect()))
     await locks.using('k', () => {})
-    way.port = next.port
+    proxy.port = next.port
     client.disconnect(true)
     await until(async () => expect(await next.admin.pubsub('CHANNELS')).toHaveLength(1))
   })
 
   it('leaves a connection that has fallen silent for good', async (context) => {
-    const { url, silence } = await addressOf(context, (await redis(context)).port)
+    const { url, dropTraffic } = await addressOf(context, (await redis(context)).port)
     const locks = createLocks(redisLocks({ url, timeoutMs: 200, connectTimeoutMs: 500 }))
     context.onTestFinished(() => locks.close())
     await until(() => locks.list())
-    silence()
+    dropTraffic()
     await until(() => locks.list())
   })
 
   it('has its waiters ask again after a subscription that was answered late', async (context) => {
     const { port, admin } = await redis(context)
-    const { url, way } = await addressOf(context, port)
+    const { url, proxy } = await addressOf(context, port)
     const engine = redisLocks({ url, timeoutMs: 300 })
     context.onTestFinished(() => engine.close())
     const gap = vi.fn()
     engine.listen({ granted: () => {}, broken: () => {}, gap })
     await until(() => engine.acquire({ key: 'k', id: `${engine.client}/1`, permits: 1, limit: 1, ttlMs: 100, waitMs: 100, tokenFloor: 0 }))
-    way.subscribeDelayMs = 600
+    proxy.subscribeDelayMs = 600
     await admin.call('client', 'kill', 'type', 'pubsub')
     await until(() => expect(gap).toHaveBeenCalled())
   })
 
   it('joins the bus when its subscription is answered late', async (context) => {
-    const { url, way } = await addressOf(context, (await redis(context)).port)
-    way.subscribeDelayMs = 600
+    const { url, proxy } = await addressOf(context, (await redis(context)).port)
+    proxy.subscribeDelayMs = 600
     await join(context, url).trusts()
   })
 

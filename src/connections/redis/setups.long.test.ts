@@ -20,7 +20,7 @@ const missing = serverMissing('redis')
 const timeoutMs = 10_000
 
 const page = readFileSync(new URL('../../../docs/engines/redis.md', import.meta.url), 'utf8')
-const [rights = [], clusterRights = []] = (page.match(/(?<=^ACL SETUSER headrace ).*/gm) ?? []).map((line) => line.split(' '))
+const [privileges = [], clusterPrivileges = []] = (page.match(/(?<=^ACL SETUSER headrace ).*/gm) ?? []).map((line) => line.split(' '))
 
 function locksOn(options: RedisConnectionOptions) {
   const locks = createLocks(redisLocks({ timeoutMs, ...options }), { ttlMs: 60_000 })
@@ -54,8 +54,13 @@ async function useLocks(options: RedisConnectionOptions, key: string): Promise<v
 
 async function useCache(options: RedisConnectionOptions): Promise<void> {
   const open = () => {
-    const patient = { timeoutMs, ...options }
-    const cache = createCache({ store: redisCache(patient), bus: redisCacheBus(patient), storeTimeoutMs: timeoutMs, whenBusLost: 'bypass' })
+    const withLongTimeout = { timeoutMs, ...options }
+    const cache = createCache({
+      store: redisCache(withLongTimeout),
+      bus: redisCacheBus(withLongTimeout),
+      storeTimeoutMs: timeoutMs,
+      whenBusLost: 'bypass',
+    })
     onTestFinished(() => cache.close())
     return cache
   }
@@ -163,13 +168,13 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
       ((await node.call('acl', 'log')) as unknown[][]).filter((entry) => !entry.includes('client|setinfo'))
 
     it('denies nothing on one server', async () => {
-      await admin.call('acl', 'setuser', 'headrace', ...rights)
+      await admin.call('acl', 'setuser', 'headrace', ...privileges)
       await useAll({ url: `redis://headrace:password@127.0.0.1:${server.port}/2` })
       expect(await denied(admin)).toEqual([])
     })
 
     it('denies nothing in a cluster', async () => {
-      for (const node of cluster.admins) await node.call('acl', 'setuser', 'headrace', ...rights, ...clusterRights)
+      for (const node of cluster.admins) await node.call('acl', 'setuser', 'headrace', ...privileges, ...clusterPrivileges)
       await useAll({ client: clusterClient({ redisOptions: { username: 'headrace', password: 'password' } }) })
       for (const node of cluster.admins) expect(await denied(node)).toEqual([])
     })
@@ -177,11 +182,11 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
     it('allows the commands in rare branches of the scripts, too', () => {
       const scripts = [lockScripts({ prefix: '', cluster: false, waitersMax: 1, memoryMs: 1 }), cacheScripts(''), busScripts('')]
       const commands = JSON.stringify(scripts).match(/(?<=redis\.p?call\(')\w+/g)
-      expect(commands?.filter((command) => !rights.includes(`+${command.toLowerCase()}`))).toEqual([])
+      expect(commands?.filter((command) => !privileges.includes(`+${command.toLowerCase()}`))).toEqual([])
     })
 
     it('points to the manual when a script lacks one of them', async () => {
-      await admin.call('acl', 'setuser', 'timeless', ...rights, '-time')
+      await admin.call('acl', 'setuser', 'timeless', ...privileges, '-time')
       await expect(locksOn({ url: `redis://timeless:password@127.0.0.1:${server.port}` }).acquire('k')).rejects.toMatchObject({
         code: 'engine-refused',
         message: expect.stringContaining('docs/engines/redis.md'),
@@ -190,7 +195,7 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
   })
 
   describe('with a limit on its memory', () => {
-    function hearWarnings(): () => unknown[] {
+    function captureWarnings(): () => unknown[] {
       const warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
       onTestFinished(() => warn.mockRestore())
       return () => warn.mock.calls
@@ -211,14 +216,14 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
 
     it('gets a warning from locks if it evicts, though it forbids CONFIG, and none from the cache', async () => {
       const url = await urlOf('--maxmemory-policy', 'volatile-lru', '--rename-command', 'CONFIG', 'hidden')
-      const warnings = hearWarnings()
+      const warnings = captureWarnings()
       await useCache({ url })
       await locksOn({ url }).using('k', () => {})
       await expect.poll(warnings).toEqual([warningOf(Number(new URL(url).port))])
     })
 
     it('is asked again on a new connection, and named once', async () => {
-      const warnings = hearWarnings()
+      const warnings = captureWarnings()
       const client = forTest(new Redis(server.url))
       await locksOn({ client }).using('k', () => {})
       expect(warnings()).toEqual([])
@@ -232,7 +237,7 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
     })
 
     it('is asked on every master of a cluster', async () => {
-      const warnings = hearWarnings()
+      const warnings = captureWarnings()
       for (const node of cluster.admins.slice(1)) await evictOn(node)
       const client = clusterClient()
       await once(client, 'ready')
@@ -242,7 +247,7 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
     })
 
     it('serves locks without a warning if it forbids INFO', async () => {
-      const warnings = hearWarnings()
+      const warnings = captureWarnings()
       const client = forTest(new Redis(await urlOf('--rename-command', 'INFO', 'hidden'), { enableReadyCheck: false }))
       await useLocks({ client }, 'k')
       expect(warnings()).toEqual([])

@@ -19,31 +19,31 @@ const heartbeatMs = 5_000
 export interface SubscriptionEvents {
   message(channel: string, text: string): void
   /** For the first time, or again: what was published before is missed. */
-  listening?(): void
-  deaf?(): void
+  onListening?(): void
+  onLost?(): void
 }
 
 export class RedisSubscription {
   readonly #connection: RedisConnection
-  readonly #what: string
+  readonly #operation: string
   readonly #channels: readonly string[]
   readonly #events: SubscriptionEvents
   readonly #client: RedisClient
   /** The request on the present connection, unless it has failed. */
-  #asked: Promise<void> | null = null
+  #subscribing: Promise<void> | null = null
   #isListening = false
 
-  /** `what` names it in messages: 'listening for locks'. Throws when the connection is closed. */
-  constructor(connection: RedisConnection, what: string, channels: readonly string[], events: SubscriptionEvents) {
+  /** `operation` names it in messages: 'listening for locks'. Throws when the connection is closed. */
+  constructor(connection: RedisConnection, operation: string, channels: readonly string[], events: SubscriptionEvents) {
     this.#connection = connection
-    this.#what = what
+    this.#operation = operation
     this.#channels = channels
     this.#events = events
     this.#client = connection.subscriber()
     this.#client.on('message', (channel: string, text: string) => events.message(channel, text))
     this.#client.on('ready', () => this.#tryToListen())
-    this.#client.on('close', () => this.#lose())
-    connection.life.every(heartbeatMs, 'idle', () => this.#beat())
+    this.#client.on('close', () => this.#markLost())
+    connection.lifetime.every(heartbeatMs, 'idle', () => this.#sendHeartbeat())
   }
 
   get isListening(): boolean {
@@ -52,32 +52,32 @@ export class RedisSubscription {
 
   /** Resolves when it listens. Rejects with what keeps it from that now; it goes on trying. */
   ready(): Promise<void> {
-    return this.#connection.within(this.#what, this.#subscribe())
+    return this.#connection.withTimeout(this.#operation, this.#subscribe())
   }
 
   /** Gives up the connection for a new one. */
-  renew(): void {
-    if (this.#connection.life.isOver) return
-    this.#lose()
+  reconnect(): void {
+    if (this.#connection.lifetime.isClosed) return
+    this.#markLost()
     if (this.#connection.cluster) this.#client.disconnect(true)
     else (this.#client as Redis).stream.destroy()
   }
 
   #subscribe(): Promise<void> {
-    if (this.#asked !== null) return this.#asked
-    const asked: Promise<void> = this.#client.subscribe(...this.#channels).then(
+    if (this.#subscribing !== null) return this.#subscribing
+    const subscribing: Promise<void> = this.#client.subscribe(...this.#channels).then(
       () => {
-        if (this.#asked !== asked || this.#connection.life.isOver) return
+        if (this.#subscribing !== subscribing || this.#connection.lifetime.isClosed) return
         this.#isListening = true
-        this.#events.listening?.()
+        this.#events.onListening?.()
       },
       (error: unknown) => {
-        if (this.#asked === asked) this.#asked = null
+        if (this.#subscribing === subscribing) this.#subscribing = null
         throw error
       },
     )
-    this.#asked = asked
-    return asked
+    this.#subscribing = subscribing
+    return subscribing
   }
 
   /** After a failure the next connection or heartbeat tries again. */
@@ -85,20 +85,20 @@ export class RedisSubscription {
     detach(this.#subscribe().catch(() => {}))
   }
 
-  #lose(): void {
-    this.#asked = null
+  #markLost(): void {
+    this.#subscribing = null
     if (!this.#isListening) return
     this.#isListening = false
-    this.#events.deaf?.()
+    this.#events.onLost?.()
   }
 
-  async #beat(): Promise<void> {
+  async #sendHeartbeat(): Promise<void> {
     const { status } = this.#client
     if (status === 'ready') this.#tryToListen()
     // The client bounds the making of a connection, but not the greeting that follows ('connect').
     if (this.#connection.cluster || (status !== 'ready' && status !== 'connect')) return
     const { stream } = this.#client as Redis
-    await this.#connection.within('a heartbeat', this.#client.ping()).catch((error: unknown) => {
+    await this.#connection.withTimeout('a heartbeat', this.#client.ping()).catch((error: unknown) => {
       if (HeadraceError.is(error) && error.code === 'engine-timeout') stream.destroy()
     })
   }

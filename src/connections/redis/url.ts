@@ -2,7 +2,7 @@
 import type { RedisOptions } from 'ioredis'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { serverName, tlsOptions } from '../tls.ts'
-import { readUrl } from '../url.ts'
+import { parseServerUrl } from '../url.ts'
 
 const dialect = {
   parameters:
@@ -14,10 +14,10 @@ const dialect = {
 }
 
 /** `address` is for messages: it has no secret. */
-export function parseUrl(given: string): { readonly url: string; readonly address: string; readonly options: Pick<RedisOptions, 'tls'> } {
+export function parseUrl(input: string): { readonly url: string; readonly address: string; readonly options: Pick<RedisOptions, 'tls'> } {
   let parsed: URL
   try {
-    parsed = new URL(given)
+    parsed = new URL(input)
   } catch {
     throw new HeadraceError('option-invalid', 'The url of Redis is not a URL: write redis://user:password@host:port/database.')
   }
@@ -25,7 +25,7 @@ export function parseUrl(given: string): { readonly url: string; readonly addres
     throw new HeadraceError('option-invalid', `The url of Redis must start with redis:// or rediss://, not ${parsed.protocol}//.`)
   }
   const port = parsed.port === '' ? '6379' : parsed.port
-  const { url, tls } = readUrl('Redis', given, dialect)
+  const { url, tls } = parseServerUrl('Redis', input, dialect)
   const host = parsed.hostname.replace(/^\[|\]$/g, '')
   return {
     url,

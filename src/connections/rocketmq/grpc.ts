@@ -9,25 +9,25 @@ import { connect as connectTcp, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import { FrameDecoder, frame, grpcHeaders, grpcStatus, readStatus } from '../grpc.ts'
 import { serverName, type Tls, tlsOptions } from '../tls.ts'
-import { type Address, addressOf } from '../../std/net/address.ts'
+import { type Address, formatAddress } from '../../std/net/address.ts'
 
 /** Of one answer: 32 messages of 4 MiB, and room to spare. */
-const answerBytesMax = 160 * 1024 ** 2
+const responseBytesMax = 160 * 1024 ** 2
 
 export class GrpcConnection {
   readonly #socket: Socket
   readonly #session: ClientHttp2Session
 
-  /** `ended` is called once, when it carries no call any more. */
-  constructor(address: Address, tls: Tls | undefined, ended: () => void) {
+  /** `onClose` is called once, when it carries no call any more. */
+  constructor(address: Address, tls: Tls | undefined, onClose: () => void) {
     const socket =
       tls === undefined
         ? connectTcp(address)
         : connectTls(tlsOptions('RocketMQ', tls, { ...address, ...serverName(address.host), ALPNProtocols: ['h2'] }))
     this.#socket = socket
     // Calls hear of errors by themselves.
-    socket.on('error', () => undefined).once('close', ended)
-    const origin = `${tls === undefined ? 'http' : 'https'}://${addressOf(address)}`
+    socket.on('error', () => undefined).once('close', onClose)
+    const origin = `${tls === undefined ? 'http' : 'https'}://${formatAddress(address)}`
     this.#session = connectHttp2(origin, { createConnection: () => socket }).on('error', () => undefined)
   }
 
@@ -45,19 +45,19 @@ export class GrpcConnection {
       const stream = this.#session.request({ ...grpcHeaders, ':path': path, ...headers })
       const chunks: Buffer[] = []
       let bytes = 0
-      let said: IncomingHttpHeaders = {}
-      const hear = (more: IncomingHttpHeaders): void => {
-        said = { ...said, ...more }
+      let responseHeaders: IncomingHttpHeaders = {}
+      const collectHeaders = (more: IncomingHttpHeaders): void => {
+        responseHeaders = { ...responseHeaders, ...more }
       }
-      stream.on('response', hear).on('trailers', hear).on('error', reject)
+      stream.on('response', collectHeaders).on('trailers', collectHeaders).on('error', reject)
       stream.on('data', (chunk: Buffer) => {
         chunks.push(chunk)
         bytes += chunk.length
-        if (bytes > answerBytesMax) stream.destroy(new Error(`its answer has more than ${answerBytesMax} bytes`))
+        if (bytes > responseBytesMax) stream.destroy(new Error(`its answer has more than ${responseBytesMax} bytes`))
       })
       stream.on('close', () => {
-        const messages = readStatus(said)?.code === grpcStatus.ok ? messagesIn(Buffer.concat(chunks)) : null
-        if (messages === null) reject(faultIn(said))
+        const messages = readStatus(responseHeaders)?.code === grpcStatus.ok ? decodeMessages(Buffer.concat(chunks)) : null
+        if (messages === null) reject(errorFromHeaders(responseHeaders))
         else resolve(messages)
       })
       stream.write(frame(message))
@@ -74,8 +74,8 @@ export class GrpcConnection {
 }
 
 /** Returns null unless the response consists of complete, uncompressed frames. */
-function messagesIn(response: Buffer): Buffer[] | null {
-  const decoder = new FrameDecoder(answerBytesMax, Error)
+function decodeMessages(response: Buffer): Buffer[] | null {
+  const decoder = new FrameDecoder(responseBytesMax, Error)
   try {
     const messages = decoder.read(response)
     return decoder.isPartial ? null : messages
@@ -84,7 +84,7 @@ function messagesIn(response: Buffer): Buffer[] | null {
   }
 }
 
-function faultIn(headers: IncomingHttpHeaders): Error {
+function errorFromHeaders(headers: IncomingHttpHeaders): Error {
   const status = readStatus(headers)
   if (status !== null && status.code !== grpcStatus.ok) return Object.assign(new Error(status.message), { grpcStatus: status.code })
   const http = Number(headers[':status'] ?? 200)

@@ -14,21 +14,21 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { errorMessage, fieldOf } from '../../std/errors/thrown.ts'
-import { within } from '../../std/async/timeout.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
 import { grpcStatus } from '../grpc.ts'
 import { tlsFailure } from '../tls.ts'
 import { GrpcConnection } from './grpc.ts'
-import { type Address, addressOf } from '../../std/net/address.ts'
+import { type Address, formatAddress } from '../../std/net/address.ts'
 import type { RocketmqUrl } from './url.ts'
 
 const { AddressScheme, Code, MessageType, Permission } = definition
 
-export const closed = (): HeadraceError => new HeadraceError('queue-closed', 'The connection to RocketMQ is closed.')
+export const closedError = (): HeadraceError => new HeadraceError('queue-closed', 'The connection to RocketMQ is closed.')
 
-export interface Call<Answer> {
+export interface Call<Response> {
   readonly method: string
   readonly request: { serializeBinary(): Uint8Array }
-  readonly answer: { deserializeBinary(bytes: Uint8Array): Answer }
+  readonly responseType: { deserializeBinary(bytes: Uint8Array): Response }
   /** For how long the proxy may hold it, in milliseconds. */
   readonly holdMs?: number
 }
@@ -42,7 +42,7 @@ export interface Route {
 }
 
 export class Session {
-  readonly life = new Lifetime(closed)
+  readonly lifetime = new Lifetime(closedError)
   readonly #url: RocketmqUrl
   readonly #timeoutMs: number
   readonly #name = clientName()
@@ -57,23 +57,23 @@ export class Session {
   }
 
   /** The caller looks at the status in the answers. */
-  async call<Answer>(proxies: readonly Address[], { method, request, answer, holdMs = 0 }: Call<Answer>): Promise<Answer[]> {
-    this.life.check()
-    const failedAt = (each: Address): number => this.#failedAt.get(addressOf(each)) ?? 0
+  async call<Response>(proxies: readonly Address[], { method, request, responseType, holdMs = 0 }: Call<Response>): Promise<Response[]> {
+    this.lifetime.throwIfClosed()
+    const failedAt = (each: Address): number => this.#failedAt.get(formatAddress(each)) ?? 0
     const address = proxies.reduce((best, each) => (failedAt(each) < failedAt(best) ? each : best))
-    const where = `RocketMQ at ${addressOf(address)}`
+    const where = `RocketMQ at ${formatAddress(address)}`
     const ms = this.#timeoutMs + holdMs
     try {
       const connection = this.#connectionTo(address)
-      const silent = (): never => {
+      const throwTimeout = (): never => {
         connection.destroy()
         throw new HeadraceError('engine-timeout', `${where} did not answer within ${ms} ms.`)
       }
       const path = `/apache.rocketmq.v2.MessagingService/${method}`
       const calling = connection.call(path, this.#headers(ms), request.serializeBinary(), method === 'Telemetry')
-      return (await within(this.life.during(calling), ms, silent)).map((bytes) => answer.deserializeBinary(bytes))
+      return (await withTimeout(this.lifetime.untilClosed(calling), ms, throwTimeout)).map((bytes) => responseType.deserializeBinary(bytes))
     } catch (error) {
-      this.#failedAt.set(addressOf(address), performance.now())
+      this.#failedAt.set(formatAddress(address), performance.now())
       throw this.#failure(where, error)
     }
   }
@@ -82,14 +82,14 @@ export class Session {
   async routes(topic: string, use: 'read' | 'write'): Promise<Route[]> {
     const { proxies } = this.#url
     const request = new service.QueryRouteRequest().setTopic(client.createResource(topic)).setEndpoints(endpointsOf(proxies))
-    const ask = (left: number): Promise<service.QueryRouteResponse[]> =>
-      this.call(proxies, { method: 'QueryRoute', request, answer: service.QueryRouteResponse }).catch((error: unknown) =>
-        left > 1 ? ask(left - 1) : Promise.reject(error),
+    const queryRoute = (attemptsLeft: number): Promise<service.QueryRouteResponse[]> =>
+      this.call(proxies, { method: 'QueryRoute', request, responseType: service.QueryRouteResponse }).catch((error: unknown) =>
+        attemptsLeft > 1 ? queryRoute(attemptsLeft - 1) : Promise.reject(error),
       )
-    const [answer] = await ask(proxies.length)
-    check(answer?.getStatus(), `find the topic '${topic}'`)
+    const [response] = await queryRoute(proxies.length)
+    checkStatus(response?.getStatus(), `find the topic '${topic}'`)
     const permitted = [use === 'read' ? Permission.READ : Permission.WRITE, Permission.READ_WRITE]
-    const all = answer?.getMessageQueuesList() ?? []
+    const all = response?.getMessageQueuesList() ?? []
     const queues = all.filter(
       (queue) => queue.getBroker()?.getId() === client.MASTER_BROKER_ID && permitted.includes(queue.getPermission()),
     )
@@ -101,18 +101,18 @@ export class Session {
         `The RocketMQ topic '${topic}' does not preserve order. Create it with -a +message.type=FIFO.`,
       )
     // A proxy inside a broker reaches only that broker. Where all have the same proxies, the url knows better how to reach them.
-    const differ = new Set(all.map((queue) => proxiesOf(queue).map(addressOf).join())).size > 1
+    const differ = new Set(all.map((queue) => proxiesOf(queue).map(formatAddress).join())).size > 1
     return [...groupBy(queues, (queue) => queue.getBroker()?.getName() ?? '')]
       .map(([broker, own]) => ({ broker, proxies: differ ? proxiesOf(own[0]) : proxies, queues: own }))
       .sort((a, b) => (a.broker < b.broker ? -1 : 1))
   }
 
   #connectionTo(address: Address): GrpcConnection {
-    const known = this.#connections.get(addressOf(address))
+    const known = this.#connections.get(formatAddress(address))
     if (known?.isOpen === true) return known
-    const connection = new GrpcConnection(address, this.#url.tls, () => forget())
-    const forget = this.life.atClose(() => connection.destroy())
-    this.#connections.set(addressOf(address), connection)
+    const connection = new GrpcConnection(address, this.#url.tls, () => removeCloseListener())
+    const removeCloseListener = this.lifetime.onClose(() => connection.destroy())
+    this.#connections.set(formatAddress(address), connection)
     return connection
   }
 
@@ -137,27 +137,27 @@ export class Session {
     if (HeadraceError.is(error)) return error
     // A name with several addresses fails with a list.
     const cause = fieldOf(error, 'cause') ?? error
-    const said = errorMessage(fieldOf(fieldOf(cause, 'errors'), '0') ?? cause, 300).replace(/[.\s]+$/, '')
+    const message = errorMessage(fieldOf(fieldOf(cause, 'errors'), '0') ?? cause, 300).replace(/[.\s]+$/, '')
     const grpc = fieldOf(error, 'grpcStatus')
     if (grpc !== undefined) {
       const { login } = this.#url
-      const words = login === undefined ? said : said.replaceAll(login.accessKey, '***')
+      const redacted = login === undefined ? message : message.replaceAll(login.accessKey, '***')
       const code = grpc === grpcStatus.invalidArgument ? 'engine-refused' : 'engine-unavailable'
-      return new HeadraceError(code, `${where} answers with gRPC status ${grpc}: ${words}.`, { details: { grpc } })
+      return new HeadraceError(code, `${where} answers with gRPC status ${grpc}: ${redacted}.`, { details: { grpc } })
     }
     const hint = 'The url must point to the gRPC port of a proxy, and must enable TLS if the proxy requires TLS.'
-    const ofTls = this.#url.tls === undefined ? null : tlsFailure(where, said)
-    return ofTls ?? new HeadraceError('engine-unavailable', `${where} cannot be reached: ${said}. ${hint}`)
+    const tlsError = this.#url.tls === undefined ? null : tlsFailure(where, message)
+    return tlsError ?? new HeadraceError('engine-unavailable', `${where} cannot be reached: ${message}. ${hint}`)
   }
 }
 
-/** Throws unless the status says that all is well. `what` is the call as errors tell of it: "read the topic 'orders'". */
-export function check(status: definition.Status | undefined, what: string): void {
+/** Throws unless the status says that all is well. `operation` is the call as errors tell of it: "read the topic 'orders'". */
+export function checkStatus(status: definition.Status | undefined, operation: string): void {
   const code = status?.getCode() ?? Code.CODE_UNSPECIFIED
   if (code === Code.OK) return
   const name = Object.entries(Code).find(([, value]) => value === code)?.[0] ?? `code ${code}`
   const options = { details: { rocketmq: name } }
-  const failed = `RocketMQ could not ${what} (${name})`
+  const failed = `RocketMQ could not ${operation} (${name})`
   // Its own words have the access key.
   if (code === Code.UNAUTHORIZED)
     throw new HeadraceError(
@@ -172,9 +172,9 @@ export function check(status: definition.Status | undefined, what: string): void
       `${failed}. Create the topic with mqadmin updateTopic and -a +message.type=FIFO, or start its broker.`,
       options,
     )
-  const passes = code >= Code.INTERNAL_ERROR || [Code.TOO_MANY_REQUESTS, Code.REQUEST_TIMEOUT, Code.CODE_UNSPECIFIED].includes(code)
+  const isRetryable = code >= Code.INTERNAL_ERROR || [Code.TOO_MANY_REQUESTS, Code.REQUEST_TIMEOUT, Code.CODE_UNSPECIFIED].includes(code)
   throw new HeadraceError(
-    passes ? 'engine-unavailable' : 'engine-failed',
+    isRetryable ? 'engine-unavailable' : 'engine-failed',
     `${failed}: ${status?.getMessage().slice(0, 300) ?? 'no answer'}`,
     options,
   )

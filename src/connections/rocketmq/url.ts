@@ -1,32 +1,32 @@
 /** The url of RocketMQ's proxies: `rocketmq://key:secret@host:8081,other:8081?sslmode=verify-full`. */
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { type Address, addressIn } from '../../std/net/address.ts'
+import { type Address, parseAddress } from '../../std/net/address.ts'
 import type { Tls } from '../tls.ts'
-import { hasCutPassword, readUrl } from '../url.ts'
+import { hasUnescapedPassword, parseServerUrl } from '../url.ts'
 
 export interface RocketmqUrl {
   readonly proxies: readonly Address[]
   readonly login: { readonly accessKey: string; readonly secret: string } | undefined
   readonly tls: Tls | undefined
-  /** Those of `others` that it has. */
+  /** Those of `extraParameters` that it has. */
   readonly parameters: ReadonlyMap<string, string>
 }
 
 const defaultPort = 8081
 
-const invalid = (why: string): HeadraceError => new HeadraceError('option-invalid', `The url of RocketMQ ${why}.`)
+const invalid = (reason: string): HeadraceError => new HeadraceError('option-invalid', `The url of RocketMQ ${reason}.`)
 
-/** `others` are the parameters that the caller reads. Throws 'option-invalid' and 'option-unknown', never with a part of the url. */
-export function rocketmqUrl(given: unknown, others: readonly string[]): RocketmqUrl {
-  if (typeof given !== 'string' || !/^\s*rocketmq:\/\//i.test(given)) throw invalid('must have the form rocketmq://host:8081,other:8081')
-  if (hasCutPassword(given)) throw invalid('has ? or # before its @: in a secret, write %3F and %23')
-  const { url, parameters, tls } = readUrl('RocketMQ', given, { parameters: others })
+/** `extraParameters` are the parameters that the caller reads. Throws 'option-invalid' and 'option-unknown', never with a part of the url. */
+export function rocketmqUrl(input: unknown, extraParameters: readonly string[]): RocketmqUrl {
+  if (typeof input !== 'string' || !/^\s*rocketmq:\/\//i.test(input)) throw invalid('must have the form rocketmq://host:8081,other:8081')
+  if (hasUnescapedPassword(input)) throw invalid('has ? or # before its @: in a secret, write %3F and %23')
+  const { url, parameters, tls } = parseServerUrl('RocketMQ', input, { parameters: extraParameters })
   const [, login, hosts = ''] = /^rocketmq:\/\/(?:([^?]*)@)?([^?]*?)\/?(?:\?|$)/is.exec(url) ?? []
   return { proxies: hosts.split(',').map(proxyOf), login: loginOf(login), tls: tls || undefined, parameters }
 }
 
 function proxyOf(text: string): Address {
-  const proxy = addressIn(text.trim(), defaultPort)
+  const proxy = parseAddress(text.trim(), defaultPort)
   if (proxy === null) throw invalid('must list its proxies as host:port, separated by commas, and have no path')
   return proxy
 }

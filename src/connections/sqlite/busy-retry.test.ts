@@ -48,27 +48,27 @@ describe('a SQLite file that another process writes to', () => {
   it('is given up at the deadline, or when the signal ends it, and other errors are not repeated', async () => {
     other.exec('begin immediate')
     await expect(retryWhileBusy('busy', soon(20), begin)).rejects.toMatchObject({ code: 'sql-busy', retryable: true })
-    const giveUp = new AbortController()
+    const controller = new AbortController()
     const reason = new Error('given up')
     const waiting = retryWhileBusy(
       'busy',
       soon(60_000),
       () => {
-        if (giveUp.signal.aborted) throw reason
+        if (controller.signal.aborted) throw reason
         begin()
       },
-      giveUp.signal,
+      controller.signal,
     )
-    giveUp.abort()
+    controller.abort()
     await expect(waiting).rejects.toMatchObject({ cause: reason })
     other.exec('commit')
-    let tries = 0
+    let attempts = 0
     const wrong = (): void => {
-      tries++
+      attempts++
       mine.exec('select')
     }
     await expect(retryWhileBusy('busy', soon(60_000), wrong)).rejects.toMatchObject({ code: 'sql-failed' })
-    expect(tries).toBe(1)
+    expect(attempts).toBe(1)
     mine.close()
     other.close()
   })

@@ -11,18 +11,18 @@ const retryBaseMs = 1
 const retryMaxMs = 20
 
 /**
- * Runs `act`, and again while another process writes to the file, until
- * `deadline` on `performance.now()`. `act` must leave no transaction open when it
- * throws. Throws 'sql-busy' past the deadline, and other errors of `act` at once.
- * An aborted signal ends the pause: `act` then says what it means.
+ * Runs `action`, and again while another process writes to the file, until
+ * `deadline` on `performance.now()`. `action` must leave no transaction open when it
+ * throws. Throws 'sql-busy' past the deadline, and other errors of `action` at once.
+ * An aborted signal ends the pause: `action` then says what it means.
  */
-export async function retryWhileBusy<T>(name: string, deadline: number, act: () => T, signal?: AbortSignal): Promise<T> {
+export async function retryWhileBusy<T>(name: string, deadline: number, action: () => T, signal?: AbortSignal): Promise<T> {
   for (let attempt = 0; ; attempt++) {
     try {
-      return act()
+      return action()
     } catch (error) {
-      const ours = sqliteError(name, error)
-      if (ours.code !== 'sql-busy') throw ours
+      const translated = sqliteError(name, error)
+      if (translated.code !== 'sql-busy') throw translated
       const leftMs = deadline - performance.now()
       if (leftMs <= 0)
         throw new HeadraceError('sql-busy', `Other processes wrote to the SQLite file '${name}' for too long without a gap. Try again.`, {

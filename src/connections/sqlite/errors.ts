@@ -2,7 +2,7 @@
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
-import { notNullNames, violated } from '../constraint-violation.ts'
+import { notNullNames, violationDetails } from '../constraint-violation.ts'
 
 interface SqliteError extends Error {
   readonly errcode?: number
@@ -12,7 +12,7 @@ interface SqliteError extends Error {
 const primary = { busy: 5, locked: 6, readonly: 8, ioerr: 10, corrupt: 11, full: 13, cantopen: 14, auth: 23, notadb: 26 }
 
 /** The message of both SQLITE_CORRUPT and SQLITE_CORRUPT_VTAB. */
-export const malformed = 'database disk image is malformed'
+export const malformedMessage = 'database disk image is malformed'
 
 /** What SQLite says for each code (sqlite3_errstr): the driver gives no code with the errors of `all` and `iterate`. */
 const messages: Readonly<Record<string, number>> = {
@@ -20,7 +20,7 @@ const messages: Readonly<Record<string, number>> = {
   'database table is locked': primary.locked,
   'attempt to write a readonly database': primary.readonly,
   'disk I/O error': primary.ioerr,
-  [malformed]: primary.corrupt,
+  [malformedMessage]: primary.corrupt,
   'database or disk is full': primary.full,
   'unable to open database file': primary.cantopen,
   'authorization denied': primary.auth,
@@ -62,19 +62,19 @@ export function sqliteError(name: string, error: unknown, statement?: string): H
   const code = extended === corruptVirtualTable ? 'sql-failed' : codeOf(extended & 0xff)
   const remedy = extended === corruptVirtualTable ? virtualTableRemedy : ''
   const what = statement === undefined ? '' : ` in ${JSON.stringify(statement.length > 200 ? `${statement.slice(0, 200)}…` : statement)}`
-  const details = { database: name, sqliteCode: extended, ...violated(violatedNames(extended, message)) }
+  const details = { database: name, sqliteCode: extended, ...violationDetails(violatedNames(extended, message)) }
   return new HeadraceError(code, `SQLite '${name}': ${message}${what}${remedy}`, { details, cause: error })
 }
 
 /** SQLITE_CONSTRAINT_TRIGGER: the message is that of `raise`. */
-const raised = 1_811
-const unfitValue = /^(?:datatype mismatch|string or blob too big|integer overflow|malformed JSON|cannot store \w+ value in )/
+const triggerConstraintCode = 1_811
+const invalidValuePattern = /^(?:datatype mismatch|string or blob too big|integer overflow|malformed JSON|cannot store \w+ value in )/
 
 /** By the message, which is all that some errors have. */
 function violatedNames(extended: number, message: string): string[] | null {
-  if (extended === raised) return [message]
+  if (extended === triggerConstraintCode) return [message]
   const [, kind, what = ''] = /^(UNIQUE|NOT NULL|CHECK|FOREIGN KEY) constraint failed(?:: (.*))?$/s.exec(message) ?? []
-  if (kind === undefined) return unfitValue.test(message) ? [] : null
+  if (kind === undefined) return invalidValuePattern.test(message) ? [] : null
   if (kind === 'FOREIGN KEY') return [kind]
   if (kind === 'CHECK') return [what]
   const index = /^index '(.*)'$/.exec(what)

@@ -4,7 +4,7 @@
  * over at once, and no lease has to run out.
  */
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
-import { followFile } from '../../std/os/private-files.ts'
+import { inheritPermissions } from '../../std/os/private-files.ts'
 import { openToWrite } from './file.ts'
 import { sqliteError } from './errors.ts'
 
@@ -13,7 +13,7 @@ export function lockFile(path: string, guarded?: string): () => void {
   let database: DatabaseSyncInstance | null = null
   try {
     database = openToWrite(path)
-    followFile(path, guarded)
+    inheritPermissions(path, guarded)
     database.exec('pragma busy_timeout = 0; pragma journal_mode = memory; pragma synchronous = off')
     // Written for the one who is refused: it can be read, whatever is locked.
     database.exec(`pragma user_version = ${process.pid}`)

@@ -9,7 +9,7 @@
 import { existsSync } from 'node:fs'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { warnOfOpenFiles } from '../../std/os/permission-warnings.ts'
+import { warnOfExposedFiles } from '../../std/os/permission-warnings.ts'
 import { makeDatabaseFile } from '../../std/os/private-files.ts'
 import { sqliteError } from './errors.ts'
 
@@ -38,8 +38,8 @@ export interface OpenOptions {
 
 /** How long `setUp` and `define` wait for others, with the thread, in milliseconds: several processes may begin together. */
 const setUpBusyMs = 5_000
-/** How long the thread sleeps between two tries of `useLog`, in milliseconds. */
-const logRetryMs = 5
+/** How long the thread sleeps between two tries of `enableWal`, in milliseconds. */
+const walRetryMs = 5
 /** SQLITE_READONLY_ROLLBACK. */
 const readOnlyRollback = 776
 
@@ -60,10 +60,10 @@ export function openToRead(path: string): DatabaseSyncInstance {
  * when it is made. SQLite does that at the first read, but not for a connection that only reads.
  */
 export function rollBackJournal(path: string): void {
-  if (existsSync(`${path}-journal`) && failureOfRead(path, true) === readOnlyRollback) failureOfRead(path, false)
+  if (existsSync(`${path}-journal`) && readErrorCode(path, true) === readOnlyRollback) readErrorCode(path, false)
 }
 
-function failureOfRead(path: string, readOnly: boolean): unknown {
+function readErrorCode(path: string, readOnly: boolean): unknown {
   let database: DatabaseSyncInstance | null = null
   try {
     database = new DatabaseSync(path, { readOnly })
@@ -84,9 +84,9 @@ export function openDatabase(name: string, path: string, options: OpenOptions): 
     const waitMs = (setUp ?? define) === undefined ? busyTimeoutMs : setUpBusyMs
     database.exec(`pragma busy_timeout = ${waitMs}`)
     if (options.readOnly !== true) {
-      warnOfOpenFiles([path])
+      warnOfExposedFiles([path])
       const isDue = setUp?.isDue(database) === true
-      useLog(name, database, waitMs)
+      enableWal(name, database, waitMs)
       database.exec(`pragma synchronous = ${options.synchronous}`)
       database.exec('pragma foreign_keys = on')
       if (isDue) setUpFile(database, setUp)
@@ -101,15 +101,15 @@ export function openDatabase(name: string, path: string, options: OpenOptions): 
 }
 
 /** For a file that has no log yet, this turns a read lock into a write lock, and there SQLite does not heed `busy_timeout`. */
-function useLog(name: string, database: DatabaseSyncInstance, waitMs: number): void {
-  const until = performance.now() + waitMs
+function enableWal(name: string, database: DatabaseSyncInstance, waitMs: number): void {
+  const deadline = performance.now() + waitMs
   for (;;) {
     try {
       database.exec('pragma journal_mode = wal')
       return
     } catch (error) {
-      if (sqliteError(name, error).code !== 'sql-busy' || performance.now() >= until) throw error
-      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, logRetryMs)
+      if (sqliteError(name, error).code !== 'sql-busy' || performance.now() >= deadline) throw error
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, walRetryMs)
     }
   }
 }

@@ -6,7 +6,7 @@ import { mkdtempSync, readFileSync, realpathSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, describe, expect, it } from 'vitest'
-import { because, whyNoStrace } from '../../../test/crash/disk.ts'
+import { skipSuffix, whyNoStrace } from '../../../test/crash/disk.ts'
 import { LineProcess } from '../../../test/support/line-process.ts'
 
 const folder = realpathSync(mkdtempSync(join(tmpdir(), 'headrace-test-fsync-')))
@@ -27,7 +27,7 @@ afterAll(async () => {
   rmSync(folder, { recursive: true })
 })
 
-describe.skipIf(noStrace !== null)(`nothing is written to a SQLite file after a failed fsync${because(noStrace)}`, () => {
+describe.skipIf(noStrace !== null)(`nothing is written to a SQLite file after a failed fsync${skipSuffix(noStrace)}`, () => {
   // The first ones are those of opening. The file itself is synced only when its log is moved into it.
   describe.each([
     ['of its log', '-wal', 9],

@@ -10,11 +10,11 @@
  */
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { endOfTurn, Rounds } from '../../std/async/coalescer.ts'
+import { endOfTurn, Coalescer } from '../../std/async/coalescer.ts'
 import { sqliteError } from './errors.ts'
 import type { SqliteWriter } from './writer.ts'
 
-export interface GroupOptions<Note> {
+export interface GroupCommitOptions<Note> {
   /** Calls in one transaction. */
   readonly groupCallsMax: number
   /** How long a call waits while others write to the file, in milliseconds, its time in line included. */
@@ -28,22 +28,22 @@ interface Call<Note> {
   readonly durable: boolean
   readonly note: Note
   /** When it stops waiting for other writers, on `performance.now()`. */
-  readonly until: number
-  readonly answer: Deferred<unknown>
+  readonly deadline: number
+  readonly result: Deferred<unknown>
 }
 
-export class CommitGroups<Note = void> {
+export class GroupCommit<Note = void> {
   readonly #file: SqliteWriter
-  readonly #options: GroupOptions<Note>
+  readonly #options: GroupCommitOptions<Note>
   readonly #calls: Call<Note>[] = []
-  readonly #rounds = new Rounds(() => this.#round(), endOfTurn)
+  readonly #coalescer = new Coalescer(() => this.#runGroup(), endOfTurn)
 
   /** Calls that are not committed when the lifetime of the file ends get its refusal. */
-  constructor(file: SqliteWriter, options: GroupOptions<Note>) {
+  constructor(file: SqliteWriter, options: GroupCommitOptions<Note>) {
     this.#file = file
     this.#options = options
-    file.life.atClose(() => {
-      for (const { answer } of this.#calls.splice(0)) answer.reject(file.life.signal.reason)
+    file.lifetime.onClose(() => {
+      for (const { result } of this.#calls.splice(0)) result.reject(file.lifetime.signal.reason)
     })
   }
 
@@ -54,51 +54,51 @@ export class CommitGroups<Note = void> {
 
   /** Runs `run` in the next group. Only a group with a call that is `durable` waits for the disk. */
   call<T>(run: () => T, durable: boolean, note: Note): Promise<T> {
-    const answer = deferred<unknown>()
+    const result = deferred<unknown>()
     try {
       this.#file.check()
-      this.#calls.push({ run, durable, note, until: performance.now() + this.#options.timeoutMs, answer })
-      this.#rounds.ask()
+      this.#calls.push({ run, durable, note, deadline: performance.now() + this.#options.timeoutMs, result })
+      this.#coalescer.trigger()
     } catch (error) {
-      answer.reject(error)
+      result.reject(error)
     }
-    return answer.promise as Promise<T>
+    return result.promise as Promise<T>
   }
 
   /** Resolves when every call has its answer. */
   settled(): Promise<void> {
-    return this.#rounds.settled()
+    return this.#coalescer.settled()
   }
 
-  async #round(): Promise<void> {
+  async #runGroup(): Promise<void> {
     const group = this.#calls.splice(0, this.#options.groupCallsMax)
     const last = group.at(-1)
     if (last === undefined) return
-    if (this.#calls.length > 0) this.#rounds.ask()
+    if (this.#calls.length > 0) this.#coalescer.trigger()
     try {
-      await this.#file.whenFree(last.until, () => this.#commit(group))
+      await this.#file.whenFree(last.deadline, () => this.#commit(group))
     } catch (error) {
-      for (const { answer } of group) answer.reject(error)
+      for (const { result } of group) result.reject(error)
     }
   }
 
   #commit(group: readonly Call<Note>[]): void {
     const file = this.#file
     file.setSynchronous(group.some(({ durable }) => durable) ? 'full' : 'normal')
-    let answers: (() => void)[]
+    let settlers: (() => void)[]
     try {
-      answers = file.transaction(() => group.map(({ run, answer }) => answerOf(run, answer)))
+      settlers = file.transaction(() => group.map(({ run, result }) => runCall(run, result)))
     } catch (error) {
       if (sqliteError(file.name, error).code !== 'sql-failed') throw error
       // No error of the file, but of one call. Now each has a savepoint, which costs too much for every group.
-      answers = file.transaction(() => group.map(({ run, answer }) => answerOf(() => this.#alone(run), answer)))
+      settlers = file.transaction(() => group.map(({ run, result }) => runCall(() => this.#runInSavepoint(run), result)))
     }
-    for (const answer of answers) answer()
+    for (const settle of settlers) settle()
     this.#options.committed?.(group)
   }
 
   /** Runs a call whose own failure undoes only what it has written, and is a refusal then. */
-  #alone(run: () => unknown): unknown {
+  #runInSavepoint(run: () => unknown): unknown {
     const { database, name } = this.#file
     database.exec('savepoint call')
     try {
@@ -106,21 +106,21 @@ export class CommitGroups<Note = void> {
       database.exec('release call')
       return value
     } catch (error) {
-      const why = sqliteError(name, error)
-      if (!database.isTransaction || (why !== error && why.code !== 'sql-failed')) throw error
+      const translated = sqliteError(name, error)
+      if (!database.isTransaction || (translated !== error && translated.code !== 'sql-failed')) throw error
       database.exec('rollback to call; release call')
-      throw why
+      throw translated
     }
   }
 }
 
 /** Runs a call, and returns what answers it. Any error but a refusal ends the group. */
-function answerOf(run: () => unknown, answer: Deferred<unknown>): () => void {
+function runCall(run: () => unknown, result: Deferred<unknown>): () => void {
   try {
     const value = run()
-    return () => answer.resolve(value)
+    return () => result.resolve(value)
   } catch (error) {
     if (!HeadraceError.is(error)) throw error
-    return () => answer.reject(error)
+    return () => result.reject(error)
   }
 }

@@ -11,12 +11,12 @@ import { errorMessage } from '../../std/errors/thrown.ts'
 import {
   columnsProbe,
   lastVersion,
-  madeTables,
-  notedTable,
+  createdTables,
+  versionNoteTable,
   refuseNewer,
   type Step,
   type Tables,
-  unknownMessage,
+  unknownLayoutMessage,
   type VersionRecord,
 } from '../migration-steps.ts'
 import type { SetUp } from './file.ts'
@@ -24,16 +24,16 @@ import type { SetUp } from './file.ts'
 /** Makes the tables of version 1. Safe to run again. */
 export const sqliteScript = ({ steps }: Tables): string => (steps[0] as Step).sql
 
-const ask = (database: DatabaseSyncInstance, expression: string): number =>
+const selectNumber = (database: DatabaseSyncInstance, expression: string): number =>
   Number((database.prepare(`select ${expression} as answer`).get() as { readonly answer: number | null }).answer)
 
-const has = (database: DatabaseSyncInstance, name: string): boolean =>
-  ask(database, `exists (select 1 from sqlite_master where name = '${name}')`) === 1
+const hasObject = (database: DatabaseSyncInstance, name: string): boolean =>
+  selectNumber(database, `exists (select 1 from sqlite_master where name = '${name}')`) === 1
 
 /** The note is the name of an index that holds no row: SQLite has no comments, and `user_version` is the user's. */
 function recordOf(tables: Tables): VersionRecord {
   if (tables.record !== undefined) return tables.record
-  const { name, columns } = notedTable(tables)
+  const { name, columns } = versionNoteTable(tables)
   const note = `${name}_version_`
   return {
     table: name,
@@ -43,23 +43,23 @@ function recordOf(tables: Tables): VersionRecord {
 }
 
 const isOfFirstRelease = (database: DatabaseSyncInstance, { fromFirstRelease }: Tables): boolean =>
-  fromFirstRelease !== undefined && ask(database, fromFirstRelease.found) === 1
+  fromFirstRelease !== undefined && selectNumber(database, fromFirstRelease.found) === 1
 
 /** Whether the file has all tables that the script makes: one of their names alone may be a table of the user. */
 export const hasTables = (database: DatabaseSyncInstance, tables: Tables): boolean =>
-  madeTables(tables).every(({ name }) => has(database, name))
+  createdTables(tables).every(({ name }) => hasObject(database, name))
 
 /** 0 when the tables are missing, or of the first release. */
 export function sqliteVersion(database: DatabaseSyncInstance, tables: Tables): number {
   const { table, read } = recordOf(tables)
-  return (table !== null && !has(database, table)) || isOfFirstRelease(database, tables) ? 0 : ask(database, read)
+  return (table !== null && !hasObject(database, table)) || isOfFirstRelease(database, tables) ? 0 : selectNumber(database, read)
 }
 
 /** Releases ran step 1 without a transaction: one that was killed has left a part of it. */
 const lacksPart = (database: DatabaseSyncInstance, tables: Tables): boolean =>
-  [...sqliteScript(tables).matchAll(/(?:table|index) if not exists (\w+)/g)].some(([, name = '']) => !has(database, name))
+  [...sqliteScript(tables).matchAll(/(?:table|index) if not exists (\w+)/g)].some(([, name = '']) => !hasObject(database, name))
 
-/** Whether `takeSqliteSteps` has work to do. It only reads. Throws for newer tables. */
+/** Whether `runSqliteSteps` has work to do. It only reads. Throws for newer tables. */
 export function lacksSteps(database: DatabaseSyncInstance, tables: Tables, where: string): boolean {
   const version = sqliteVersion(database, tables)
   refuseNewer(tables, where, version)
@@ -67,7 +67,7 @@ export function lacksSteps(database: DatabaseSyncInstance, tables: Tables, where
 }
 
 /** Runs the steps that the file lacks, in the caller's transaction, which has the write lock. Throws for newer tables. */
-export function takeSqliteSteps(database: DatabaseSyncInstance, tables: Tables, where: string): void {
+export function runSqliteSteps(database: DatabaseSyncInstance, tables: Tables, where: string): void {
   if (tables.fromFirstRelease !== undefined && isOfFirstRelease(database, tables)) database.exec(tables.fromFirstRelease.sql)
   const found = sqliteVersion(database, tables)
   refuseNewer(tables, where, found)
@@ -83,7 +83,7 @@ export function takeSqliteSteps(database: DatabaseSyncInstance, tables: Tables, 
 /** The two, for `setUpFile` or for opening a file. */
 export const stepsSetUp = (tables: Tables, where: string): SetUp => ({
   isDue: (database) => lacksSteps(database, tables, where),
-  run: (database) => takeSqliteSteps(database, tables, where),
+  run: (database) => runSqliteSteps(database, tables, where),
 })
 
 function probeColumns(database: DatabaseSyncInstance, tables: Tables, where: string): void {
@@ -92,6 +92,6 @@ function probeColumns(database: DatabaseSyncInstance, tables: Tables, where: str
     if (probe !== null) database.exec(`select ${probe}`)
   } catch (error) {
     if (!errorMessage(error).includes('no such column')) throw error
-    throw new HeadraceError('tables-outdated', unknownMessage(tables, where, errorMessage(error)), { cause: error })
+    throw new HeadraceError('tables-outdated', unknownLayoutMessage(tables, where, errorMessage(error)), { cause: error })
   }
 }

@@ -9,7 +9,7 @@
 import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
-import { unless, within } from '../../std/async/timeout.ts'
+import { withAbort, withTimeout } from '../../std/async/timeout.ts'
 
 /** Writers that wait for one file, at most. */
 const waitersMax = 10_000
@@ -25,22 +25,22 @@ interface Writer {
   /** The name of the database, for messages. */
   readonly name: string
   /** Its end ends the wait. */
-  readonly life: Lifetime
+  readonly lifetime: Lifetime
 }
 
 interface Waiter {
   readonly gid: string | null
-  go(): void
+  grant(): void
 }
 
-interface Line {
+interface WriteQueue {
   /** The transaction whose turn it is. */
   holder: string | null
   readonly waiting: Set<Waiter>
 }
 
 /** By real path; a file that nobody writes to has none. */
-const lines = new Map<unknown, Line>()
+const queues = new Map<unknown, WriteQueue>()
 
 /**
  * Resolves when it is the caller's turn, with what ends it. `file` is the real
@@ -49,72 +49,77 @@ const lines = new Map<unknown, Line>()
  * when the same transaction holds the file under another name, since it would
  * wait for itself.
  */
-export async function takeTurn(file: unknown, writer: Writer, options: TurnOptions): Promise<() => void> {
+export async function acquireTurn(file: unknown, writer: Writer, options: TurnOptions): Promise<() => void> {
   const { gid, signal } = options
-  if (signal?.aborted === true) throw waitAborted(writer.name, signal)
-  const line = lines.get(file)
-  if (line === undefined) lines.set(file, { holder: gid, waiting: new Set() })
-  else await waitInLine(file, line, writer, options)
-  return once(() => next(file))
+  if (signal?.aborted === true) throw waitAbortedError(writer.name, signal)
+  const queue = queues.get(file)
+  if (queue === undefined) queues.set(file, { holder: gid, waiting: new Set() })
+  else await waitInQueue(file, queue, writer, options)
+  return once(() => grantNextTurn(file))
 }
 
-async function waitInLine(file: unknown, line: Line, { name, life }: Writer, { gid, waitMs, signal }: TurnOptions): Promise<void> {
-  if (gid !== null && line.holder === gid)
+async function waitInQueue(
+  file: unknown,
+  queue: WriteQueue,
+  { name, lifetime }: Writer,
+  { gid, waitMs, signal }: TurnOptions,
+): Promise<void> {
+  if (gid !== null && queue.holder === gid)
     throw new HeadraceError(
       'protocol-unavailable',
       `SQLite '${name}' is the file ${String(file)}, which this transaction already uses under another name. Give each file only one name.`,
       { details: { database: name, gid } },
     )
-  if (line.waiting.size >= waitersMax) throw busy(name, `${waitersMax} writers are already waiting`)
+  if (queue.waiting.size >= waitersMax) throw busyError(name, `${waitersMax} writers are already waiting`)
   const turn = deferred<void>()
-  const waiter: Waiter = { gid, go: turn.resolve }
-  line.waiting.add(waiter)
-  const whenAborted = (): never => {
-    throw waitAborted(name, signal)
+  const waiter: Waiter = { gid, grant: turn.resolve }
+  queue.waiting.add(waiter)
+  const onAbort = (): never => {
+    throw waitAbortedError(name, signal)
   }
-  const whenLate = (): never => {
-    throw busy(name, `other writers in this process kept it busy for longer than ${waitMs} ms`)
+  const onTimeout = (): never => {
+    throw busyError(name, `other writers in this process kept it busy for longer than ${waitMs} ms`)
   }
   try {
-    await within(unless(life.during(turn.promise), signal, whenAborted), waitMs, whenLate)
+    await withTimeout(withAbort(lifetime.untilClosed(turn.promise), signal, onAbort), waitMs, onTimeout)
   } catch (error) {
     // Its turn may have come at the same moment.
-    if (!line.waiting.delete(waiter)) next(file)
+    if (!queue.waiting.delete(waiter)) grantNextTurn(file)
     // Ends the watches of its wait.
     turn.resolve()
     throw error
   }
 }
 
-export function waitAborted(name: string, signal: AbortSignal | undefined): HeadraceError {
+export function waitAbortedError(name: string, signal: AbortSignal | undefined): HeadraceError {
   return new HeadraceError('wait-aborted', `The wait for SQLite '${name}' was aborted by its signal.`, { cause: signal?.reason })
 }
 
-function busy(name: string, why: string): HeadraceError {
-  return new HeadraceError('sql-busy', `SQLite '${name}' has one writer at a time, and ${why}. Try again.`, {
+function busyError(name: string, reason: string): HeadraceError {
+  return new HeadraceError('sql-busy', `SQLite '${name}' has one writer at a time, and ${reason}. Try again.`, {
     details: { database: name },
     retryAfterMs: 100,
   })
 }
 
-function next(file: unknown): void {
-  const line = lines.get(file)
-  if (line === undefined) return
-  const [first] = line.waiting
+function grantNextTurn(file: unknown): void {
+  const queue = queues.get(file)
+  if (queue === undefined) return
+  const [first] = queue.waiting
   if (first === undefined) {
-    lines.delete(file)
+    queues.delete(file)
     return
   }
-  line.waiting.delete(first)
-  line.holder = first.gid
-  first.go()
+  queue.waiting.delete(first)
+  queue.holder = first.gid
+  first.grant()
 }
 
 function once(end: () => void): () => void {
-  let over = false
+  let isDone = false
   return () => {
-    if (over) return
-    over = true
+    if (isDone) return
+    isDone = true
     end()
   }
 }

@@ -5,7 +5,7 @@ import { afterAll, describe, expect, it, onTestFinished } from 'vitest'
 import { pause } from '../../std/async/backoff.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import type { SetUp } from './file.ts'
-import { CommitGroups } from './group-commit.ts'
+import { GroupCommit } from './group-commit.ts'
 import { SqliteWriter, type WriterOptions } from './writer.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'headrace-test-writer-'))
@@ -74,7 +74,7 @@ describe('the calls of a group', () => {
   it('share a commit up to their bound, and one that fails halfway leaves nothing and harms no other', async () => {
     const writer = open('groups')
     const commits: number[][] = []
-    const groups = new CommitGroups<number>(writer, { ...options, committed: (group) => commits.push(group.map(({ note }) => note)) })
+    const groups = new GroupCommit<number>(writer, { ...options, committed: (group) => commits.push(group.map(({ note }) => note)) })
     const write = (n: number): void => {
       add(writer, n)
       if (n === 2) add(writer, n)
@@ -86,13 +86,13 @@ describe('the calls of a group', () => {
   })
 
   it('are refused when the lifetime ends, whether they wait for the file or in line', async () => {
-    const life = new Lifetime(() => new Error('over'))
-    const writer = open('over', { life })
+    const lifetime = new Lifetime(() => new Error('over'))
+    const writer = open('over', { lifetime })
     open('over').begin()
-    const groups = new CommitGroups(writer, options)
+    const groups = new GroupCommit(writer, options)
     const ends = Promise.allSettled([1, 2, 3, 4].map((n) => groups.call(() => add(writer, n), true)))
     await expect.poll(() => groups.waiting).toBe(1)
-    life.end()
+    lifetime.end()
     expect(await ends).toMatchObject(Array(4).fill({ reason: { message: expect.stringContaining('over') } }))
   })
 })

@@ -17,24 +17,24 @@ import { Lifetime } from '../../std/async/lifetime.ts'
 import { type OpenOptions, openDatabase, type Synchronous } from './file.ts'
 import { retryWhileBusy } from './busy-retry.ts'
 import { mayBeFailedSync, sqliteError } from './errors.ts'
-import { takeTurn, type TurnOptions, waitAborted } from './write-queue.ts'
+import { acquireTurn, type TurnOptions, waitAbortedError } from './write-queue.ts'
 
 /** How long the thread itself waits for another process, in milliseconds; longer waits leave the event loop free. */
 const busyMs = 5
 /** Pages of the log after which it is moved into the file, as SQLite would. */
-const logPagesMax = 1_000
+const walPagesMax = 1_000
 /** A log that was short is not looked at again for so long, in milliseconds. */
-const logLookMs = 5
+const walCheckMs = 5
 
 export interface WriterOptions extends Omit<OpenOptions, 'readOnly'> {
   /** Of whoever has the file. When it is over nothing begins, and who waits gets its refusal. */
-  readonly life?: Lifetime
+  readonly lifetime?: Lifetime
   /** The log is moved by `checkpoint` alone. */
   readonly ownCheckpoints?: boolean
 }
 
 /** Pages of the log, and those of them that the file has. Both are -1 while another program moves the log. */
-export interface LogPages {
+export interface WalPages {
   readonly log: number
   readonly checkpointed: number
 }
@@ -44,26 +44,26 @@ export class SqliteWriter {
   readonly name: string
   /** For statements. Transactions begin and end by the methods here. */
   readonly database: DatabaseSyncInstance
-  readonly life: Lifetime
+  readonly lifetime: Lifetime
   /** What all connections to the file have in common. */
-  readonly #place: unknown
+  readonly #fileKey: unknown
   readonly #statements = new Map<string, StatementSyncInstance>()
   #synchronous: Synchronous
   /** On `performance.now()`. */
-  #lookAtLogAt: number
+  #nextWalCheckAt: number
   #endTurn: (() => void) | null = null
   /** Why nothing is written any more. */
-  #stopped: HeadraceError | null = null
+  #stopError: HeadraceError | null = null
 
   /** Opens the file. Throws what `openDatabase` throws. */
-  constructor(name: string, path: string, { life = new Lifetime(), ownCheckpoints = false, ...options }: WriterOptions) {
+  constructor(name: string, path: string, { lifetime = new Lifetime(), ownCheckpoints = false, ...options }: WriterOptions) {
     this.name = name
-    this.life = life
+    this.lifetime = lifetime
     this.database = openDatabase(name, path, { busyTimeoutMs: busyMs, ...options })
     this.database.exec('pragma wal_autocheckpoint = 0')
-    this.#place = this.database.location() ?? this
+    this.#fileKey = this.database.location() ?? this
     this.#synchronous = options.synchronous
-    this.#lookAtLogAt = ownCheckpoints ? Number.POSITIVE_INFINITY : 0
+    this.#nextWalCheckAt = ownCheckpoints ? Number.POSITIVE_INFINITY : 0
   }
 
   /** For a user that is being opened: when a text does not fit the file, it is closed. */
@@ -79,13 +79,13 @@ export class SqliteWriter {
 
   /** Throws when nothing may be written any more. */
   check(): void {
-    if (this.#stopped !== null) throw this.#stopped
-    this.life.check()
+    if (this.#stopError !== null) throw this.#stopError
+    this.lifetime.throwIfClosed()
   }
 
   /** Runs `read` on what this connection sees. */
   read<T>(read: () => T): T {
-    this.life.check()
+    this.lifetime.throwIfClosed()
     try {
       return read()
     } catch (error) {
@@ -101,9 +101,9 @@ export class SqliteWriter {
     this.#synchronous = level
   }
 
-  /** Runs `act`, and again while others write to the file, until `deadline` on `performance.now()`. Throws 'sql-busy' then. */
-  whenFree<T>(deadline: number, act: () => T): Promise<T> {
-    return retryWhileBusy(this.name, deadline, act, this.life.signal)
+  /** Runs `action`, and again while others write to the file, until `deadline` on `performance.now()`. Throws 'sql-busy' then. */
+  whenFree<T>(deadline: number, action: () => T): Promise<T> {
+    return retryWhileBusy(this.name, deadline, action, this.lifetime.signal)
   }
 
   /** All of `write` or nothing. Throws 'sql-busy' while others write: see `whenFree`. */
@@ -115,42 +115,42 @@ export class SqliteWriter {
       return result
     } catch (error) {
       this.rollback()
-      throw this.failed(error)
+      throw this.handleError(error)
     }
   }
 
   /**
    * Waits for the turn, and runs `begin` when the file is free; the turn ends with
-   * the transaction. Throws 'sql-busy' after `waitMs`, and what `takeTurn` throws.
+   * the transaction. Throws 'sql-busy' after `waitMs`, and what `acquireTurn` throws.
    */
   async beginInTurn(options: TurnOptions): Promise<void> {
     const { waitMs, signal } = options
     const deadline = performance.now() + waitMs
-    const endTurn = await takeTurn(this.#place, this, options)
+    const endTurn = await acquireTurn(this.#fileKey, this, options)
     const begin = (): void => {
-      if (signal?.aborted === true) throw waitAborted(this.name, signal)
+      if (signal?.aborted === true) throw waitAbortedError(this.name, signal)
       this.begin()
       this.#endTurn = endTurn
     }
     try {
-      await retryWhileBusy(this.name, deadline, begin, signal ?? this.life.signal)
+      await retryWhileBusy(this.name, deadline, begin, signal ?? this.lifetime.signal)
     } catch (error) {
       endTurn()
       throw error
     }
   }
 
-  /** Runs `act` as `whenFree` does, while no transaction of this process is open across an `await`. */
-  async inTurn<T>(waitMs: number, act: () => T): Promise<T> {
+  /** Runs `action` as `whenFree` does, while no transaction of this process is open across an `await`. */
+  async inTurn<T>(waitMs: number, action: () => T): Promise<T> {
     const deadline = performance.now() + waitMs
-    const endTurn = await takeTurn(this.#place, this, { gid: null, waitMs })
+    const endTurn = await acquireTurn(this.#fileKey, this, { gid: null, waitMs })
     try {
       return await this.whenFree(deadline, () => {
         this.check()
-        return act()
+        return action()
       })
     } catch (error) {
-      throw this.failed(error)
+      throw this.handleError(error)
     } finally {
       endTurn()
     }
@@ -159,21 +159,21 @@ export class SqliteWriter {
   /** One try. Throws 'sql-busy' while others write. */
   begin(): void {
     this.check()
-    if (performance.now() >= this.#lookAtLogAt) this.#boundLog()
+    if (performance.now() >= this.#nextWalCheckAt) this.#checkpointIfLarge()
     try {
       this.#statement('begin immediate').run()
     } catch (error) {
-      throw this.failed(error)
+      throw this.handleError(error)
     }
   }
 
   /** When it throws, the transaction is undone here; after 'storage-failed' the disk may have it all the same. */
   commit(): void {
     try {
-      if (this.#stopped !== null) throw this.#stopped
+      if (this.#stopError !== null) throw this.#stopError
       this.#statement('commit').run()
     } catch (error) {
-      throw this.failed(error)
+      throw this.handleError(error)
     } finally {
       this.rollback()
     }
@@ -191,17 +191,17 @@ export class SqliteWriter {
   }
 
   /** Moves the log into the file as far as readers let it; 'noop' only looks, and 'truncate' empties it, too. */
-  checkpoint(mode: 'noop' | 'passive' | 'truncate'): LogPages {
+  checkpoint(mode: 'noop' | 'passive' | 'truncate'): WalPages {
     this.check()
     try {
-      return this.#statement(checkpoints[mode]).get() as LogPages
+      return this.#statement(checkpoints[mode]).get() as WalPages
     } catch (error) {
-      throw this.failed(error)
+      throw this.handleError(error)
     }
   }
 
   /** The error of a statement that writes, as one of the table. Any of them may sync: a transaction that outgrows its memory spills into the log. */
-  failed(error: unknown): HeadraceError {
+  handleError(error: unknown): HeadraceError {
     const known = sqliteError(this.name, error)
     if (mayBeFailedSync(known)) this.stop('could not be synced to disk', known)
     return known
@@ -209,7 +209,7 @@ export class SqliteWriter {
 
   /** From now on `check` throws 'storage-failed'. */
   stop(what: string, cause: HeadraceError): void {
-    this.#stopped ??= new HeadraceError(
+    this.#stopError ??= new HeadraceError(
       'storage-failed',
       `SQLite '${this.name}' ${what} (${cause.message}). This process no longer writes to the file. Check the disk, then restart the process.`,
       { details: { database: this.name }, cause },
@@ -229,10 +229,10 @@ export class SqliteWriter {
   }
 
   /** A long log is tried before each transaction, until one begins it anew. */
-  #boundLog(): void {
+  #checkpointIfLarge(): void {
     try {
-      if (this.#hasLongLog()) this.checkpoint('passive')
-      else this.#lookAtLogAt = performance.now() + logLookMs
+      if (this.#hasLargeWal()) this.checkpoint('passive')
+      else this.#nextWalCheckAt = performance.now() + walCheckMs
     } catch {
       // A full disk, or a file that is busy: everything stays in the log for now.
       this.check()
@@ -240,12 +240,12 @@ export class SqliteWriter {
   }
 
   /** The schema of a user may attach further files, and a checkpoint tells of the first one alone. */
-  #hasLongLog(): boolean {
-    if (this.checkpoint('noop').log >= logPagesMax) return true
+  #hasLargeWal(): boolean {
+    if (this.checkpoint('noop').log >= walPagesMax) return true
     const files = this.#statement('pragma database_list').all() as { readonly name: string; readonly file: string }[]
     return files.slice(1).some(({ name, file }) => {
-      const look = `pragma "${name.replaceAll('"', '""')}".wal_checkpoint(noop)`
-      return file !== '' && (this.#statement(look).get() as LogPages).log >= logPagesMax
+      const pragma = `pragma "${name.replaceAll('"', '""')}".wal_checkpoint(noop)`
+      return file !== '' && (this.#statement(pragma).get() as WalPages).log >= walPagesMax
     })
   }
 

@@ -2,11 +2,11 @@
 import type { Database, ReadDatabase, Row, SqlParameter, SqlValue } from '../contract.ts'
 import { checkInsertOptions, checkSelectOptions, checkUpsertOptions } from '../sql/method-options.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { Inserting, Upserting } from '../sql/method-calls.ts'
-import { partsOf } from '../sql/compiled-queries.ts'
+import type { InternalInsertOptions, InternalUpsertOptions } from '../sql/method-calls.ts'
+import { templateOf } from '../sql/compiled-queries.ts'
 import { keyText } from '../sql/key-text.ts'
-import { spreadLists } from '../sql/list-parameters.ts'
-import { changedColumns, columnsBeside } from '../sql/validation.ts'
+import { expandLists } from '../sql/list-parameters.ts'
+import { changedColumns, nonKeyColumns } from '../sql/validation.ts'
 import { keyOf, type MemoryStore, type Session, type StoredTable } from './store.ts'
 
 /** Stands in for SQL: gets the text with `?` for the values, also for each value of a list. */
@@ -20,19 +20,19 @@ export interface MemoryTables {
 }
 
 /** Runs a verb inside a branch: `lock` resolves when the row is the branch's. */
-export interface VerbRunner {
-  run<T>(verb: (session: Session, lock: (table: string, key: string) => Promise<void>) => Promise<T>): Promise<T>
+export interface OperationRunner {
+  run<T>(operation: (session: Session, lock: (table: string, key: string) => Promise<void>) => Promise<T>): Promise<T>
 }
 
 /** The statement of a query builder as one of a template. */
-const runBy =
+const runMethodOf =
   (sql: ReadDatabase['sql']): ReadDatabase['run'] =>
   async (query) => {
-    const { parts, values } = partsOf(query)
+    const { parts, values } = templateOf(query)
     return (await sql(parts as unknown as TemplateStringsArray, ...values)) as never
   }
 
-function hasOneOf(
+function matchesAnyKey(
   column: string | readonly string[],
   values: readonly SqlValue[] | readonly (readonly SqlValue[])[],
 ): (row: Row) => boolean {
@@ -43,9 +43,9 @@ function hasOneOf(
   return (row) => wanted.has(keyOf(columns, row))
 }
 
-export function committedReader(store: MemoryStore, sql: MemorySql | undefined, arrive: () => Promise<void>): ReadDatabase {
+export function committedReader(store: MemoryStore, sql: MemorySql | undefined, beforeRead: () => Promise<void>): ReadDatabase {
   const read: ReadDatabase['sql'] = async (text, ...values) => {
-    await arrive()
+    await beforeRead()
     return runSql(sql, text, values, {
       rows: (table) => store.rows(table),
       put: refuseWrite,
@@ -54,50 +54,50 @@ export function committedReader(store: MemoryStore, sql: MemorySql | undefined, 
   }
   return {
     sql: read,
-    run: runBy(read),
+    run: runMethodOf(read),
     async selectIn(table, column, values, options = {}) {
-      await arrive()
+      await beforeRead()
       return store
         .rows(table)
-        .filter(hasOneOf(column, values))
-        .map((row) => pick(row, options.columns)) as never
+        .filter(matchesAnyKey(column, values))
+        .map((row) => projectRow(row, options.columns)) as never
     },
   }
 }
 
-export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, given: VerbRunner): Database {
-  const runner: VerbRunner = {
-    run: (verb) => {
-      const running = given.run(verb)
+export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, baseRunner: OperationRunner): Database {
+  const runner: OperationRunner = {
+    run: (operation) => {
+      const running = baseRunner.run(operation)
       // A call may be left unawaited: its failure must not end the process, and counts all the same.
       running.catch(() => undefined)
       return running
     },
   }
-  const names = (key: string | readonly string[]): readonly string[] => (typeof key === 'string' ? [key] : key)
+  const keyColumnsOf = (key: string | readonly string[]): readonly string[] => (typeof key === 'string' ? [key] : key)
   /** Changes the rows that `key` finds; `change` gives the new row. */
-  const change = (
+  const changeRows = (
     table: string,
     key: string | readonly string[],
     rows: readonly Row[],
-    change: (old: Row, row: Row) => Row,
+    applyChange: (old: Row, row: Row) => Row,
   ): Promise<number> =>
     runner.run(async (session, lock) => {
       const stored = store.table(table)
-      const columns = names(key)
+      const columns = keyColumnsOf(key)
       let changed = 0
       for (const row of rows) {
-        for (const old of await found(stored, table, columns, row, session, lock)) {
+        for (const old of await findAndLockRows(stored, table, columns, row, session, lock)) {
           if (old === null) continue
-          const next = change(old, row)
+          const next = applyChange(old, row)
           // A row keeps its key as it was first written: 7 stays 7 when 7n finds it.
-          store.write(session, table, keyOf(stored.key, next), { ...next, ...only(old, columns) })
+          store.write(session, table, keyOf(stored.key, next), { ...next, ...selectColumns(old, columns) })
           changed += 1
         }
       }
       return changed
     })
-  const found = async (
+  const findAndLockRows = async (
     stored: StoredTable,
     table: string,
     columns: readonly string[],
@@ -105,73 +105,76 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, g
     session: Session,
     lock: (table: string, key: string) => Promise<void>,
   ): Promise<(Row | null)[]> => {
-    if (isKeyOf(stored, columns)) {
+    if (isPrimaryKey(stored, columns)) {
       const key = keyOf(stored.key, row)
       await lock(table, key)
       return [store.read(session, table, key)]
     }
-    return locked(table, hasOneOf(columns, [columns.map((column) => row[column] ?? null)]), session, lock)
+    return lockMatchingRows(table, matchesAnyKey(columns, [columns.map((column) => row[column] ?? null)]), session, lock)
   }
   /** The rows that fit, and still do once they are locked: their holder may have changed or deleted them meanwhile. */
-  const locked = async (
+  const lockMatchingRows = async (
     table: string,
-    fits: (row: Row) => boolean,
+    matches: (row: Row) => boolean,
     session: Session,
     lock: (table: string, key: string) => Promise<void>,
   ): Promise<Row[]> => {
     const { key } = store.table(table)
-    const keys = seen(store, session, table)
-      .filter(fits)
+    const keys = visibleRows(store, session, table)
+      .filter(matches)
       .map((row) => keyOf(key, row))
     for (const each of keys) await lock(table, each)
-    return keys.map((each) => store.read(session, table, each)).filter((row): row is Row => row !== null && fits(row))
+    return keys.map((each) => store.read(session, table, each)).filter((row): row is Row => row !== null && matches(row))
   }
 
   /** Answers the key of the new row; null: a row has it already. */
   const insert = async (
     table: string,
-    given: Row,
+    inputRow: Row,
     session: Session,
     lock: (table: string, key: string) => Promise<void>,
   ): Promise<string | null> => {
     const { key: columns } = store.table(table)
     const [id = ''] = columns
-    const row = columns.length === 1 && !(id in given) ? { [id]: store.nextId(session, table), ...given } : given
+    const row = columns.length === 1 && !(id in inputRow) ? { [id]: store.nextId(session, table), ...inputRow } : inputRow
     const key = keyOf(columns, row)
     await lock(table, key)
     if (store.read(session, table, key) !== null) return null
     store.write(session, table, key, row)
     return key
   }
-  const taken = (table: string): HeadraceError =>
+  const duplicateKeyError = (table: string): HeadraceError =>
     new HeadraceError('sql-failed', `Table '${table}' of memory '${store.name}' has a row with this key.`, {
       details: { violated: [`${table}_pkey`] },
     })
-  const returned = (table: string, keys: readonly (string | null)[], columns: readonly string[], session: Session): (Row | null)[] =>
-    keys.map((key) => (key === null ? null : only(store.read(session, table, key) ?? {}, columns)))
+  const returnedRows = (table: string, keys: readonly (string | null)[], columns: readonly string[], session: Session): (Row | null)[] =>
+    keys.map((key) => (key === null ? null : selectColumns(store.read(session, table, key) ?? {}, columns)))
 
-  const sqlOf: Database['sql'] = (text, ...values) =>
+  const sqlMethod: Database['sql'] = (text, ...values) =>
     runner.run(async (session) => {
       const stored = (table: string): StoredTable => store.table(table)
       return runSql(sql, text, values, {
-        rows: (table) => seen(store, session, table),
+        rows: (table) => visibleRows(store, session, table),
         put: (table, row) => store.write(session, table, keyOf(stored(table).key, row), row),
         remove: (table, row) => store.write(session, table, keyOf(stored(table).key, row), null),
       }) as never
     })
   return {
-    sql: sqlOf,
-    run: runBy(sqlOf),
+    sql: sqlMethod,
+    run: runMethodOf(sqlMethod),
     selectIn: (table, column, values, options = {}) =>
       runner.run(async (session, lock) => {
         checkSelectOptions(options)
-        const fits = hasOneOf(column, values)
+        const matches = matchesAnyKey(column, values)
         // The branch must stay until the end: a locked read counts as a write.
         if (options.lock !== false) session.wrote = true
-        const hits = options.lock === false ? seen(store, session, table).filter(fits) : await locked(table, fits, session, lock)
-        return hits.map((row) => pick(row, options.columns)) as never
+        const hits =
+          options.lock === false
+            ? visibleRows(store, session, table).filter(matches)
+            : await lockMatchingRows(table, matches, session, lock)
+        return hits.map((row) => projectRow(row, options.columns)) as never
       }),
-    insertMany: (table: string, rows: readonly Row[], options: Inserting = {}) =>
+    insertMany: (table: string, rows: readonly Row[], options: InternalInsertOptions = {}) =>
       runner.run(async (session, lock) => {
         checkInsertOptions(options)
         const { onConflict, returning } = options
@@ -179,64 +182,69 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, g
         const keys: (string | null)[] = []
         for (const row of rows) {
           keys.push(await insert(table, row, session, lock))
-          if (keys.at(-1) === null && onConflict !== 'ignore') throw taken(table)
+          if (keys.at(-1) === null && onConflict !== 'ignore') throw duplicateKeyError(table)
         }
-        return returning === undefined ? keys.filter((key) => key !== null).length : returned(table, keys, returning, session)
+        return returning === undefined ? keys.filter((key) => key !== null).length : returnedRows(table, keys, returning, session)
       }) as Promise<never>,
-    updateMany: (table, key, rows) => change(table, key, rows, (old, row) => ({ ...old, ...row })),
-    addMany: (table, key, rows) => change(table, key, rows, (old, row) => added(old, row, names(key), null)),
-    upsertMany: (table: string, key: string | readonly string[], rows: readonly Row[], options: Upserting = {}) =>
+    updateMany: (table, key, rows) => changeRows(table, key, rows, (old, row) => ({ ...old, ...row })),
+    addMany: (table, key, rows) => changeRows(table, key, rows, (old, row) => addColumns(old, row, keyColumnsOf(key), null)),
+    upsertMany: (table: string, key: string | readonly string[], rows: readonly Row[], options: InternalUpsertOptions = {}) =>
       runner.run(async (session, lock) => {
         checkUpsertOptions(options)
         const { add = [], returning } = options
         const stored = store.table(table)
-        const by = names(key)
+        const keyColumns = keyColumnsOf(key)
         const isPrimary = (column: string): boolean => stored.key.includes(column)
         const keys: string[] = []
         let count = 0
         for (const row of rows) {
-          const changed = changedColumns(by, columnsBeside(by, Object.keys(row), store.name), options, isPrimary)
+          const changed = changedColumns(keyColumns, nonKeyColumns(keyColumns, Object.keys(row), store.name), options, isPrimary)
           // As a unique index would, it keeps two sessions from both finding no row.
-          if (!isKeyOf(stored, by)) await lock(table, `${by.toSorted().join()}\0${keyOf(by.toSorted(), row)}`)
-          const met = (await found(stored, table, by, row, session, lock)).filter((old) => old !== null)
-          const written = met[0] === undefined ? await insert(table, row, session, lock) : keyOf(stored.key, met[0])
-          if (written === null) throw taken(table)
+          if (!isPrimaryKey(stored, keyColumns)) await lock(table, `${keyColumns.toSorted().join()}\0${keyOf(keyColumns.toSorted(), row)}`)
+          const existing = (await findAndLockRows(stored, table, keyColumns, row, session, lock)).filter((old) => old !== null)
+          const written = existing[0] === undefined ? await insert(table, row, session, lock) : keyOf(stored.key, existing[0])
+          if (written === null) throw duplicateKeyError(table)
           keys.push(written)
-          if (met.length === 0) count += 1
-          const replaced = only(
+          if (existing.length === 0) count += 1
+          const replaced = selectColumns(
             row,
             changed.filter((column) => !add.includes(column)),
           )
-          for (const old of changed.length === 0 ? [] : met) {
-            store.write(session, table, keyOf(stored.key, old), added({ ...old, ...replaced }, only(row, changed), by, add))
+          for (const old of changed.length === 0 ? [] : existing) {
+            store.write(
+              session,
+              table,
+              keyOf(stored.key, old),
+              addColumns({ ...old, ...replaced }, selectColumns(row, changed), keyColumns, add),
+            )
             count += 1
           }
         }
-        return returning === undefined ? count : returned(table, keys, returning, session)
+        return returning === undefined ? count : returnedRows(table, keys, returning, session)
       }) as Promise<never>,
     deleteIn: (table, column, values) =>
       runner.run(async (session, lock) => {
         const { key } = store.table(table)
         session.wrote = true
-        const hits = await locked(table, hasOneOf(column, values), session, lock)
+        const hits = await lockMatchingRows(table, matchesAnyKey(column, values), session, lock)
         for (const row of hits) store.write(session, table, keyOf(key, row), null)
         return hits.length
       }),
   }
 }
 
-const isKeyOf = ({ key }: StoredTable, columns: readonly string[]): boolean =>
+const isPrimaryKey = ({ key }: StoredTable, columns: readonly string[]): boolean =>
   key.length === columns.length && key.every((column) => columns.includes(column))
 
 /** The rows as the session sees them. */
-function seen(store: MemoryStore, session: Session, table: string): Row[] {
+function visibleRows(store: MemoryStore, session: Session, table: string): Row[] {
   const merged = new Map<string, Row | null>(store.table(table).rows)
   for (const [key, row] of session.overlay.get(table) ?? []) merged.set(key, row)
   return [...merged.values()].filter((row) => row !== null)
 }
 
 /** Adds the columns of `row` (all but the key, or those named) to those of `old`. */
-function added(old: Row, row: Row, key: readonly string[], columns: readonly string[] | null): Row {
+function addColumns(old: Row, row: Row, key: readonly string[], columns: readonly string[] | null): Row {
   const sums = Object.entries(row)
     .filter(([column]) => (columns === null ? !key.includes(column) : columns.includes(column)))
     .map(([column, value]) => [column, sum(old[column] ?? 0, value)])
@@ -248,21 +256,21 @@ function sum(left: SqlValue, right: SqlValue): SqlValue {
   return (left as number) + (right as number)
 }
 
-function only(row: Row, columns: readonly string[]): Row {
+function selectColumns(row: Row, columns: readonly string[]): Row {
   return Object.fromEntries(columns.map((column) => [column, row[column] ?? null]))
 }
 
-function pick(row: Row, columns: readonly string[] | undefined): Row {
-  return columns === undefined ? { ...row } : only(row, columns)
+function projectRow(row: Row, columns: readonly string[] | undefined): Row {
+  return columns === undefined ? { ...row } : selectColumns(row, columns)
 }
 
 function runSql(
   sql: MemorySql | undefined,
   text: TemplateStringsArray,
-  given: readonly SqlParameter[],
+  parameters: readonly SqlParameter[],
   tables: MemoryTables,
 ): readonly Row[] {
-  const { parts, values } = spreadLists({ parts: text, values: given })
+  const { parts, values } = expandLists({ parts: text, values: parameters })
   if (sql !== undefined) return sql(parts.join('?'), values, tables)
   throw new HeadraceError('statement-refused', 'A database in memory has no SQL: use the database methods, or give it an sql function.')
 }

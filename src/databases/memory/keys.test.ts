@@ -30,8 +30,8 @@ keyConformance('memory', {
     { type: 'others', keys: [...keys.moments, ...keys.bytes, ...keys.booleans], values: fc.oneof(readAs(values.moments()), values.bytes) },
   ],
   nullKeys: false,
-  async open(given) {
-    const tables = Object.fromEntries(given.map(({ name, key }) => [name, { key }]))
+  async open(definitions) {
+    const tables = Object.fromEntries(definitions.map(({ name, key }) => [name, { key }]))
     return new MemoryParticipant('shop', new MemoryStore('shop', tables), { tables, sql })
   },
 })

@@ -30,7 +30,7 @@ import { detach } from '../../std/async/detach.ts'
 import { branchDatabase, committedReader } from './database.ts'
 import type { MemoryCall, MemoryFault, MemoryOptions } from './options.ts'
 import { MemoryStore, type Session } from './store.ts'
-import { ended, untilFree } from './lock-waits.ts'
+import { waitAbortedError, waitForLock } from './lock-waits.ts'
 
 export interface MemoryHandle<Name extends string = string> extends ParticipantHandle<Name> {
   readonly store: MemoryStore
@@ -63,7 +63,7 @@ export class MemoryParticipant implements Participant {
   readonly #options: MemoryOptions
   readonly #sessions = new Set<Session>()
   readonly #pause: (ms: number, signal?: AbortSignal) => Promise<void>
-  #dead = false
+  #isKilled = false
 
   constructor(name: string, store: MemoryStore, options: MemoryOptions) {
     checkNames(`memory '${name}'`, options, memoryOptionNames)
@@ -73,24 +73,24 @@ export class MemoryParticipant implements Participant {
     this.canDecide = options.canDecide ?? true
     this.#options = options
     this.#pause = options.pause ?? realPause
-    this.reader = committedReader(store, options.sql, () => this.#arrive('statement'))
+    this.reader = committedReader(store, options.sql, () => this.#simulateRequest('statement'))
   }
 
   /** The process of this client dies: its sessions end, and no call of it does anything any more. */
   kill(): void {
-    this.#dead = true
+    this.#isKilled = true
     for (const session of this.#sessions) if (session.state === 'open' && session.committing === null) this.store.end(session)
   }
 
   async begin(start: BranchStart): Promise<Branch> {
     if (!gidPattern.test(start.gid)) throw new HeadraceError('option-invalid', `'${start.gid}' is not a gid.`)
-    if (start.signal?.aborted === true) throw ended('a branch')
+    if (start.signal?.aborted === true) throw waitAbortedError('a branch')
     await this.#call('begin', start.gid, () => undefined)
     // Opened only for a client that has its answer: a server ends the session of a connection that is lost.
-    if (this.#dead || this.store.down) throw this.#away()
+    if (this.#isKilled || this.store.down) throw this.#unavailableError()
     const session = this.store.open(start.gid, start.epochs ?? [])
     this.#sessions.add(session)
-    return this.#branch(session, start)
+    return this.#createBranch(session, start)
   }
 
   commitPrepared(gid: string): Promise<void> {
@@ -134,8 +134,8 @@ export class MemoryParticipant implements Participant {
   }
 
   async raiseEpochs(epochs: readonly PartitionEpoch[]): Promise<void> {
-    await this.#arrive('statement')
-    await this.#until(() => this.store.raiseEpochs(epochs), `the epochs of memory '${this.name}'`)
+    await this.#simulateRequest('statement')
+    await this.#waitForLock(() => this.store.raiseEpochs(epochs), `the epochs of memory '${this.name}'`)
   }
 
   migration(): string {
@@ -143,7 +143,7 @@ export class MemoryParticipant implements Participant {
   }
 
   async migrate(): Promise<void> {
-    await this.#arrive('statement')
+    await this.#simulateRequest('statement')
   }
 
   async check(): Promise<Finding[]> {
@@ -156,11 +156,11 @@ export class MemoryParticipant implements Participant {
     this.kill()
   }
 
-  #branch(session: Session, start: BranchStart): Branch {
+  #createBranch(session: Session, start: BranchStart): Branch {
     const { store } = this
     const { gid } = session
     let closed = false
-    const mustBeOpen = (): void => {
+    const assertOpen = (): void => {
       if (closed) throw new HeadraceError('transaction-closed', `The branch of '${gid}' in memory '${this.name}' has ended.`)
     }
     const end = (): void => {
@@ -168,41 +168,41 @@ export class MemoryParticipant implements Participant {
       this.#sessions.delete(session)
     }
     const lock = async (table: string, key: string): Promise<void> => {
-      const what = `a row of table '${table}' in memory '${this.name}'`
-      await this.#until(() => session.state !== 'open' || store.lock(session, table, key), what, start)
-      if (session.state !== 'open') throw this.#away()
+      const resource = `a row of table '${table}' in memory '${this.name}'`
+      await this.#waitForLock(() => session.state !== 'open' || store.lock(session, table, key), resource, start)
+      if (session.state !== 'open') throw this.#unavailableError()
     }
     const running = new Set<Promise<unknown>>()
-    const run = <T>(verb: (session: Session, take: typeof lock) => Promise<T>): Promise<T> => {
-      const statement = send(verb)
+    const run = <T>(operation: (session: Session, acquireLock: typeof lock) => Promise<T>): Promise<T> => {
+      const statement = send(operation)
       running.add(statement)
-      const over = (): void => void running.delete(statement)
-      statement.then(over, over)
+      const untrack = (): void => void running.delete(statement)
+      statement.then(untrack, untrack)
       return statement
     }
     /** Commit and prepare are held to every statement that was sent. */
-    const settled = async (): Promise<void> => {
+    const awaitStatements = async (): Promise<void> => {
       while (running.size > 0) await Promise.allSettled(running)
     }
-    const send = async <T>(verb: (session: Session, take: typeof lock) => Promise<T>): Promise<T> => {
-      mustBeOpen()
+    const send = async <T>(operation: (session: Session, acquireLock: typeof lock) => Promise<T>): Promise<T> => {
+      assertOpen()
       try {
-        await this.#arrive('statement')
+        await this.#simulateRequest('statement')
         const fault = this.#fault('statement', gid)
         if (fault !== null && fault !== 'refused') {
           store.end(session)
-          throw this.#away()
+          throw this.#unavailableError()
         }
         if (fault === 'refused')
           throw new HeadraceError(
             'sql-conflict',
             `Memory '${this.name}' aborted the statement because of a conflict with another transaction.`,
           )
-        if (session.state !== 'open') throw this.#away()
+        if (session.state !== 'open') throw this.#unavailableError()
         if (session.vote !== null) throw session.vote
-        const answer = await verb(session, lock)
-        await this.#back('statement')
-        return answer
+        const result = await operation(session, lock)
+        await this.#simulateResponse('statement')
+        return result
       } catch (error) {
         session.vote ??= headraceErrorOf(error, 'sql-failed')
         throw error
@@ -213,7 +213,7 @@ export class MemoryParticipant implements Participant {
       gid,
       database: branchDatabase(store, this.#options.sql, { run }),
       get client() {
-        mustBeOpen()
+        assertOpen()
         session.wrote = true
         return session
       },
@@ -221,55 +221,55 @@ export class MemoryParticipant implements Participant {
         return session.wrote
       },
       async savepoint() {
-        mustBeOpen()
+        assertOpen()
         if (session.vote !== null) throw session.vote
         store.savepoint(session)
       },
       async rollbackToSavepoint() {
-        mustBeOpen()
+        assertOpen()
         if (session.saved === null) throw new HeadraceError('sql-failed', 'There is no savepoint.')
         if (session.state !== 'open') throw new HeadraceError('engine-unavailable', `The session of '${gid}' is gone.`)
         session.overlay = new Map([...session.saved.overlay].map(([table, rows]) => [table, new Map(rows)]))
         session.vote = null
       },
       async releaseSavepoint() {
-        mustBeOpen()
+        assertOpen()
         session.saved = null
       },
       prepare: async () => {
-        mustBeOpen()
+        assertOpen()
         if (!this.canPrepare) throw new HeadraceError('prepare-unavailable', `Memory '${this.name}' cannot prepare.`)
         end()
-        await settled()
+        await awaitStatements()
         const open = (): boolean => session.state === 'open'
         try {
           await this.#call('prepare', gid, () => store.prepare(session))
         } finally {
           // A client that does not know leaves the session to the server, which ends it when it is not on its way.
-          if (open() && !this.#late.has(session)) store.end(session)
+          if (open() && !this.#lateSessions.has(session)) store.end(session)
         }
       },
       commit: async (decision) => {
-        mustBeOpen()
+        assertOpen()
         end()
-        await settled()
+        await awaitStatements()
         await this.#commit(session, decision)
       },
       abort: async () => {
         if (closed) return
         end()
-        await this.#travel('abort')
+        await this.#delay('abort')
         store.end(session)
       },
     }
   }
 
   /** Sessions with a call of theirs still under way although their client has given up. */
-  readonly #late = new Set<Session>()
+  readonly #lateSessions = new Set<Session>()
 
   async #commit(session: Session, decision: Decision | undefined): Promise<void> {
     const { store } = this
-    const whole = (): void => {
+    const commitAtOnce = (): void => {
       try {
         store.beginCommit(session, decision)
         store.endCommit(session, decision)
@@ -279,114 +279,115 @@ export class MemoryParticipant implements Participant {
       }
     }
     try {
-      await this.#arrive('commit')
+      await this.#simulateRequest('commit')
     } catch (error) {
       store.end(session)
       throw error
     }
     const fault = this.#fault('commit', session.gid)
-    if (this.#dead) {
+    if (this.#isKilled) {
       store.end(session)
-      throw this.#away()
+      throw this.#unavailableError()
     }
     if (fault === 'refused') {
       store.end(session)
       throw new HeadraceError('sql-conflict', `Memory '${this.name}' refused the commit.`)
     }
-    const unknown = new HeadraceError(
+    const unknownOutcomeError = new HeadraceError(
       'transaction-unknown',
       `The connection to memory '${this.name}' was lost during the commit of '${session.gid}'.`,
     )
     if (fault === 'lost-before') {
       store.end(session)
-      throw unknown
+      throw unknownOutcomeError
     }
     if (fault === 'late') {
       // Half of the late ones have their rows written already, and others wait for them.
-      const held = (this.#options.lateMs?.() ?? 0) % 2 === 0
-      if (held) {
+      const holdsRows = (this.#options.lateMs?.() ?? 0) % 2 === 0
+      if (holdsRows) {
         try {
           store.beginCommit(session, decision)
         } catch {
           store.end(session)
-          throw unknown
+          throw unknownOutcomeError
         }
       } else session.committing = null
-      this.#later(session, () => (held ? store.endCommit(session, decision) : whole()))
-      throw unknown
+      this.#runLate(session, () => (holdsRows ? store.endCommit(session, decision) : commitAtOnce()))
+      throw unknownOutcomeError
     }
-    whole()
-    if (fault === 'lost-after' || this.#dead) throw unknown
+    commitAtOnce()
+    if (fault === 'lost-after' || this.#isKilled) throw unknownOutcomeError
     try {
-      await this.#back('commit')
+      await this.#simulateResponse('commit')
     } catch {
-      throw unknown
+      throw unknownOutcomeError
     }
   }
 
-  async #call<T>(call: MemoryCall, gid: string, act: () => T): Promise<T> {
-    await this.#arrive(call)
+  async #call<T>(call: MemoryCall, gid: string, action: () => T): Promise<T> {
+    await this.#simulateRequest(call)
     const fault = this.#fault(call, gid)
     // The client may have died of it.
-    if (this.#dead) throw this.#away()
+    if (this.#isKilled) throw this.#unavailableError()
     if (fault === 'refused') throw new HeadraceError('sql-busy', `Memory '${this.name}' is busy.`)
-    if (fault === 'lost-before') throw this.#away()
+    if (fault === 'lost-before') throw this.#unavailableError()
     if (fault === 'late') {
       const session = call === 'prepare' ? [...this.#sessionsOf(gid)][0] : undefined
-      this.#later(session, act)
-      throw this.#away()
+      this.#runLate(session, action)
+      throw this.#unavailableError()
     }
-    const answer = act()
-    if (fault === 'lost-after') throw this.#away()
-    await this.#back(call)
-    return answer
+    const result = action()
+    if (fault === 'lost-after') throw this.#unavailableError()
+    await this.#simulateResponse(call)
+    return result
   }
 
   *#sessionsOf(gid: string): Generator<Session> {
     for (const session of this.store.sessions) if (session.gid === gid) yield session
   }
 
-  #later(session: Session | undefined, act: () => unknown): void {
-    if (session !== undefined) this.#late.add(session)
-    const happen = async (): Promise<void> => {
+  #runLate(session: Session | undefined, action: () => unknown): void {
+    if (session !== undefined) this.#lateSessions.add(session)
+    const runAfterDelay = async (): Promise<void> => {
       await this.#pause(this.#options.lateMs?.() ?? 50)
-      if (session !== undefined) this.#late.delete(session)
+      if (session !== undefined) this.#lateSessions.delete(session)
       if (this.store.down) return
       try {
-        act()
+        action()
       } catch {
         // Nobody listens any more.
         if (session !== undefined && session.state === 'open') this.store.end(session)
       }
     }
-    detach(happen())
+    detach(runAfterDelay())
   }
 
   #fault(call: MemoryCall, gid: string): MemoryFault | null {
     return this.#options.fault?.(call, gid) ?? null
   }
 
-  async #travel(call: MemoryCall): Promise<void> {
+  async #delay(call: MemoryCall): Promise<void> {
     const ms = this.#options.delayMs?.(call) ?? 0
     if (ms > 0) await this.#pause(ms)
   }
 
-  async #arrive(call: MemoryCall): Promise<void> {
-    await this.#travel(call)
-    if (this.#dead || this.store.down) throw this.#away()
+  async #simulateRequest(call: MemoryCall): Promise<void> {
+    await this.#delay(call)
+    if (this.#isKilled || this.store.down) throw this.#unavailableError()
   }
 
   /** The way back: a client or a server that died meanwhile gives no answer. */
-  async #back(call: MemoryCall): Promise<void> {
-    await this.#travel(call)
-    if (this.#dead || this.store.down) throw this.#away()
+  async #simulateResponse(call: MemoryCall): Promise<void> {
+    await this.#delay(call)
+    if (this.#isKilled || this.store.down) throw this.#unavailableError()
   }
 
-  async #until(done: () => boolean, what: string, start: Partial<BranchStart> = {}): Promise<void> {
-    if (!done()) await untilFree(this.store, done, what, { ...start, lockWaitMs: this.#options.lockWaitMs ?? 1_000, pause: this.#pause })
+  async #waitForLock(tryAcquire: () => boolean, resource: string, start: Partial<BranchStart> = {}): Promise<void> {
+    if (!tryAcquire())
+      await waitForLock(this.store, tryAcquire, resource, { ...start, lockWaitMs: this.#options.lockWaitMs ?? 1_000, pause: this.#pause })
   }
 
-  #away(): HeadraceError {
+  #unavailableError(): HeadraceError {
     return new HeadraceError('engine-unavailable', `Memory '${this.name}' does not respond.`)
   }
 }

@@ -50,17 +50,17 @@ export class MemoryStore {
   readonly #epochs = new Map<string, number>()
   readonly #locks = new Map<string, Session>()
   /** Sessions that hold the epoch of a partition. */
-  readonly #holders = new Map<string, Set<Session>>()
+  readonly #epochHolders = new Map<string, Set<Session>>()
   readonly #lastIds = new Map<string, number>()
-  #freed: Deferred<void> = deferred()
-  #down = false
+  #lockReleased: Deferred<void> = deferred()
+  #isDown = false
 
   constructor(name: string, tables: Readonly<Record<string, MemoryTable>>) {
     this.name = name
     this.tables = new Map(
-      Object.entries(tables).map(([table, given]) => {
-        checkNames(`The table '${table}' of memory '${name}'`, given, ['key', 'rows'])
-        const { key, rows = [] } = given
+      Object.entries(tables).map(([table, definition]) => {
+        checkNames(`The table '${table}' of memory '${name}'`, definition, ['key', 'rows'])
+        const { key, rows = [] } = definition
         const columns = typeof key === 'string' ? [key] : [...key]
         return [table, { key: columns, rows: new Map(rows.map((row) => [keyOf(columns, row), row])) }]
       }),
@@ -68,22 +68,22 @@ export class MemoryStore {
   }
 
   get down(): boolean {
-    return this.#down
+    return this.#isDown
   }
 
   /** Resolves when a lock is given back. */
   get freed(): Promise<void> {
-    return this.#freed.promise
+    return this.#lockReleased.promise
   }
 
   /** The server dies: what is neither committed nor prepared is gone. */
   crash(): void {
-    this.#down = true
+    this.#isDown = true
     for (const session of [...this.sessions]) this.end(session)
   }
 
   restart(): void {
-    this.#down = false
+    this.#isDown = false
   }
 
   table(name: string): StoredTable {
@@ -106,13 +106,13 @@ export class MemoryStore {
   }
 
   open(gid: string, epochs: readonly PartitionEpoch[]): Session {
-    for (const owned of epochs) this.#checkEpoch(owned)
+    for (const partitionEpoch of epochs) this.#checkEpoch(partitionEpoch)
     const session: Session = { gid, overlay: new Map(), saved: null, wrote: false, vote: null, state: 'open', committing: null }
     this.sessions.add(session)
-    for (const owned of epochs) {
-      this.#epochs.set(partitionName(owned), owned.epoch)
+    for (const partitionEpoch of epochs) {
+      this.#epochs.set(partitionName(partitionEpoch), partitionEpoch.epoch)
       // Shared by the branches of one owner; a higher epoch waits for them.
-      this.#holdersOf(owned).add(session)
+      this.#holdersOf(partitionEpoch).add(session)
     }
     return session
   }
@@ -144,8 +144,8 @@ export class MemoryStore {
   }
 
   prepare(session: Session): void {
-    this.#mustBeWhole(session)
-    this.#takeMarker(session)
+    this.#assertCanCommit(session)
+    this.#assertMarkerAbsent(session)
     session.state = 'prepared'
     this.sessions.delete(session)
     this.prepared.set(session.gid, { session, at: Date.now() })
@@ -153,8 +153,8 @@ export class MemoryStore {
 
   /** Writes marker and decision, not yet committed: others wait for this session. */
   beginCommit(session: Session, decision: Decision | undefined): void {
-    this.#mustBeWhole(session)
-    this.#takeMarker(session)
+    this.#assertCanCommit(session)
+    this.#assertMarkerAbsent(session)
     if (decision !== undefined && this.decisions.has(decision.gid)) {
       throw new HeadraceError('gid-taken', `The decision of '${decision.gid}' already exists in memory '${this.name}'.`)
     }
@@ -174,16 +174,16 @@ export class MemoryStore {
     this.sessions.delete(session)
     this.prepared.delete(session.gid)
     for (const [name, holder] of this.#locks) if (holder === session) this.#locks.delete(name)
-    for (const holders of this.#holders.values()) holders.delete(session)
-    const freed = this.#freed
-    this.#freed = deferred()
+    for (const holders of this.#epochHolders.values()) holders.delete(session)
+    const freed = this.#lockReleased
+    this.#lockReleased = deferred()
     freed.resolve()
   }
 
   endPrepared(gid: string, end: BranchEnd): void {
     const prepared = this.prepared.get(gid)
     if (end === 'aborted') {
-      if (prepared === undefined && this.#committing(gid, 'marker')) throw busy(this.name, gid)
+      if (prepared === undefined && this.#isCommitting(gid, 'marker')) throw busyError(this.name, gid)
       if (prepared !== undefined) this.end(prepared.session)
       if (!this.markers.has(gid)) this.markers.set(gid, 'aborted')
     } else if (prepared !== undefined) this.#apply(prepared.session)
@@ -199,7 +199,7 @@ export class MemoryStore {
   settle(gid: string): BranchEnd {
     const marker = this.markers.get(gid)
     if (marker !== undefined) return marker
-    if (this.#committing(gid, 'marker')) throw busy(this.name, gid)
+    if (this.#isCommitting(gid, 'marker')) throw busyError(this.name, gid)
     this.markers.set(gid, 'aborted')
     return 'aborted'
   }
@@ -207,7 +207,7 @@ export class MemoryStore {
   decideAbort(gid: string, participants: readonly string[]): Decision {
     const decision = this.decisions.get(gid)
     if (decision !== undefined) return decision
-    if (this.#committing(gid, 'decision')) throw busy(this.name, gid)
+    if (this.#isCommitting(gid, 'decision')) throw busyError(this.name, gid)
     const abort: Decision = { gid, verdict: 'abort', participants: [...participants], decidedAt: Date.now() }
     this.decisions.set(gid, abort)
     return abort
@@ -222,41 +222,42 @@ export class MemoryStore {
 
   /** False while a branch holds one of them under a lower epoch. */
   raiseEpochs(epochs: readonly PartitionEpoch[]): boolean {
-    for (const owned of epochs) this.#checkEpoch(owned)
-    for (const owned of epochs) {
-      if ((this.#epochs.get(partitionName(owned)) ?? 0) < owned.epoch && this.#holdersOf(owned).size > 0) return false
+    for (const partitionEpoch of epochs) this.#checkEpoch(partitionEpoch)
+    for (const partitionEpoch of epochs) {
+      if ((this.#epochs.get(partitionName(partitionEpoch)) ?? 0) < partitionEpoch.epoch && this.#holdersOf(partitionEpoch).size > 0)
+        return false
     }
-    for (const owned of epochs) this.#epochs.set(partitionName(owned), owned.epoch)
+    for (const partitionEpoch of epochs) this.#epochs.set(partitionName(partitionEpoch), partitionEpoch.epoch)
     return true
   }
 
-  #holdersOf(owned: PartitionEpoch): Set<Session> {
-    const name = partitionName(owned)
-    const holders = this.#holders.get(name) ?? new Set<Session>()
-    this.#holders.set(name, holders)
+  #holdersOf(partitionEpoch: PartitionEpoch): Set<Session> {
+    const name = partitionName(partitionEpoch)
+    const holders = this.#epochHolders.get(name) ?? new Set<Session>()
+    this.#epochHolders.set(name, holders)
     return holders
   }
 
-  #checkEpoch(owned: PartitionEpoch): void {
-    const highest = this.#epochs.get(partitionName(owned)) ?? 0
-    if (owned.epoch >= highest) return
+  #checkEpoch(partitionEpoch: PartitionEpoch): void {
+    const highest = this.#epochs.get(partitionName(partitionEpoch)) ?? 0
+    if (partitionEpoch.epoch >= highest) return
     throw new HeadraceError(
       'epoch-outdated',
-      `Partition ${owned.partition} of memory '${this.name}' has seen epoch ${highest}, not ${owned.epoch}.`,
+      `Partition ${partitionEpoch.partition} of memory '${this.name}' has seen epoch ${highest}, not ${partitionEpoch.epoch}.`,
     )
   }
 
-  #mustBeWhole(session: Session): void {
+  #assertCanCommit(session: Session): void {
     if (session.state !== 'open') throw new HeadraceError('engine-unavailable', `The session of '${session.gid}' is gone.`)
     if (session.vote !== null) throw session.vote
   }
 
-  #takeMarker(session: Session): void {
+  #assertMarkerAbsent(session: Session): void {
     if (!this.markers.has(session.gid) && !this.prepared.has(session.gid)) return
     throw new HeadraceError('gid-taken', `The marker of '${session.gid}' already exists in memory '${this.name}'.`)
   }
 
-  #committing(gid: string, what: 'marker' | 'decision'): boolean {
+  #isCommitting(gid: string, what: 'marker' | 'decision'): boolean {
     for (const session of this.sessions) {
       if (session.gid === gid && session.committing !== null && (what === 'marker' || session.committing === 'decision')) return true
     }
@@ -280,7 +281,7 @@ export function keyOf(columns: readonly string[], row: Row): string {
   return keyText(columns.map((column) => row[column]))
 }
 
-function busy(store: string, gid: string): HeadraceError {
+function busyError(store: string, gid: string): HeadraceError {
   return new HeadraceError('sql-busy', `A session of memory '${store}' still holds '${gid}'. Try again.`)
 }
 

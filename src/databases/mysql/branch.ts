@@ -26,34 +26,34 @@ import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
 import type { Branch, BranchStart, Decision } from '../participant-contract.ts'
-import { databaseOf, type Verb } from '../sql/method-calls.ts'
-import { lentClient, mysqlMethods } from '../../connections/scoped-client.ts'
+import { databaseOf, type MethodCall } from '../sql/method-calls.ts'
+import { scopedClient, mysqlMethods } from '../../connections/scoped-client.ts'
 import { errno, errnoOf } from '../../connections/mysql/errors.ts'
 import type { Layout } from './system-tables/layout.ts'
 import { decisionInsert, markerInsert, xidOf } from './system-tables/statements.ts'
 import type { Result } from '../../connections/mysql/results.ts'
 import type { Quote } from './methods/values.ts'
 import type { Connection, RunOptions } from '../../connections/mysql/connection.ts'
-import { Verbs, type VerbsOptions } from './methods/methods.ts'
+import { DatabaseMethods, type DatabaseMethodsOptions } from './methods/methods.ts'
 
 /** How long the end of an aborted branch may take before its connection is closed, in milliseconds. */
-const abortMs = 2_000
+const abortTimeoutMs = 2_000
 /** The shortest wait for a row that is worth a KILL and a new connection when it runs out, in milliseconds. */
 const rowWaitMsMin = 100
 
 /** Errors after which the server has undone the whole branch. */
-const undoneBy = new Set<number>([errno.xidTaken, errno.deadlock, errno.xaDeadlock, errno.xaTimedOut, errno.xaRolledBack])
+const rolledBackErrnos = new Set<number>([errno.xidTaken, errno.deadlock, errno.xaDeadlock, errno.xaTimedOut, errno.xaRolledBack])
 
 /**
  * Errors that come before XA COMMIT in the statements of a commit, or with which
  * XA COMMIT says that it has undone the branch. After any other, only the marker tells.
  */
-const certain = new Set<number>([
+const notCommittedErrnos = new Set<number>([
   errno.duplicateKey,
   errno.unknownColumn,
   errno.noSuchTable,
   errno.lockWaitTimeout,
-  ...undoneBy,
+  ...rolledBackErrnos,
   1142,
   1143,
   1290,
@@ -62,25 +62,25 @@ const certain = new Set<number>([
   errno.readOnlyTransaction,
 ])
 
-export interface BranchHost extends Omit<VerbsOptions, 'onWrite'> {
+export interface BranchHost extends Omit<DatabaseMethodsOptions, 'onWrite'> {
   readonly quote: Quote
   readonly layout: Layout
   /** Keeps the connection of a prepared branch. */
   attach(gid: string, connection: Connection): void
   /** The branch may have been prepared, or not: undoes it. Never throws. */
-  undo(gid: string): Promise<void>
+  rollbackInDoubt(gid: string): Promise<void>
   /** Forgets a branch that has ended. */
-  ended(branch: MysqlBranch): void
+  onEnded(branch: MysqlBranch): void
 }
 
 /** Runs statements in one call where the pool allows it, else one by one. */
 export async function runAll(
   connection: Connection,
   statements: readonly string[],
-  several: boolean,
+  multiStatements: boolean,
   options: Parameters<Connection['run']>[1],
 ): Promise<Result[]> {
-  if (several) return connection.run(statements.join('; '), { shape: statements.join('; '), ...options })
+  if (multiStatements) return connection.run(statements.join('; '), { shape: statements.join('; '), ...options })
   const results: Result[] = []
   for (const text of statements) results.push(...(await connection.run(text, { shape: text, ...options })))
   return results
@@ -93,15 +93,15 @@ export class MysqlBranch implements Branch {
   readonly #host: BranchHost
   readonly #connection: Connection
   readonly #start: BranchStart
-  readonly #verbs: Verbs
+  readonly #methods: DatabaseMethods
   #state: 'open' | 'closing' | 'ending' | 'prepared' | 'ended' = 'open'
   #wrote = false
   /** What was called so far: the next call waits for it. */
-  #last: Promise<unknown> = Promise.resolve()
+  #lastCall: Promise<unknown> = Promise.resolve()
   /** The first failure since the last savepoint that was rolled back. */
   #failure: unknown = null
   /** A failure that no savepoint rescues. */
-  #undone: unknown = null
+  #fatalError: unknown = null
   #client: object | null = null
   /** The server counts waits for rows in seconds: a finer one is the time limit of each statement of the app. */
   #rowWaitMs: number | null = null
@@ -113,13 +113,13 @@ export class MysqlBranch implements Branch {
     this.#start = start
     this.participant = host.name
     this.gid = start.gid
-    this.#verbs = new Verbs({
+    this.#methods = new DatabaseMethods({
       ...host,
       onWrite: () => {
         this.#wrote = true
       },
     })
-    this.database = databaseOf((verb) => this.#call((options) => this.#run(verb, options)))
+    this.database = databaseOf((call) => this.#enqueue((options) => this.#run(call, options)))
   }
 
   get wrote(): boolean {
@@ -127,23 +127,23 @@ export class MysqlBranch implements Branch {
   }
 
   get client(): unknown {
-    this.#mustBeOpen()
+    this.#assertOpen()
     this.#wrote = true
-    this.#client ??= this.#lend()
+    this.#client ??= this.#lendClient()
     return this.#client
   }
 
   /** Its calls wait for XA START: if that is refused, they would commit by themselves. */
-  #lend(): object {
-    const begun = this.#call((options) => this.#connection.run('', { ...options, own: true, shape: 'the begin of a branch' }))
-    return lentClient(this.#connection.client, mysqlMethods, () => {
-      this.#mustLend()
-      return begun.then(() => this.#mustLend())
+  #lendClient(): object {
+    const begun = this.#enqueue((options) => this.#connection.run('', { ...options, own: true, shape: 'the begin of a branch' }))
+    return scopedClient(this.#connection.client, mysqlMethods, () => {
+      this.#assertClientUsable()
+      return begun.then(() => this.#assertClientUsable())
     })
   }
 
   waitForRows(ms: number): Promise<void> {
-    return this.#call(async (options) => {
+    return this.#enqueue(async (options) => {
       const { state } = this.#connection
       this.#rowWaitMs = ms < rowWaitMsMin ? null : ms
       const lockWaitS = this.#rowWaitMs === null ? 0 : Math.ceil(ms / 1_000)
@@ -157,7 +157,7 @@ export class MysqlBranch implements Branch {
   }
 
   savepoint(): Promise<void> {
-    return this.#call(async (options) => {
+    return this.#enqueue(async (options) => {
       // It would rescue the branch from a failure that came before it.
       if (this.#failure !== null) throw this.#failure
       await this.#connection.run('savepoint headrace_command', options)
@@ -165,10 +165,10 @@ export class MysqlBranch implements Branch {
   }
 
   async rollbackToSavepoint(): Promise<void> {
-    await this.#call(
+    await this.#enqueue(
       async (options) => {
         await this.#connection.run('rollback to savepoint headrace_command', options)
-        this.#verbs.recheck()
+        this.#methods.invalidateChecks()
         this.#failure = null
       },
       { evenAfterFailure: true },
@@ -176,25 +176,25 @@ export class MysqlBranch implements Branch {
   }
 
   async releaseSavepoint(): Promise<void> {
-    await this.#call(async (options) => {
+    await this.#enqueue(async (options) => {
       if (this.#failure !== null) throw this.#failure
       await this.#connection.run('release savepoint headrace_command', options)
     })
   }
 
   async prepare(): Promise<void> {
-    await this.#end()
+    await this.#beginClosing()
     const xid = xidOf(this.gid, this.participant)
-    const { name, several, layout } = this.#host
+    const { name, multiStatements, layout } = this.#host
     try {
       await runAll(
         this.#connection,
         [markerInsert(layout, this.gid, name, 'committed'), `xa end ${xid}`, `xa prepare ${xid}`],
-        several,
+        multiStatements,
         this.#finalOptions(),
       )
       // An abort that came with the answer has the connection now.
-      this.#mustGoOn()
+      this.#assertNotEnded()
     } catch (error) {
       this.#failure ??= error
       // Without an answer it may be prepared, also when it was aborted meanwhile.
@@ -202,37 +202,37 @@ export class MysqlBranch implements Branch {
       // At once: the failed insert keeps a lock on the marker of whoever has it.
       await this.abort()
       // Not waited for: the server may be silent, and the other branches hold their rows until this one has voted.
-      if (lost) detach(this.#host.undo(this.gid))
-      throw this.#taken(error)
+      if (lost) detach(this.#host.rollbackInDoubt(this.gid))
+      throw this.#mapDuplicateKey(error)
     }
     this.#state = 'prepared'
     this.#host.attach(this.gid, this.#connection)
-    this.#host.ended(this)
+    this.#host.onEnded(this)
   }
 
   async commit(decision?: Decision): Promise<void> {
-    await this.#end()
+    await this.#beginClosing()
     const xid = xidOf(this.gid, this.participant)
-    const { name, several, quote, layout } = this.#host
-    const decided = decision === undefined ? [] : [decisionInsert(layout, decision, quote)]
+    const { name, multiStatements, quote, layout } = this.#host
+    const decisionStatements = decision === undefined ? [] : [decisionInsert(layout, decision, quote)]
     try {
       await runAll(
         this.#connection,
-        [...decided, markerInsert(layout, this.gid, name, 'committed'), `xa end ${xid}`, `xa commit ${xid} one phase`],
-        several,
+        [...decisionStatements, markerInsert(layout, this.gid, name, 'committed'), `xa end ${xid}`, `xa commit ${xid} one phase`],
+        multiStatements,
         this.#finalOptions(),
       )
     } catch (error) {
       this.#failure ??= error
-      const number = errnoOf(error)
-      if (!this.#connection.lost && number !== null && certain.has(number)) {
+      const errorNumber = errnoOf(error)
+      if (!this.#connection.lost && errorNumber !== null && notCommittedErrnos.has(errorNumber)) {
         // At once: the failed insert keeps a lock on the marker or the decision of whoever has it.
         await this.abort()
-        throw this.#taken(error)
+        throw this.#mapDuplicateKey(error)
       }
       this.#state = 'ended'
       this.#connection.destroy()
-      this.#host.ended(this)
+      this.#host.onEnded(this)
       throw new HeadraceError(
         'transaction-unknown',
         `It is not known whether MySQL '${name}' committed ${this.gid}: ${errorMessage(error)}`,
@@ -240,26 +240,26 @@ export class MysqlBranch implements Branch {
       )
     }
     // An abort that came with the answer is too late, and has the connection now.
-    if (this.#isOver()) return
+    if (this.#hasEnded()) return
     this.#state = 'ended'
     this.#connection.release()
-    this.#host.ended(this)
+    this.#host.onEnded(this)
   }
 
   async abort(): Promise<void> {
-    if (!this.#isOver()) this.#aborting = this.#rollBack()
+    if (!this.#hasEnded()) this.#aborting = this.#rollBack()
     await this.#aborting
   }
 
   async #rollBack(): Promise<void> {
     this.#state = 'ended'
     this.#connection.interrupt()
-    await this.#last
+    await this.#lastCall
     const xid = xidOf(this.gid, this.participant)
-    const options = { timeoutMs: abortMs, interruptible: false }
-    if (this.#connection.ahead !== null && !this.#connection.lost) {
+    const options = { timeoutMs: abortTimeoutMs, interruptible: false }
+    if (this.#connection.pendingXaStart !== null && !this.#connection.lost) {
       // Not begun.
-      this.#connection.ahead = null
+      this.#connection.pendingXaStart = null
       this.#connection.release()
     } else if (!this.#connection.lost) {
       // After a deadlock the branch is marked for rollback, and XA END may fail; XA ROLLBACK works all the same.
@@ -268,90 +268,91 @@ export class MysqlBranch implements Branch {
       try {
         await this.#connection.run(`xa rollback ${xid}`, options)
         // What the server has answered to the raw client was not seen here.
-        if (this.#client !== null) await this.#connection.takesWrites(abortMs)
+        if (this.#client !== null) await this.#connection.acceptsWrites(abortTimeoutMs)
         this.#connection.release()
       } catch {
         this.#connection.destroy()
       }
     } else this.#connection.destroy()
-    this.#host.ended(this)
+    this.#host.onEnded(this)
   }
 
   /** Ends it at once, as a lost connection would. */
-  drop(): void {
-    if (this.#isOver()) return
+  destroy(): void {
+    if (this.#hasEnded()) return
     this.#state = 'ended'
     this.#connection.destroy()
   }
 
   /** Waits for what was called, and takes no more; throws when one of it failed. */
-  async #end(): Promise<void> {
-    this.#mustBeOpen()
+  async #beginClosing(): Promise<void> {
+    this.#assertOpen()
     this.#state = 'closing'
-    await this.#last
-    this.#mustGoOn()
+    await this.#lastCall
+    this.#assertNotEnded()
     if (this.#start.signal?.aborted === true)
       this.#failure ??= new HeadraceError('wait-aborted', `The caller aborted the transaction ${this.gid}.`)
-    const failure = this.#undone ?? this.#failure
+    const failure = this.#fatalError ?? this.#failure
     if (failure !== null) throw failure
     this.#state = 'ending'
   }
 
-  #isOver(): boolean {
+  #hasEnded(): boolean {
     return this.#state === 'prepared' || this.#state === 'ended'
   }
 
-  #mustBeOpen(): void {
-    if (this.#state !== 'open') throw closed(this.participant, this.gid)
+  #assertOpen(): void {
+    if (this.#state !== 'open') throw closedError(this.participant, this.gid)
   }
 
-  readonly #mustGoOn = (): void => {
-    if (this.#isOver()) throw closed(this.participant, this.gid)
+  readonly #assertNotEnded = (): void => {
+    if (this.#hasEnded()) throw closedError(this.participant, this.gid)
   }
 
   /** What is sent behind the last statements of a branch commits by itself. */
-  #mustLend(): void {
-    if (this.#isOver() || this.#state === 'ending') throw closed(this.participant, this.gid)
+  #assertClientUsable(): void {
+    if (this.#hasEnded() || this.#state === 'ending') throw closedError(this.participant, this.gid)
   }
 
   #finalOptions(): RunOptions {
     const { statementTimeoutMs: timeoutMs } = this.#start
-    return { timeoutMs, own: true, interruptible: false, shape: 'the end of a branch', mustGoOn: this.#mustGoOn }
+    return { timeoutMs, own: true, interruptible: false, shape: 'the end of a branch', checkOpen: this.#assertNotEnded }
   }
 
-  #run(verb: Verb, options: RunOptions): Promise<readonly Row[] | number> {
+  #run(call: MethodCall, options: RunOptions): Promise<readonly Row[] | number> {
     const ms = this.#rowWaitMs
-    if (ms === null || ms >= options.timeoutMs) return this.#verbs.run(verb, this.#connection, options)
-    return this.#verbs.run(verb, this.#connection, { ...options, timeoutMs: ms }).catch((error: unknown) => {
+    if (ms === null || ms >= options.timeoutMs) return this.#methods.run(call, this.#connection, options)
+    return this.#methods.run(call, this.#connection, { ...options, timeoutMs: ms }).catch((error: unknown) => {
       if (!HeadraceError.is(error) || error.code !== 'engine-timeout') throw error
-      this.#undone ??= new HeadraceError('row-locked', error.message, { details: { database: this.participant }, cause: error })
-      throw this.#undone
+      this.#fatalError ??= new HeadraceError('row-locked', error.message, { details: { database: this.participant }, cause: error })
+      throw this.#fatalError
     })
   }
 
   /** One call after the other; the first failure is a vote to abort. */
-  #call<T>(run: (options: RunOptions) => Promise<T>, { evenAfterFailure = false } = {}): Promise<T> {
-    if (this.#state !== 'open') return Promise.reject(closed(this.participant, this.gid))
-    const running = this.#last.then(async () => {
-      this.#mustGoOn()
-      if (this.#undone !== null) throw this.#undone
+  #enqueue<T>(run: (options: RunOptions) => Promise<T>, { evenAfterFailure = false } = {}): Promise<T> {
+    if (this.#state !== 'open') return Promise.reject(closedError(this.participant, this.gid))
+    const running = this.#lastCall.then(async () => {
+      this.#assertNotEnded()
+      if (this.#fatalError !== null) throw this.#fatalError
       if (this.#failure !== null && !evenAfterFailure && this.#connection.lost) throw this.#failure
       try {
-        return await run({ timeoutMs: this.#start.statementTimeoutMs, signal: this.#start.signal, mustGoOn: this.#mustGoOn })
+        return await run({ timeoutMs: this.#start.statementTimeoutMs, signal: this.#start.signal, checkOpen: this.#assertNotEnded })
       } catch (error) {
         this.#failure ??= error
-        const number = errnoOf(error)
+        const errorNumber = errnoOf(error)
         // An interrupted statement may leave a late KILL behind; such a connection is not trusted with more.
-        if (this.#connection.lost || (number !== null && undoneBy.has(number)) || isInterrupted(error)) this.#undone ??= error
+        if (this.#connection.lost || (errorNumber !== null && rolledBackErrnos.has(errorNumber)) || isInterrupted(error))
+          this.#fatalError ??= error
         throw error
       }
     })
-    this.#last = running.catch(() => undefined)
+    this.#lastCall = running.catch(() => undefined)
     return running
   }
 
   /** A duplicate key at the end of a branch is the key of its marker or its decision. */
-  #taken(error: unknown): unknown {
+  #mapDuplicateKey(error: unknown): unknown {
     if (errnoOf(error) !== errno.duplicateKey) return error
     return new HeadraceError(
       'gid-taken',
@@ -361,7 +362,7 @@ export class MysqlBranch implements Branch {
   }
 }
 
-const closed = (name: string, gid: string): HeadraceError =>
+const closedError = (name: string, gid: string): HeadraceError =>
   new HeadraceError(
     'transaction-closed',
     `The transaction ${gid} on MySQL '${name}' has ended: the call was not sent. Await every database call before the handler returns.`,

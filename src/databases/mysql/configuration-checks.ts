@@ -4,15 +4,15 @@ import { plainLoginRemedy } from '../../connections/mysql/errors.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { readOnlyDatabase } from '../failure-contract.ts'
 import type { Finding, FindingLevel } from '../participant-contract.ts'
-import { preparedOn } from './prepared-branches.ts'
+import { parseXaRecover } from './prepared-branches.ts'
 import { xidOf } from './system-tables/statements.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
-import { type Layout, layoutColumn, layoutOf, layoutsIn, tablesOf } from './system-tables/layout.ts'
-import { type Ask, findSets, placeRefusal, placeText, rightsIn } from './system-tables/location.ts'
+import { type Layout, layoutColumn, layoutOf, layoutsIn, tableNamesOf } from './system-tables/layout.ts'
+import { type QueryFunction, findTableLocations, locationError, databaseNameSql, grantRemedy } from './system-tables/location.ts'
 import type { PoolsOptions } from './pools.ts'
-import { type OwnTable, ownTableNames, tableRights } from '../sql/system-tables.ts'
+import { type SystemTable, systemTableNames, tablePrivileges } from '../sql/system-tables.ts'
 import type { Connection } from '../../connections/mysql/connection.ts'
-import { ownTablesIn } from './system-tables/tables.ts'
+import { systemTablesIn } from './system-tables/tables.ts'
 import { selectVersion } from '../../connections/mysql/migration-steps.ts'
 import { versionRefusal } from '../../connections/migration-steps.ts'
 
@@ -21,18 +21,28 @@ const levels: readonly FindingLevel[] = ['error', 'warning', 'ok']
 const namesMax = 10
 
 export async function checkDatabase(
-  { name, address, headraceSchema: place, statementTimeoutMs: timeoutMs }: PoolsOptions,
-  aside: <T>(run: (connection: Connection) => Promise<T>) => Promise<T>,
+  { name, address, headraceSchema: systemDatabase, statementTimeoutMs: timeoutMs }: PoolsOptions,
+  withConnection: <T>(run: (connection: Connection) => Promise<T>) => Promise<T>,
 ): Promise<Finding[]> {
   const findings: Finding[] = []
   try {
-    await aside(async (connection) => {
-      const ask: Ask = async (text) => rowsOf((await connection.run(text, { timeoutMs, own: true, shape: text }))[0])
+    await withConnection(async (connection) => {
+      const query: QueryFunction = async (text) => rowsOf((await connection.run(text, { timeoutMs, own: true, shape: text }))[0])
       findings.push({ name: 'reachable', level: 'ok', message: `MySQL '${name}' responds at ${address}.` })
-      const layout = layoutOf((await ask(`select ${layoutColumn(place)}`))[0], layoutsIn(place))
-      for (const look of [version, branches, tables, rights, xaRights, readOnly, durability, binlog, engines])
-        findings.push(...(await look(ask, name, layout, place)))
-      if (withholdsPassword(coreOf(connection.client))) findings.push(...(await login(ask, name)))
+      const layout = layoutOf((await query(`select ${layoutColumn(systemDatabase)}`))[0], layoutsIn(systemDatabase))
+      for (const check of [
+        checkVersion,
+        checkXaSupport,
+        checkTables,
+        checkPrivileges,
+        checkPreparedBranches,
+        checkReadOnly,
+        checkDurability,
+        checkBinlog,
+        checkStorageEngines,
+      ])
+        findings.push(...(await check(query, name, layout, systemDatabase)))
+      if (withholdsPassword(coreOf(connection.client))) findings.push(...(await checkLogin(query, name)))
     })
   } catch (error) {
     if (!HeadraceError.is(error)) throw error
@@ -41,15 +51,15 @@ export async function checkDatabase(
   return findings.sort((a, b) => levels.indexOf(a.level) - levels.indexOf(b.level))
 }
 
-async function version(ask: Ask, name: string): Promise<Finding[]> {
-  const [row] = await ask('select version() as version')
+async function checkVersion(query: QueryFunction, name: string): Promise<Finding[]> {
+  const [row] = await query('select version() as version')
   const text = String(row?.['version'])
   const mariadb = /mariadb/i.test(text)
   const [major = 0, minor = 0, patch = 0] = (/(\d+)\.(\d+)\.(\d+)/.exec(text) ?? []).slice(1).map(Number)
-  const number = major * 10_000 + minor * 100 + patch
-  const enough = number >= (mariadb ? 100_502 : 80_000)
+  const versionNumber = major * 10_000 + minor * 100 + patch
+  const isSupported = versionNumber >= (mariadb ? 100_502 : 80_000)
   return [
-    enough
+    isSupported
       ? { name: 'version', level: 'ok', message: `MySQL '${name}' is ${text}.` }
       : {
           name: 'version',
@@ -61,20 +71,20 @@ async function version(ask: Ask, name: string): Promise<Finding[]> {
 }
 
 /** Such an account gets in only while the server remembers a login of it. */
-async function login(ask: Ask, name: string): Promise<Finding[]> {
-  const rows = await ask('show create user current_user()').catch(() => [])
+async function checkLogin(query: QueryFunction, name: string): Promise<Finding[]> {
+  const rows = await query('show create user current_user()').catch(() => [])
   if (!JSON.stringify(rows).includes('caching_sha2_password')) return []
   const message = `After a restart of MySQL '${name}' the account cannot log in: it has a password, and the connection is not encrypted.`
   return [{ name: 'login', level: 'warning', message, remedy: plainLoginRemedy }]
 }
 
 /** A cluster of Galera refuses XA, and so may a proxy. */
-async function branches(ask: Ask, name: string): Promise<Finding[]> {
+async function checkXaSupport(query: QueryFunction, name: string): Promise<Finding[]> {
   const xid = xidOf('headrace_check', name)
   try {
-    await ask(`xa start ${xid}`)
-    await ask(`xa end ${xid}`)
-    await ask(`xa rollback ${xid}`)
+    await query(`xa start ${xid}`)
+    await query(`xa end ${xid}`)
+    await query(`xa rollback ${xid}`)
   } catch (error) {
     if (!HeadraceError.is(error) || error.code === 'engine-unavailable') throw error
     // Taken: somebody else is trying the same.
@@ -91,13 +101,13 @@ async function branches(ask: Ask, name: string): Promise<Finding[]> {
   return [{ name: 'branches', level: 'ok', message: `MySQL '${name}' accepts XA transactions.` }]
 }
 
-async function tables(ask: Ask, name: string, layout: Layout, place: string | null): Promise<Finding[]> {
-  const misplaced = placeRefusal(name, await findSets(ask, place))
+async function checkTables(query: QueryFunction, name: string, layout: Layout, systemDatabase: string | null): Promise<Finding[]> {
+  const misplaced = locationError(name, await findTableLocations(query, systemDatabase))
   if (misplaced !== null) return [{ name: 'tables', level: 'error', message: misplaced.message }]
-  const wanted = tablesOf(layout)
+  const wanted = tableNamesOf(layout)
   const list = wanted.map((table) => `'${table}'`).join(', ')
-  const rows = await ask(
-    `select table_name as name, engine as engine from information_schema.tables where table_schema = ${placeText(place)} and table_name in (${list})`,
+  const rows = await query(
+    `select table_name as name, engine as engine from information_schema.tables where table_schema = ${databaseNameSql(systemDatabase)} and table_name in (${list})`,
   )
   const missing = wanted.filter((table) => !rows.some((row) => row['name'] === table))
   if (missing.length > 0)
@@ -105,53 +115,56 @@ async function tables(ask: Ask, name: string, layout: Layout, place: string | nu
       {
         name: 'tables',
         level: 'error',
-        message: `MySQL '${name}' lacks the tables ${missing.join(', ')}${place === null ? '' : ` in ${place}, or the account has no privileges on them`}.`,
-        remedy: `Run headrace migrate with an account that may create tables${place === null ? '' : `, and ${rightsIn(place)}`}.`,
+        message: `MySQL '${name}' lacks the tables ${missing.join(', ')}${systemDatabase === null ? '' : ` in ${systemDatabase}, or the account has no privileges on them`}.`,
+        remedy: `Run headrace migrate with an account that may create tables${systemDatabase === null ? '' : `, and ${grantRemedy(systemDatabase)}`}.`,
       },
     ]
-  const other = rows
+  const nonInnodb = rows
     .filter((row) => String(row['engine']).toLowerCase() !== 'innodb')
     .map((row) => `${String(row['name'])} (${String(row['engine'])})`)
-  if (other.length > 0)
+  if (nonInnodb.length > 0)
     return [
       {
         name: 'tables',
         level: 'error',
-        message: `Some of Headrace's tables in MySQL '${name}' are not InnoDB: ${other.join(', ')}.`,
+        message: `Some of Headrace's tables in MySQL '${name}' are not InnoDB: ${nonInnodb.join(', ')}.`,
         remedy: 'alter table … engine=InnoDB.',
       },
     ]
-  const ownTables = ownTablesIn(place)
-  const found = Number((await ask(selectVersion(ownTables)))[0]?.['version'])
-  const refusal = versionRefusal(ownTables, `MySQL '${name}'`, found)
+  const systemTables = systemTablesIn(systemDatabase)
+  const found = Number((await query(selectVersion(systemTables)))[0]?.['version'])
+  const refusal = versionRefusal(systemTables, `MySQL '${name}'`, found)
   if (refusal !== null) return [{ name: 'tables', level: 'error', message: refusal.message }]
   return [{ name: 'tables', level: 'ok', message: `Headrace's tables have version ${found}.` }]
 }
 
 /** Statements that change nothing, and need the rights all the same. */
-async function rights(ask: Ask, name: string, layout: Layout, place: string | null): Promise<Finding[]> {
+async function checkPrivileges(query: QueryFunction, name: string, layout: Layout, systemDatabase: string | null): Promise<Finding[]> {
   const refused: string[] = []
-  const named: Record<OwnTable, string> = {
+  const qualifiedNames: Record<SystemTable, string> = {
     headrace_branch: layout.branches,
     headrace_decision: layout.decisions,
     headrace_epoch: layout.epochs,
     headrace_meta: layout.meta,
   }
-  for (const own of ownTableNames) {
-    const table = named[own]
-    const column = { headrace_meta: 'name', headrace_epoch: 'epoch', headrace_branch: 'gid', headrace_decision: 'gid' }[own]
-    const harmless = {
+  for (const systemTable of systemTableNames) {
+    const table = qualifiedNames[systemTable]
+    const column = { headrace_meta: 'name', headrace_epoch: 'epoch', headrace_branch: 'gid', headrace_decision: 'gid' }[systemTable]
+    const noopStatements = {
       select: `select ${column} from ${table} where false`,
       insert: `insert into ${table} select * from ${table} where false`,
       update: `update ${table} set ${column} = ${column} where false`,
       delete: `delete from ${table} where false`,
     }
     // Where a row is there already, it is left as it is by ON DUPLICATE KEY UPDATE.
-    const rights = new Set<keyof typeof harmless>([...tableRights[own], ...(own === 'headrace_meta' ? [] : (['update'] as const))])
-    const statements = [...rights].map((right) => harmless[right])
+    const privileges = new Set<keyof typeof noopStatements>([
+      ...tablePrivileges[systemTable],
+      ...(systemTable === 'headrace_meta' ? [] : (['update'] as const)),
+    ])
+    const statements = [...privileges].map((privilege) => noopStatements[privilege])
     for (const text of statements) {
       try {
-        await ask(text)
+        await query(text)
       } catch (error) {
         // That they are missing, or the server read-only, is a finding of its own.
         if (readOnlyDatabase(error) !== null) continue
@@ -166,20 +179,21 @@ async function rights(ask: Ask, name: string, layout: Layout, place: string | nu
     name: 'rights',
     level: 'error',
     message,
-    remedy: place === null ? 'grant select, insert, update, delete on the database to the account.' : `${rightsIn(place)}.`,
+    remedy:
+      systemDatabase === null ? 'grant select, insert, update, delete on the database to the account.' : `${grantRemedy(systemDatabase)}.`,
   }))
 }
 
-async function xaRights(ask: Ask, name: string): Promise<Finding[]> {
+async function checkPreparedBranches(query: QueryFunction, name: string): Promise<Finding[]> {
   try {
-    const prepared = preparedOn(await ask('xa recover'))
+    const prepared = parseXaRecover(await query('xa recover'))
     if (prepared.length === 0) return [{ name: 'prepared branches', level: 'ok', message: `MySQL '${name}' holds no prepared branch.` }]
-    const some = prepared.slice(0, namesMax).map(({ gid, participant }) => `${gid} (${participant})`)
+    const examples = prepared.slice(0, namesMax).map(({ gid, participant }) => `${gid} (${participant})`)
     return [
       {
         name: 'prepared branches',
         level: 'warning',
-        message: `The server of MySQL '${name}' holds ${prepared.length} prepared branches, and their locks: ${some.join(', ')}.`,
+        message: `The server of MySQL '${name}' holds ${prepared.length} prepared branches, and their locks: ${examples.join(', ')}.`,
         remedy:
           'The branches of this deployment are resolved automatically. List other branches with xa recover, and resolve them by hand if no program does.',
       },
@@ -197,8 +211,8 @@ async function xaRights(ask: Ask, name: string): Promise<Finding[]> {
   }
 }
 
-async function readOnly(ask: Ask, name: string): Promise<Finding[]> {
-  const [row] = await ask('select @@global.read_only as read_only, @@global.innodb_read_only as innodb')
+async function checkReadOnly(query: QueryFunction, name: string): Promise<Finding[]> {
+  const [row] = await query('select @@global.read_only as read_only, @@global.innodb_read_only as innodb')
   if (Number(row?.['read_only']) === 0 && Number(row?.['innodb']) === 0)
     return [{ name: 'read-only', level: 'ok', message: `MySQL '${name}' accepts writes.` }]
   return [
@@ -211,28 +225,28 @@ async function readOnly(ask: Ask, name: string): Promise<Finding[]> {
   ]
 }
 
-async function durability(ask: Ask, name: string): Promise<Finding[]> {
-  const [row] = await ask(
+async function checkDurability(query: QueryFunction, name: string): Promise<Finding[]> {
+  const [row] = await query(
     'select @@global.innodb_flush_log_at_trx_commit as flush, @@global.log_bin as log_bin, @@global.sync_binlog as sync_binlog',
   )
-  const loose = [
+  const unsafeSettings = [
     ...(Number(row?.['flush']) === 1 ? [] : [`innodb_flush_log_at_trx_commit = ${String(row?.['flush'])}`]),
     ...(Number(row?.['log_bin']) === 0 || Number(row?.['sync_binlog']) === 1 ? [] : [`sync_binlog = ${String(row?.['sync_binlog'])}`]),
   ]
-  if (loose.length === 0)
+  if (unsafeSettings.length === 0)
     return [{ name: 'durability', level: 'ok', message: `MySQL '${name}' writes every commit to disk before acknowledging it.` }]
   return [
     {
       name: 'durability',
       level: 'warning',
-      message: `MySQL '${name}' may lose acknowledged commits and prepared branches at a power cut: ${loose.join(', ')}.`,
+      message: `MySQL '${name}' may lose acknowledged commits and prepared branches at a power cut: ${unsafeSettings.join(', ')}.`,
       remedy: 'Set them to 1.',
     },
   ]
 }
 
-async function binlog(ask: Ask, name: string): Promise<Finding[]> {
-  const [row] = await ask('select @@global.log_bin as log_bin, @@global.binlog_format as format')
+async function checkBinlog(query: QueryFunction, name: string): Promise<Finding[]> {
+  const [row] = await query('select @@global.log_bin as log_bin, @@global.binlog_format as format')
   if (Number(row?.['log_bin']) === 0) return [{ name: 'binlog', level: 'ok', message: `MySQL '${name}' writes no binary log.` }]
   const format = String(row?.['format']).toUpperCase()
   if (format === 'STATEMENT')
@@ -254,17 +268,17 @@ async function binlog(ask: Ask, name: string): Promise<Finding[]> {
   ]
 }
 
-async function engines(ask: Ask, name: string): Promise<Finding[]> {
-  const rows = await ask(
+async function checkStorageEngines(query: QueryFunction, name: string): Promise<Finding[]> {
+  const rows = await query(
     "select table_name as name, engine as engine from information_schema.tables where table_schema = database() and table_type = 'BASE TABLE' and engine <> 'InnoDB' order by table_name",
   )
   if (rows.length === 0) return [{ name: 'engines', level: 'ok', message: `All tables of MySQL '${name}' are transactional.` }]
-  const some = rows.slice(0, namesMax).map((row) => `${String(row['name'])} (${String(row['engine'])})`)
+  const examples = rows.slice(0, namesMax).map((row) => `${String(row['name'])} (${String(row['engine'])})`)
   return [
     {
       name: 'engines',
       level: 'error',
-      message: `No transaction can undo writes to ${rows.length} tables of MySQL '${name}': ${some.join(', ')}. Writes to them are refused.`,
+      message: `No transaction can undo writes to ${rows.length} tables of MySQL '${name}': ${examples.join(', ')}. Writes to them are refused.`,
       remedy: 'alter table … engine=InnoDB.',
     },
   ]

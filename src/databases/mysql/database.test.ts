@@ -95,9 +95,9 @@ describe('the handle of MySQL', () => {
 
 describe('epochs', () => {
   it('are raised in one order, however they are given: two branches that have them do not wait for each other', () => {
-    const given = ['b', 'a'].flatMap((deployment) => [2, 1].map((partition) => ({ deployment, partition, epoch: 1 })))
+    const epochs = ['b', 'a'].flatMap((deployment) => [2, 1].map((partition) => ({ deployment, partition, epoch: 1 })))
     const quote = (text: string): string => `'${text}'`
-    const [raise] = epochStatements(layoutsIn(null).current, given, 'wallet', quote)
+    const [raise] = epochStatements(layoutsIn(null).current, epochs, 'wallet', quote)
     expect(raise).toMatch(/'a\/wallet', 1, .*'a\/wallet', 2, .*'b\/wallet', 1, .*'b\/wallet', 2, /)
   })
 })
@@ -108,14 +108,14 @@ describe.skipIf(missing !== null)(`what MariaDB refuses${missing === null ? '' :
   const opened: Participant[] = []
   const open = async (
     user: string,
-    { database = 'test', ...given }: Partial<MysqlOptions> & { database?: string } = {},
+    { database = 'test', ...overrides }: Partial<MysqlOptions> & { database?: string } = {},
   ): Promise<Participant> => {
     const url = `mysql://${user}@127.0.0.1:${server.port}/${database}`
     const participant = await mysql('wallet', {
       url,
       schema: 'create table if not exists item (id varchar(50) primary key, n bigint)',
       connectTimeoutMs: 20_000,
-      ...given,
+      ...overrides,
     }).connect()
     opened.push(participant)
     return participant
@@ -157,20 +157,20 @@ describe.skipIf(missing !== null)(`what MariaDB refuses${missing === null ? '' :
     const [one, other] = [await open(`shop:${secret}`, { poolMax: 2 }), await open(`shop:${secret}`, { poolMax: 2 })]
     expect((await one.check()).filter(({ level }) => level === 'error')).toEqual([])
     await one.raiseEpochs([{ deployment: 'd', partition: 1, epoch: 1 }])
-    const [kept, undone] = [newGid(), newGid()]
-    for (const gid of [kept, undone]) {
+    const [committed, rolledBack] = [newGid(), newGid()]
+    for (const gid of [committed, rolledBack]) {
       const branch = await one.begin({ gid, statementTimeoutMs: 20_000, epochs: [{ deployment: 'd', partition: 1, epoch: 1 }] })
       await branch.database.upsertMany('item', 'id', [{ id: gid, n: 1 }])
       await branch.prepare()
-      if (gid === kept) await one.commitPrepared(gid)
+      if (gid === committed) await one.commitPrepared(gid)
     }
     await one.close()
-    expect((await other.prepared('h_')).map(({ gid }) => gid)).toEqual([undone])
-    await other.rollbackPrepared(undone)
+    expect((await other.prepared('h_')).map(({ gid }) => gid)).toEqual([rolledBack])
+    await other.rollbackPrepared(rolledBack)
     const home = await begin(other)
     await home.commit({ gid: home.gid, verdict: 'commit', participants: ['wallet'], decidedAt: 1 })
     expect((await other.decision(home.gid))?.verdict).toBe('commit')
-    await other.forget([home.gid, kept, undone])
+    await other.forget([home.gid, committed, rolledBack])
     expect((await refusal(other.migrate())).code).toBe('engine-refused')
   })
 
@@ -264,11 +264,11 @@ describe.skipIf(missing !== null)(`what MariaDB refuses${missing === null ? '' :
 
   it('a connection when there are too many, for as long as that lasts', async () => {
     const one = await open(`shop:${secret}`)
-    const crowd: mysql2.Connection[] = []
+    const extraConnections: mysql2.Connection[] = []
     try {
       for (;;) {
         try {
-          crowd.push(await mysql2.createConnection(`mysql://shop:${secret}@127.0.0.1:${server.port}/test`))
+          extraConnections.push(await mysql2.createConnection(`mysql://shop:${secret}@127.0.0.1:${server.port}/test`))
         } catch (error) {
           expect((error as { errno: number }).errno).toBe(1040)
           break
@@ -278,7 +278,7 @@ describe.skipIf(missing !== null)(`what MariaDB refuses${missing === null ? '' :
       expect([error.code, error.retryable]).toEqual(['engine-unavailable', true])
       expect(error.message).toMatch(/too many connections/i)
     } finally {
-      for (const connection of crowd) connection.destroy()
+      for (const connection of extraConnections) connection.destroy()
     }
     await (await begun(one)).commit()
   })

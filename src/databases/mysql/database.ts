@@ -1,11 +1,11 @@
 /** The handle of a MySQL or MariaDB database: its options, checked, and how it connects. */
 import type { Pool } from 'mysql2/promise'
-import { checkWhole } from '../../std/options/bounds.ts'
+import { checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ConnectOptions, Participant, ParticipantHandle } from '../participant-contract.ts'
-import { checkHandle } from '../sql/handle-options.ts'
+import { checkHandleOptions } from '../sql/handle-options.ts'
 import { loadDriver } from '../../connections/mysql/driver.ts'
-import { addressOf, checkPool, limitOf, openPool, takesSeveral } from '../../connections/mysql/pool.ts'
+import { addressOf, checkPool, limitOf, openPool, allowsMultipleStatements } from '../../connections/mysql/pool.ts'
 import { MysqlParticipant } from './participant.ts'
 import { checkDatabaseName } from './system-tables/location.ts'
 import { type MysqlTarget, mysqlTarget } from '../../connections/mysql/url.ts'
@@ -35,26 +35,26 @@ export interface MysqlOptions {
   readonly connectTimeoutMs?: number | undefined
 }
 
-const known = ['url', 'pool', 'schema', 'headraceSchema', 'poolMax', 'statementTimeoutMs', 'connectTimeoutMs'] as const
-const asideMax = 4
+const optionNames = ['url', 'pool', 'schema', 'headraceSchema', 'poolMax', 'statementTimeoutMs', 'connectTimeoutMs'] as const
+const auxiliaryMax = 4
 
 /**
  * Names a MySQL or MariaDB database for an app or a coordinator; nothing connects
  * before `connect`. Throws 'option-invalid' and 'option-unknown'.
  */
 export function mysql<const Name extends string>(name: Name, options: MysqlOptions): ParticipantHandle<Name> {
-  checkHandle('MySQL', name, options, known)
+  checkHandleOptions('MySQL', name, options, optionNames)
   const { url, pool, schema, headraceSchema, poolMax = 10, statementTimeoutMs = 10_000, connectTimeoutMs = 5_000 } = options
   if ((url === undefined) === (pool === undefined))
     throw new HeadraceError('option-invalid', `MySQL '${name}' needs either a url or a pool of your own.`)
-  checkWhole(`poolMax of MySQL '${name}'`, poolMax, 1, 1_000)
-  checkWhole(`statementTimeoutMs of MySQL '${name}'`, statementTimeoutMs, 10, 3_600_000)
-  checkWhole(`connectTimeoutMs of MySQL '${name}'`, connectTimeoutMs, 10, 600_000)
+  checkInteger(`poolMax of MySQL '${name}'`, poolMax, 1, 1_000)
+  checkInteger(`statementTimeoutMs of MySQL '${name}'`, statementTimeoutMs, 10, 3_600_000)
+  checkInteger(`connectTimeoutMs of MySQL '${name}'`, connectTimeoutMs, 10, 600_000)
   if (headraceSchema !== undefined) checkDatabaseName(`headraceSchema of MySQL '${name}'`, headraceSchema)
   const target = url === undefined ? null : mysqlTarget(`MySQL '${name}'`, url)
   if (pool !== undefined) checkPool(name, pool)
   const address = target?.address ?? addressOf(pool as Pool)
-  const shown: Record<string, unknown> = {
+  const visibleOptions: Record<string, unknown> = {
     address,
     poolMax,
     statementTimeoutMs,
@@ -68,10 +68,10 @@ export function mysql<const Name extends string>(name: Name, options: MysqlOptio
     name,
     engine: 'mysql',
     // Without the url and the pool, which hold the password.
-    options: Object.freeze(shown),
+    options: Object.freeze(visibleOptions),
     tableCatalog,
     async connect({ branchesMax, idleMsMin = 0 }: ConnectOptions = {}): Promise<Participant> {
-      if (branchesMax !== undefined) checkWhole('branchesMax', branchesMax, 1, 10_000)
+      if (branchesMax !== undefined) checkInteger('branchesMax', branchesMax, 1, 10_000)
       const driver = await loadDriver()
       const common = {
         name,
@@ -85,13 +85,13 @@ export function mysql<const Name extends string>(name: Name, options: MysqlOptio
       }
       if (pool !== undefined) {
         const limit = limitOf(pool)
-        const aside = Math.min(asideMax, Math.max(1, Math.floor(limit / 4)))
-        const max = Math.min(branchesMax ?? poolMax, limit - aside)
+        const auxiliary = Math.min(auxiliaryMax, Math.max(1, Math.floor(limit / 4)))
+        const max = Math.min(branchesMax ?? poolMax, limit - auxiliary)
         return new MysqlParticipant({
           ...common,
           branches: { pool, max },
-          aside: { pool, max: aside },
-          several: takesSeveral(pool),
+          auxiliary: { pool, max: auxiliary },
+          multiStatements: allowsMultipleStatements(pool),
           owned: [],
         })
       }
@@ -100,13 +100,13 @@ export function mysql<const Name extends string>(name: Name, options: MysqlOptio
         openPool(driver, target as MysqlTarget, { connectionLimit, maxIdle, connectTimeout: connectTimeoutMs })
       const branches = open(max, Math.max(1, max - 1))
       // One more ends statements that take too long.
-      const aside = open(asideMax + 1, asideMax - 1)
+      const auxiliary = open(auxiliaryMax + 1, auxiliaryMax - 1)
       return new MysqlParticipant({
         ...common,
         branches: { pool: branches, max },
-        aside: { pool: aside, max: asideMax },
-        several: true,
-        owned: [branches, aside],
+        auxiliary: { pool: auxiliary, max: auxiliaryMax },
+        multiStatements: true,
+        owned: [branches, auxiliary],
       })
     },
   })

@@ -8,10 +8,10 @@ import type { Branch, BranchStart, Participant } from '../participant-contract.t
 import { codeOf } from '../../testing/assertions.ts'
 import { mysqld, onlyOn, type Server, serverMissing, startMariadb } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
-import { endByHand } from '../../../test/support/mysql-client.ts'
-import { isShutOut, readOnlyDatabase } from '../failure-contract.ts'
-import { insist } from '../test-support/participant-conformance.ts'
-import { trustedMs } from '../../connections/read-only-server.ts'
+import { endBranchManually } from '../../../test/support/mysql-client.ts'
+import { isConnectionRejected, readOnlyDatabase } from '../failure-contract.ts'
+import { retry } from '../test-support/participant-conformance.ts'
+import { readOnlyCheckIntervalMs } from '../../connections/read-only-server.ts'
 import { mysqlFenced, mysqlFenceSql } from '../../lock/mysql/fence.ts'
 import { type MysqlOptions, mysql } from './database.ts'
 
@@ -38,15 +38,15 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
   let admin: mysql2.Connection
   const opened: Participant[] = []
 
-  const open = async (given: Partial<MysqlOptions> & { proxied?: boolean; name?: string } = {}): Promise<Participant> => {
-    const { proxied = false, name = 'wallet', ...options } = given
+  const open = async (overrides: Partial<MysqlOptions> & { proxied?: boolean; name?: string } = {}): Promise<Participant> => {
+    const { proxied = false, name = 'wallet', ...options } = overrides
     const url = `mysql://root@127.0.0.1:${proxied ? proxy.port : server.port}/test`
     const participant = await mysql(name, { url, schema, connectTimeoutMs: 20_000, statementTimeoutMs: 20_000, ...options }).connect()
     opened.push(participant)
     return participant
   }
-  const begin = (participant: Participant, gid = newGid(), given: Partial<BranchStart> = {}): Promise<Branch> =>
-    participant.begin({ gid, statementTimeoutMs: 20_000, ...given })
+  const begin = (participant: Participant, gid = newGid(), overrides: Partial<BranchStart> = {}): Promise<Branch> =>
+    participant.begin({ gid, statementTimeoutMs: 20_000, ...overrides })
   const add = async (participant: Participant, ...ids: string[]): Promise<void> => {
     const branch = await begin(participant)
     await branch.database.insertMany(
@@ -77,7 +77,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     for (const row of await rows('xa recover')) {
       const data = String(row['data'])
       const gid = data.slice(0, Number(row['gtrid_length']))
-      await endByHand(admin, `xa rollback '${gid}','${data.slice(gid.length)}'`)
+      await endBranchManually(admin, `xa rollback '${gid}','${data.slice(gid.length)}'`)
     }
   })
   afterAll(async () => {
@@ -110,12 +110,12 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     const [dead, next] = [await open(), await open()]
     const owned = (epoch: number, deployment = 'power') => [{ deployment, partition: 0, epoch }]
     const branch = await begin(dead, newGid(), { epochs: owned(1) })
-    const neighbour = await begin(dead, newGid(), { epochs: owned(1, 'neighbour') })
+    const otherDeployment = await begin(dead, newGid(), { epochs: owned(1, 'neighbour') })
     expect(await codeOf(next.raiseEpochs(owned(2)))).toBe('sql-busy')
     await next.raiseEpochs(owned(2), true)
     expect(await codeOf(branch.commit())).toBe('transaction-unknown')
     expect(await next.settle(branch.gid)).toBe('aborted')
-    await neighbour.commit()
+    await otherDeployment.commit()
 
     await admin.query('begin; select * from headrace_epoch for update')
     expect(await codeOf(next.raiseEpochs(owned(3), true))).toBe('sql-busy')
@@ -142,7 +142,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     await copy.rollbackPrepared(gid)
     const next = await open()
     expect(await next.prepared('t_')).toMatchObject([{ gid }])
-    await insist(() => next.commitPrepared(gid))
+    await retry(() => next.commitPrepared(gid))
     expect(await numberOf(id)).toBe(1)
 
     const owned = (epoch: number) => [{ deployment: 'copied', partition: 0, epoch }]
@@ -188,7 +188,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
       expect(await codeOf(other.rollbackPrepared(gid))).toBe('sql-busy')
       expect(await other.marker(gid)).toBe(null)
       await one.close()
-      await insist(() => other.commitPrepared(gid))
+      await retry(() => other.commitPrepared(gid))
       expect(await numberOf(id)).toBe(1)
     },
   )
@@ -201,11 +201,11 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
       await branch.database.insertMany('item', [{ id, n: 1 }])
       await branch.prepare()
       proxy.hold()
-      await insist(() => other[end](gid), 5_000)
+      await retry(() => other[end](gid), 5_000)
       expect(await numberOf(id)).toBe(end === 'commitPrepared' ? 1 : undefined)
       proxy.heal()
       // The one that stood still finds out, and agrees.
-      await insist(() => one[end](gid))
+      await retry(() => one[end](gid))
     }
   })
 
@@ -220,7 +220,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     )
     proxy.hold()
     expect(await codeOf(other.settle(gid))).toBe('sql-busy')
-    expect(await insist(() => other.settle(gid))).toBe('aborted')
+    expect(await retry(() => other.settle(gid))).toBe('aborted')
     proxy.heal()
     expect(await codeOf(branch.commit())).not.toBe('nothing')
     await branch.abort()
@@ -235,8 +235,8 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(branch.wrote).toBe(false)
     await branch.prepare()
     await one.close()
-    expect((await insist(() => other.prepared(gid))).length).toBe(1)
-    await insist(() => other.commitPrepared(gid))
+    expect((await retry(() => other.prepared(gid))).length).toBe(1)
+    await retry(() => other.commitPrepared(gid))
     expect(await other.marker(gid)).toBe('committed')
   })
 
@@ -264,7 +264,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
       await branch.prepare()
     }
     expect((await one.prepared('t_')).length).toBe(5)
-    for (const gid of gids) await insist(() => one.commitPrepared(gid))
+    for (const gid of gids) await retry(() => one.commitPrepared(gid))
     for (const gid of gids) expect(await numberOf(gid)).toBe(1)
   })
 
@@ -274,7 +274,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     const waiting = begin(one)
     await first.prepare()
     await (await waiting).abort()
-    await insist(() => one.rollbackPrepared(first.gid))
+    await retry(() => one.rollbackPrepared(first.gid))
   })
 
   it.each<[string, (branch: Branch) => Promise<unknown>, unknown]>([
@@ -314,7 +314,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
   it('reads go on while a server is read-only, but over new connections', async () => {
     const one = await open()
     const session = async (): Promise<unknown> => {
-      await pause(trustedMs + 5)
+      await pause(readOnlyCheckIntervalMs + 5)
       return (await one.reader.sql`select connection_id() as id`)[0]?.['id']
     }
     const before = await session()
@@ -331,7 +331,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
       return (await rows("show global status like 'Connections'"))[0]?.['Value']
     }
     const before = await connections()
-    await pause(trustedMs + 5)
+    await pause(readOnlyCheckIntervalMs + 5)
     onTestFinished(async () => void (await admin.query('set global read_only = off')))
     await admin.query('set global read_only = on')
     expect(await connections()).not.toBe(before)
@@ -345,7 +345,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     await admin.query(`drop user if exists guest@'127.0.0.1'; create user guest@'127.0.0.1'; grant all on test.* to guest@'127.0.0.1'`)
     await alter(shut)
     const one = await open({ url: `mysql://guest@127.0.0.1:${server.port}/test` })
-    await expect(add(one, newId())).rejects.toSatisfy((error) => HeadraceError.is(error) && isShutOut(error))
+    await expect(add(one, newId())).rejects.toSatisfy((error) => HeadraceError.is(error) && isConnectionRejected(error))
     await alter(undo)
     await add(one, newId())
   })
@@ -364,12 +364,12 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     await expect.poll(slow).toHaveLength(4)
     const branch = await begin(one, newGid(), { statementTimeoutMs: 600_000 })
     const session = await sessionOf(branch)
-    const told = codeOf(branch.database.sql`select sleep(60)`)
+    const errorCode = codeOf(branch.database.sql`select sleep(60)`)
     await expect.poll(() => sleeping(session)).toHaveLength(1)
     // That it is gone would not tell: SLEEP ends by itself when it finds its connection closed.
     const kills = async (): Promise<number> => Number((await rows("show global status like 'Com_kill'"))[0]?.['Value'])
     const before = await kills()
-    await Promise.all([branch.abort(), told])
+    await Promise.all([branch.abort(), errorCode])
     await expect.poll(kills).toBe(before + 1)
     await one.close()
     await Promise.all(reads)
@@ -398,7 +398,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     const session = await sessionOf(branch)
     await branch.prepare()
     await admin.query(`kill connection ${session}`)
-    await insist(() => one.commitPrepared(gid))
+    await retry(() => one.commitPrepared(gid))
     expect(await numberOf(id)).toBe(1)
   })
 
@@ -411,7 +411,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await codeOf(branch.database.selectIn('item', 'id', [id]))).toBe('engine-unavailable')
     expect(await codeOf(branch.prepare())).toBe('engine-unavailable')
     await branch.abort()
-    expect(await insist(() => one.settle(gid))).toBe('aborted')
+    expect(await retry(() => one.settle(gid))).toBe('aborted')
     expect(await numberOf(id)).toBe(undefined)
   })
 
@@ -453,9 +453,9 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     const pool = mysql2.createPool({ uri: server.url, multipleStatements: true })
     // As a node of Galera does.
     pool.on('connection', (connection) => {
-      const client = connection as unknown as { query(asked: { sql: string }, done: unknown): unknown }
+      const client = connection as unknown as { query(request: { sql: string }, done: unknown): unknown }
       const query = client.query.bind(client)
-      client.query = (asked, done) => query({ ...asked, sql: asked.sql.replace(/^xa start/, 'xa refused') }, done)
+      client.query = (request, done) => query({ ...request, sql: request.sql.replace(/^xa start/, 'xa refused') }, done)
     })
     const write = ({ database }: Branch, id: string) => database.insertMany('item', [{ id, n: 1 }])
     const raw = (branch: Branch, id: string) =>
@@ -481,9 +481,9 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
         const one = await mysql('wallet', { pool }).connect()
         opened.push(one)
         const branch = await begin(one)
-        const said = await codeOf(attempt(branch, id))
+        const errorCode = await codeOf(attempt(branch, id))
         await branch.abort()
-        expect.soft([said, await numberOf(id)], String(attempt)).toEqual(['sql-failed', undefined])
+        expect.soft([errorCode, await numberOf(id)], String(attempt)).toEqual(['sql-failed', undefined])
       }
       expect(await opened.at(-1)?.check()).toContainEqual(expect.objectContaining({ name: 'branches', level: 'warning' }))
     } finally {
@@ -496,16 +496,16 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     const attempts: Record<string, (other: Participant, gid: string) => Promise<unknown>> = {
       'at its first statement': async (other, gid) => {
         const branch = await begin(other, gid)
-        const said = await codeOf(branch.database.insertMany('item', [{ id: newId(), n: 1 }]))
+        const errorCode = await codeOf(branch.database.insertMany('item', [{ id: newId(), n: 1 }]))
         await branch.abort()
-        return said
+        return errorCode
       },
       'after a failure of its own': async (other, gid) => {
         const branch = await begin(other, gid)
         await codeOf(branch.database.insertMany('no table', [{ id: newId(), n: 1 }]))
-        const said = await codeOf(branch.database.insertMany('item', [{ id: newId(), n: 1 }]))
+        const errorCode = await codeOf(branch.database.insertMany('item', [{ id: newId(), n: 1 }]))
         await branch.abort()
-        return said
+        return errorCode
       },
       'at its prepare': async (other, gid) => codeOf((await begin(other, gid)).prepare()),
       'as it begins, with epochs': (other, gid) =>
@@ -526,7 +526,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
         // Without its session, anybody may end it.
         await one.close()
         expect.soft(await attempt(other, gid), when).toBe('gid-taken')
-        expect.soft(await codeOf(insist(() => other.commitPrepared(gid))), when).toBe('nothing')
+        expect.soft(await codeOf(retry(() => other.commitPrepared(gid))), when).toBe('nothing')
         expect.soft(await numberOf(id), when).toBe(1)
       }
     } finally {
@@ -579,14 +579,14 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await codeOf(find())).toBe('sql-failed')
   })
 
-  describe.each(['addMany', 'updateMany'] as const)('%s with keys that the server must group, while it waits for a row', (verb) => {
+  describe.each(['addMany', 'updateMany'] as const)('%s with keys that the server must group, while it waits for a row', (method) => {
     /** Stops at `Zoë`, runs `meanwhile`, and goes on. */
     const waiting = async (ids: string[], meanwhile: () => Promise<unknown>): Promise<number> => {
       const one = await open()
       const [holder, branch] = [await begin(one), await begin(one)]
       await holder.database.selectIn('person', 'id', ['Zoë'])
-      const given = ids.map((id) => ({ id, n: 1 }))
-      const changing = thenAbort(branch, branch.database[verb]('person', 'id', given))
+      const inputRows = ids.map((id) => ({ id, n: 1 }))
+      const changing = thenAbort(branch, branch.database[method]('person', 'id', inputRows))
       const isLocked = () => rows("select n from person where id = 'Bob' for update skip locked").then(({ length }) => length === 0)
       await expect.poll(isLocked, { timeout: 15_000, interval: 10 }).toBe(true)
       await thenAbort(holder, meanwhile())
@@ -648,10 +648,10 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     })
     for (const ids of [['a'], ['a', 'b'], ['ö', 'ü']]) {
       for (const write of [
-        (given: Row[]) => database.insertMany('document', given),
-        (given: Row[]) => database.upsertMany('document', 'id', given),
-        (given: Row[]) => database.updateMany('document', 'id', given),
-        (given: Row[]) => database.updateMany('document', 'id', given.toReversed()),
+        (inputRows: Row[]) => database.insertMany('document', inputRows),
+        (inputRows: Row[]) => database.upsertMany('document', 'id', inputRows),
+        (inputRows: Row[]) => database.updateMany('document', 'id', inputRows),
+        (inputRows: Row[]) => database.updateMany('document', 'id', inputRows.toReversed()),
       ]) {
         length += 1
         await write(ids.map((id, place) => rowOf(id, place === 0 ? length : 1)))
@@ -695,7 +695,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
       proxy.hold()
       expect([await refused(), await refused()]).toEqual(['engine-timeout', 'engine-timeout'])
       proxy.heal()
-      const branch = await insist(() => begin(one))
+      const branch = await retry(() => begin(one))
       expect(await refused()).toBe('engine-timeout')
       expect(await one.marker(branch.gid)).toBe(null)
       await branch.abort()
@@ -710,11 +710,11 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
       for (const state of ['beginning', 'open', 'prepared']) {
         const one = await open({ url: undefined, pool })
         const beginning = begin(one)
-        const told = codeOf(beginning)
+        const errorCode = codeOf(beginning)
         if (state !== 'beginning') await (await beginning).database.insertMany('item', [{ id: newId(), n: 1 }])
         if (state === 'prepared') await (await beginning).prepare()
         await one.close()
-        expect(await told).toBe(state === 'beginning' ? 'engine-unavailable' : 'nothing')
+        expect(await errorCode).toBe(state === 'beginning' ? 'engine-unavailable' : 'nothing')
         const next = await open({ url: undefined, pool })
         const other = await begin(next)
         expect(await next.marker(other.gid)).toBe(null)
@@ -744,21 +744,21 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     const one = await open()
     const branch = await begin(one)
     const session = await sessionOf(branch)
-    const asked = codeOf(branch.database.sql`select sleep(20)`)
+    const errorCode = codeOf(branch.database.sql`select sleep(20)`)
     await expect.poll(() => sleeping(session)).toHaveLength(1)
     await one.close()
-    expect(await asked).toBe('engine-unavailable')
+    expect(await errorCode).toBe('engine-unavailable')
   })
 
   it('a row is waited for a second less than a statement, and not at all by whoever may wait for less than a second', async () => {
     const one = await open({ poolMax: 1 })
-    for (const [given, seconds] of [
+    for (const [overrides, seconds] of [
       [{ statementTimeoutMs: 5_000 }, 4],
       // MySQL waits a second at least.
       [{ lockTimeoutMs: 50 }, mysqld() === null ? 0 : 1],
       [{ statementTimeoutMs: 1_500 }, 1],
     ] as const) {
-      const branch = await begin(one, newGid(), given)
+      const branch = await begin(one, newGid(), overrides)
       expect(await branch.database.sql`select @@innodb_lock_wait_timeout as seconds`).toEqual([{ seconds }])
       await branch.abort()
     }
@@ -773,7 +773,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
   }
   /** MariaDB has the old names of these settings. */
   const transaction = mysqld() === null ? 'tx' : 'transaction'
-  const asked = (text: string): TemplateStringsArray => Object.assign([text], { raw: [text] })
+  const template = (text: string): TemplateStringsArray => Object.assign([text], { raw: [text] })
 
   it('the defaults of the server change nothing of how a branch works', async () => {
     await admin.query("drop user if exists usual@'127.0.0.1'; create user usual@'127.0.0.1'; grant all on test.* to usual@'127.0.0.1'")
@@ -788,7 +788,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     await one.migrate()
     const branch = await begin(one)
     const [found] = await branch.database.sql(
-      asked(`select @@sql_mode as mode, @@time_zone as zone, @@${transaction}_isolation as isolation,
+      template(`select @@sql_mode as mode, @@time_zone as zone, @@${transaction}_isolation as isolation,
         @@autocommit as autocommit, @@wait_timeout as idle, @@lock_wait_timeout as tables`),
     )
     expect(found).toEqual({
@@ -834,10 +834,10 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
 
   it('a branch whose signal is given between its last call and its commit is not committed', async () => {
     const one = await open()
-    const [id, given] = [newId(), new AbortController()]
-    const branch = await begin(one, newGid(), { signal: given.signal })
+    const [id, controller] = [newId(), new AbortController()]
+    const branch = await begin(one, newGid(), { signal: controller.signal })
     await branch.database.insertMany('item', [{ id, n: 1 }])
-    given.abort()
+    controller.abort()
     expect(await codeOf(branch.commit())).toBe('wait-aborted')
     await branch.abort()
     expect(await numberOf(id)).toBeUndefined()

@@ -22,17 +22,17 @@ const columns: readonly ColumnUnderTest[] = [
   // In the first, `i` is `j`; in the second, `aa` is `å`.
   text('utf8mb4_roman_ci', { keys: ['iam', 'jam', 'JAM', 'ham'] }),
   text('utf8mb4_danish_ci', { keys: ['Aarhus', 'Århus', 'arhus'] }),
-  text('utf8mb3_general_ci', { keys: ['Ann', 'ann', 'Köln', 'koln', '日本', '?', '\ufffd'], strangers: ['🦜'] }),
-  text('latin1_swedish_ci', { keys: ['Ann', 'ann', 'ann ', 'änn', 'Änn', '€', '?', '??'], strangers: ['日本', '🦜'] }),
-  text('cp1251_general_ci', { keys: ['Кёльн', 'КЁЛЬН', 'Bonn', '??', 'K?ln'], strangers: ['日本', 'Köln'] }),
-  text('gbk_chinese_ci', { keys: ['科隆', '乗', 'Bonn', 'BONN', '?'], strangers: ['한', '🦜'] }),
-  text('ascii_bin', { keys: ['a', 'a ', 'A', '?'], strangers: ['ä'] }),
+  text('utf8mb3_general_ci', { keys: ['Ann', 'ann', 'Köln', 'koln', '日本', '?', '\ufffd'], invalidKeys: ['🦜'] }),
+  text('latin1_swedish_ci', { keys: ['Ann', 'ann', 'ann ', 'änn', 'Änn', '€', '?', '??'], invalidKeys: ['日本', '🦜'] }),
+  text('cp1251_general_ci', { keys: ['Кёльн', 'КЁЛЬН', 'Bonn', '??', 'K?ln'], invalidKeys: ['日本', 'Köln'] }),
+  text('gbk_chinese_ci', { keys: ['科隆', '乗', 'Bonn', 'BONN', '?'], invalidKeys: ['한', '🦜'] }),
+  text('ascii_bin', { keys: ['a', 'a ', 'A', '?'], invalidKeys: ['ä'] }),
   text('utf16_general_ci', { keys: ['Ann', 'ann', 'änn', '日本'] }),
-  { type: "enum('open', 'shut')", keys: ['open', 'OPEN', 'shut'], strangers: ['ajar'] },
-  { type: 'int', keys: keys.integers, strangers: [7.25, 1e-40, 1e70], values: values.integers },
-  { type: 'bigint', keys: keys.bigints, strangers: [1e-40], values: values.bigints },
+  { type: "enum('open', 'shut')", keys: ['open', 'OPEN', 'shut'], invalidKeys: ['ajar'] },
+  { type: 'int', keys: keys.integers, invalidKeys: [7.25, 1e-40, 1e70], values: values.integers },
+  { type: 'bigint', keys: keys.bigints, invalidKeys: [1e-40], values: values.bigints },
   { type: 'decimal(22, 2)', keys: keys.decimals, values: values.decimals },
-  { type: 'bit(1)', keys: keys.booleans, strangers: [2], values: readAs(fc.boolean(), Number) },
+  { type: 'bit(1)', keys: keys.booleans, invalidKeys: [2], values: readAs(fc.boolean(), Number) },
   { type: 'bit(64)', keys: [5, 5n, 53, 2n ** 64n - 1n, 2n ** 64n - 2n], values: readAs(fc.constantFrom(0, 49, 2 ** 40, 2n ** 64n - 1n)) },
   // Plain SQL compares a FLOAT as a double, and prints six digits of it.
   {
@@ -52,7 +52,7 @@ const columns: readonly ColumnUnderTest[] = [
   { type: 'json', values: values.json },
   // What only one of the two servers has.
   ...(mysqld() === null
-    ? [{ type: 'uuid', keys: [...keys.uuids, 'a0eebc999c0b4ef8bb6d6bb9bd380a11'], strangers: ['none'], values: values.uuids }]
+    ? [{ type: 'uuid', keys: [...keys.uuids, 'a0eebc999c0b4ef8bb6d6bb9bd380a11'], invalidKeys: ['none'], values: values.uuids }]
     : [text('utf8mb4_0900_ai_ci', { keys: keys.texts })]),
 ]
 

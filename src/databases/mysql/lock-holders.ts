@@ -5,22 +5,22 @@
  */
 import type { Connection } from '../../connections/mysql/connection.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
-import type { Holder } from '../participant-contract.ts'
+import type { LockHolder } from '../participant-contract.ts'
 
 /** Transactions that are looked at, the oldest first. */
-const lookedAtMax = 200
+const transactionsMax = 200
 
 /** `trx_started` is in the time zone of the server's machine, and in whole seconds: the age is never told too high. */
-const lockers = `select t.trx_mysql_thread_id as id, p.user, p.host, p.command,
+const lockHoldersQuery = `select t.trx_mysql_thread_id as id, p.user, p.host, p.command,
   greatest(0, timestampdiff(second, t.trx_started, convert_tz(now(), @@session.time_zone, 'SYSTEM')) - 1) as age
 from information_schema.innodb_trx t left join information_schema.processlist p on p.id = t.trx_mysql_thread_id
 where t.trx_rows_locked + t.trx_rows_modified > 0 and t.trx_state <> 'LOCK WAIT'
   and (p.db is null or cast(p.db as binary) = cast(database() as binary))
-order by t.trx_started limit ${lookedAtMax}`
+order by t.trx_started limit ${transactionsMax}`
 
-export async function holdersIn(connection: Connection, timeoutMs: number): Promise<Holder[]> {
-  const [found] = await connection.run(lockers, { timeoutMs, shape: 'the transactions that hold rows' })
-  return rowsOf(found).map(({ id, user, host, command, age }) => {
+export async function findLockHolders(connection: Connection, timeoutMs: number): Promise<LockHolder[]> {
+  const [result] = await connection.run(lockHoldersQuery, { timeoutMs, shape: 'the transactions that hold rows' })
+  return rowsOf(result).map(({ id, user, host, command, age }) => {
     const session = Number(id) || null
     return {
       isSure: false,

@@ -23,7 +23,7 @@ const tablesWith = (other: string): string => `
 
 describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user whose ids go in steps of 7'])(
   `MariaDB over %s${missing === null ? '' : ` (skipped: ${missing})`}`,
-  (way) => {
+  (poolKind) => {
     let participant: Participant
     let other: string
     let pool: mysql2.Pool | undefined
@@ -32,12 +32,12 @@ describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user whos
       await pool?.end()
     })
 
-    ormConformance(way, {
+    ormConformance(poolKind, {
       lacks: ['partial indexes'],
       async open() {
         const url = await newDatabase('mariadb')
         other = new URL(await newDatabase('mariadb')).pathname.slice(1)
-        if (way !== 'its own pool') {
+        if (poolKind !== 'its own pool') {
           pool = mysql2.createPool({ uri: url })
           pool.pool.on('connection', (connection) => connection.query('set auto_increment_increment = 7'))
         }

@@ -9,14 +9,14 @@ import { mysql } from './database.ts'
 const missing = serverMissing('mariadb')
 const unknownXid = 1397
 /** One in three is forgotten. */
-const triesMax = 500
+const attemptsMax = 500
 
 describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === null ? '' : ` (${missing})`}`, () => {
   let server: Server
   let admin: mysql2.Connection
   const watchers: mysql2.Connection[] = []
   let isWatched = true
-  let tries = 0
+  let attempts = 0
 
   const open = (): Promise<Participant> =>
     mysql('wallet', {
@@ -27,9 +27,9 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
     }).connect()
 
   /** Prepares branches, and ends each while its session goes away, until the server has said so of one and not done it. */
-  async function forgotten(verb: 'commit' | 'rollback'): Promise<string> {
-    while (tries++ < triesMax) {
-      const gid = `t_${tries}`
+  async function createOrphan(action: 'commit' | 'rollback'): Promise<string> {
+    while (attempts++ < attemptsMax) {
+      const gid = `t_${attempts}`
       const one = await mysql2.createConnection(server.url)
       one.on('error', () => undefined)
       const xid = `'${gid}','wallet'`
@@ -42,13 +42,13 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
       ])
         await one.query(text)
       one.destroy()
-      while (!(await ends(`xa ${verb} ${xid}`)));
+      while (!(await ends(`xa ${action} ${xid}`)));
       await admin.query('set session transaction isolation level read uncommitted')
       const there = await isThere(gid)
       await admin.query('set session transaction isolation level read committed')
       if (there !== (await isThere(gid))) return gid
     }
-    throw new Error(`The server forgot none of ${triesMax} branches.`)
+    throw new Error(`The server forgot none of ${attemptsMax} branches.`)
   }
 
   async function ends(text: string): Promise<boolean> {
@@ -72,20 +72,20 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
     await branch.prepare()
   }
 
-  type Answer = (...said: unknown[]) => void
+  type QueryCallback = (...args: unknown[]) => void
   /** Puts something between a pool and the server when it sends XA COMMIT. */
-  function onCommits(pool: mysql2.Pool, between: (send: (answer: Answer) => void, answer: Answer) => void): void {
+  function onCommits(pool: mysql2.Pool, between: (send: (callback: QueryCallback) => void, callback: QueryCallback) => void): void {
     pool.on('connection', (connection) => {
-      const query = connection.query.bind(connection) as unknown as (options: { sql: string }, answer: Answer) => void
-      connection.query = ((options: { sql: string }, answer: Answer) => {
-        if (/^xa commit/.test(options.sql)) between((then) => query(options, then), answer)
-        else query(options, answer)
+      const query = connection.query.bind(connection) as unknown as (options: { sql: string }, callback: QueryCallback) => void
+      connection.query = ((options: { sql: string }, callback: QueryCallback) => {
+        if (/^xa commit/.test(options.sql)) between((then) => query(options, then), callback)
+        else query(options, callback)
       }) as never
     })
   }
 
   /** Again while the error says that it is worth it, as recovery does. */
-  async function insist<T>(call: () => Promise<T>): Promise<T> {
+  async function retry<T>(call: () => Promise<T>): Promise<T> {
     for (;;) {
       try {
         return await call()
@@ -116,10 +116,10 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
     await one.close()
     const third = await open()
     // Between the server's answer and the next statement.
-    onCommits(pool, (send, answer) => send((...said) => void insist(() => third.forget([gid])).then(() => answer(...said))))
+    onCommits(pool, (send, callback) => send((...args) => void retry(() => third.forget([gid])).then(() => callback(...args))))
     const other = await mysql('wallet', { pool }).connect()
-    await insist(() => other.commitPrepared(gid))
-    expect([await isThere(gid), await insist(() => third.marker(gid))]).toEqual([true, null])
+    await retry(() => other.commitPrepared(gid))
+    expect([await isThere(gid), await retry(() => third.marker(gid))]).toEqual([true, null])
     await Promise.all([other.close(), third.close(), pool.end()])
   })
 
@@ -130,9 +130,9 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
     await one.close()
     let lies = 1
     // The server says that it is done, the branch is there still, and so is its name.
-    onCommits(pool, (send, answer) => (lies-- > 0 ? answer(null, {}, undefined) : send(answer)))
+    onCommits(pool, (send, callback) => (lies-- > 0 ? callback(null, {}, undefined) : send(callback)))
     const other = await mysql('wallet', { pool }).connect()
-    await insist(() => other.commitPrepared(gid))
+    await retry(() => other.commitPrepared(gid))
     expect([lies, await isThere(gid)]).toEqual([-1, true])
     await Promise.all([other.close(), pool.end()])
   })
@@ -164,7 +164,7 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
     while ((innocents.at(-1)?.threadId ?? 0) < Number(last?.['id']))
     admin = innocents[0] as mysql2.Connection
     const other = await open()
-    await insist(() => other.commitPrepared('restarted_1'))
+    await retry(() => other.commitPrepared('restarted_1'))
     expect(await isThere('restarted_1')).toBe(true)
     await other.close()
     for (const connection of innocents) await connection.query('select 1')
@@ -183,41 +183,41 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
 
     it('is committed all the same', async () => {
       const one = await open()
-      const gid = await forgotten('commit')
+      const gid = await createOrphan('commit')
       const longer = `${gid}_1`
       await prepare(one, longer)
-      expect((await insist(() => one.prepared(gid))).map((each) => each.gid).sort()).toEqual([gid, longer])
-      await insist(() => one.rollbackPrepared(longer))
-      await insist(() => one.commitPrepared(gid))
+      expect((await retry(() => one.prepared(gid))).map((each) => each.gid).sort()).toEqual([gid, longer])
+      await retry(() => one.rollbackPrepared(longer))
+      await retry(() => one.commitPrepared(gid))
       expect(await isThere(gid)).toBe(true)
-      expect(await insist(() => one.marker(gid))).toBe('committed')
-      expect(await insist(() => one.prepared('t_'))).toEqual([])
+      expect(await retry(() => one.marker(gid))).toBe('committed')
+      expect(await retry(() => one.prepared('t_'))).toEqual([])
       await one.close()
     })
 
     it('is undone all the same, and keeps no lock', async () => {
       const one = await open()
-      const gid = await forgotten('rollback')
-      await insist(() => one.rollbackPrepared(gid))
-      expect(await insist(() => one.marker(gid))).toBe('aborted')
+      const gid = await createOrphan('rollback')
+      await retry(() => one.rollbackPrepared(gid))
+      expect(await retry(() => one.marker(gid))).toBe('aborted')
       await admin.query(`insert into item values ('${gid}')`)
-      expect(await insist(() => one.prepared('t_'))).toEqual([])
+      expect(await retry(() => one.prepared('t_'))).toEqual([])
       await one.close()
     })
 
     it('is none of those that another process ends right after the one that prepared them has gone', async () => {
       const other = await open()
-      await insist(() => other.forget(['headrace_known']))
+      await retry(() => other.forget(['headrace_known']))
       const gids = Array.from({ length: 10 }, (_, index) => `left_${index}`)
       for (const gid of gids) {
         const one = await open()
         await prepare(one, gid)
         await one.close()
-        await insist(() => other.commitPrepared(gid))
+        await retry(() => other.commitPrepared(gid))
         expect(await isThere(gid), gid).toBe(true)
       }
       // None had to be recalled.
-      expect(await insist(() => other.marker('headrace_known'))).toBe(null)
+      expect(await retry(() => other.marker('headrace_known'))).toBe(null)
       await other.close()
     })
   })

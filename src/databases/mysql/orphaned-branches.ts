@@ -18,31 +18,31 @@ import { markerInsert, markerRead, xidOf } from './system-tables/statements.ts'
 import type { Connection } from '../../connections/mysql/connection.ts'
 
 /** The gid of a marker that is there for this alone. */
-const known = 'headrace_known'
+const placeholderGid = 'headrace_known'
 /** After this the server ends a session that is paused or cut off in the middle of it, in seconds. */
-const pausedS = 2
+const idleTimeoutS = 2
 
 /**
  * Puts a branch back on the server's list that has written its marker, has not
  * ended, and is not listed. False when the server knows its name: somebody has it
  * back already, or it is on its way. The connection is closed.
  */
-export async function recallForgotten(
+export async function recoverOrphanedBranch(
   connection: Connection,
   layout: Layout,
   gid: string,
   participant: string,
   run: (text: string) => Promise<readonly unknown[]>,
 ): Promise<boolean> {
-  const ignored = markerInsert(layout, known, participant, 'aborted').replace('insert', 'insert ignore')
+  const noopInsert = markerInsert(layout, placeholderGid, participant, 'aborted').replace('insert', 'insert ignore')
   const xid = xidOf(gid, participant)
   try {
-    await run(ignored)
-    await run(`set session wait_timeout = ${pausedS}`)
+    await run(noopInsert)
+    await run(`set session wait_timeout = ${idleTimeoutS}`)
     await run(`xa start ${xid}`)
     // It may have ended before the name was ours.
     if ((await run(markerRead(layout, gid, participant))).length === 0)
-      for (const text of [ignored, `xa end ${xid}`, `xa prepare ${xid}`]) await run(text)
+      for (const text of [noopInsert, `xa end ${xid}`, `xa prepare ${xid}`]) await run(text)
     return true
   } catch (error) {
     if (errnoOf(error) === errno.xidTaken) return false

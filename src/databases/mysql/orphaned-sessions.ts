@@ -13,7 +13,7 @@ import type { Connection, RunOptions } from '../../connections/mysql/connection.
 import { rowsOf } from '../../connections/mysql/results.ts'
 
 /** The name of the lock, at most 64 letters, as SQL. */
-function lockOf(deployment: string, session: string): string {
+function lockNameSql(deployment: string, session: string): string {
   const owner = createHash('sha256').update(deployment).digest('hex').slice(0, 32)
   return `concat('headrace ${owner} ', ${session})`
 }
@@ -22,30 +22,30 @@ function lockOf(deployment: string, session: string): string {
 export async function markSession(connection: Connection, deployment: string, options: RunOptions): Promise<void> {
   const { state } = connection
   if (state.owner === deployment) return
-  const before = state.owner === null ? '' : `release_lock(${lockOf(state.owner, 'connection_id()')}), `
+  const releasePrevious = state.owner === null ? '' : `release_lock(${lockNameSql(state.owner, 'connection_id()')}), `
   state.owner = deployment
   await connection
-    .run(`do ${before}get_lock(${lockOf(deployment, 'connection_id()')}, 0)`, { ...options, shape: 'get_lock' })
+    .run(`do ${releasePrevious}get_lock(${lockNameSql(deployment, 'connection_id()')}, 0)`, { ...options, shape: 'get_lock' })
     .catch(() => undefined)
 }
 
 /** The statement that answers the `id` of each session of a deployment that the account can see. */
-export const sessionsOf = (deployment: string): string =>
+export const ownerSessionsQuery = (deployment: string): string =>
   `select id from information_schema.processlist
-  where id <> connection_id() and cast(db as binary) = cast(database() as binary) and id = is_used_lock(${lockOf(deployment, 'id')})`
+  where id <> connection_id() and cast(db as binary) = cast(database() as binary) and id = is_used_lock(${lockNameSql(deployment, 'id')})`
 
 /** Answers whether there were any that could be ended. */
-export async function endSessions(connection: Connection, deployment: string, options: RunOptions): Promise<boolean> {
-  const [found] = await connection.run(sessionsOf(deployment), { ...options, shape: 'the sessions of an owner' })
-  let hasEnded = false
+export async function killOwnerSessions(connection: Connection, deployment: string, options: RunOptions): Promise<boolean> {
+  const [found] = await connection.run(ownerSessionsQuery(deployment), { ...options, shape: 'the sessions of an owner' })
+  let hasKilled = false
   for (const { id } of rowsOf(found)) {
     // It may have ended by itself.
-    const ending = connection.run(`kill connection ${Number(id)}`, { ...options, shape: 'kill connection' })
-    const ended = await ending.then(
+    const killing = connection.run(`kill connection ${Number(id)}`, { ...options, shape: 'kill connection' })
+    const wasKilled = await killing.then(
       () => true,
       () => false,
     )
-    hasEnded ||= ended
+    hasKilled ||= wasKilled
   }
-  return hasEnded
+  return hasKilled
 }

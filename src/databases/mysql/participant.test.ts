@@ -5,7 +5,7 @@ import type { Participant } from '../participant-contract.ts'
 import { participantConformance } from '../test-support/participant-conformance.ts'
 import { type Server, serverMissing, startMariadb } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
-import { endByHand } from '../../../test/support/mysql-client.ts'
+import { endBranchManually } from '../../../test/support/mysql-client.ts'
 import { mysql } from './database.ts'
 
 const missing = serverMissing('mariadb')
@@ -59,7 +59,7 @@ for (const pool of ['its own pool', 'a pool of the user', 'a pool that takes one
       insertRaw: async (client, id, n) => {
         await (client as mysql2.PoolConnection).query('insert into item (id, n) values (?, ?)', [id, n])
       },
-      giveBack: (client) => (client as mysql2.PoolConnection).release(),
+      releaseClient: (client) => (client as mysql2.PoolConnection).release(),
       // A person ends the session that prepared it first: as long as it lives, nobody else can end the branch.
       async byHand(end, gid, participant) {
         const client = await mysql2.createConnection(urlOf(server.port, 'shop'))
@@ -70,7 +70,7 @@ for (const pool of ['its own pool', 'a pool of the user', 'a pool that takes one
             [gid, participant],
           )
           await client.query(`kill connection ${Number(rows[0]?.['session'])}`)
-          await endByHand(client, `xa ${end === 'committed' ? 'commit' : 'rollback'} '${gid}','${participant}'`)
+          await endBranchManually(client, `xa ${end === 'committed' ? 'commit' : 'rollback'} '${gid}','${participant}'`)
         } finally {
           client.destroy()
         }

@@ -28,18 +28,18 @@ it.skipIf(missing !== null)(
     await branch.prepare()
     await before.close()
     await server.restart({ hard: true })
-    const strangers: mysql2.Connection[] = []
+    const otherSessions: mysql2.Connection[] = []
     const connect = async (): Promise<mysql2.Connection> => {
       const connection = (await mysql2.createConnection(server.url)).on('error', () => {})
       onTestFinished(() => connection.destroy())
-      strangers.push(connection)
+      otherSessions.push(connection)
       return connection
     }
     while ((await connect()).threadId < id);
-    const areUnharmed = () => Promise.all(strangers.map((stranger) => stranger.query('select 1')))
+    const areUnharmed = () => Promise.all(otherSessions.map((session) => session.query('select 1')))
 
     const [one, other] = [await open(), await open()]
-    for (let tries = 0; tries < 2; tries++) expect(await codeOf(one.settle('kept'))).toBe('sql-busy')
+    for (let attempts = 0; attempts < 2; attempts++) expect(await codeOf(one.settle('kept'))).toBe('sql-busy')
     await areUnharmed()
 
     // While a backup keeps one commit waiting, the server tells all others that it knows no such branch.
@@ -52,7 +52,7 @@ it.skipIf(missing !== null)(
       .poll(async () => (await backup.query(`select 1 from information_schema.processlist where info like 'xa commit%'`))[0])
       .toHaveLength(1)
     // MySQL lets them wait instead, for ten seconds each.
-    for (let tries = 0; tries < (mysqld() === null ? 4 : 1); tries++) {
+    for (let attempts = 0; attempts < (mysqld() === null ? 4 : 1); attempts++) {
       expect(await codeOf(other.commitPrepared('kept'))).toBe('sql-busy')
       await pause(300)
     }
@@ -81,13 +81,13 @@ it.skipIf(missing !== null)('ends no statement of a stranger on the server that 
 
   const holder = await mysql2.createConnection(next.url)
   await holder.query("do get_lock('held', 0)")
-  let stranger = await mysql2.createConnection(next.url)
-  while (stranger.threadId < id) {
-    await stranger.end()
-    stranger = await mysql2.createConnection(next.url)
+  let session = await mysql2.createConnection(next.url)
+  while (session.threadId < id) {
+    await session.end()
+    session = await mysql2.createConnection(next.url)
   }
-  expect(stranger.threadId).toBe(id)
-  const its = stranger.query("select get_lock('held', 60) as got")
+  expect(session.threadId).toBe(id)
+  const its = session.query("select get_lock('held', 60) as got")
   await expect
     .poll(async () => (await holder.query("select 1 from information_schema.processlist where state = 'User lock'"))[0])
     .toHaveLength(1)
@@ -95,5 +95,5 @@ it.skipIf(missing !== null)('ends no statement of a stranger on the server that 
   await Promise.all([branch.abort(), slow])
   await holder.end()
   expect((await its)[0]).toEqual([{ got: 1 }])
-  await stranger.end()
+  await session.end()
 })

@@ -2,12 +2,12 @@
 import type { Finding } from '../participant-contract.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 import { checkTables } from './system-tables/checks.ts'
-import type { OwnSchema } from './system-tables/schema.ts'
+import type { SystemSchema } from './system-tables/schema.ts'
 
 /** The oldest server that the statements here are written for. */
 const versionMin = 120_000
 /** Fewer prepared transactions than this run full with a few nodes. */
-const preparedFew = 16
+const preparedRecommendedMin = 16
 /** A prepared transaction that is older than this, in minutes, is one that nobody ends. */
 const orphanMinutes = 5
 
@@ -16,7 +16,7 @@ const settingsQuery = `select current_setting('server_version') as version, curr
   current_setting('default_transaction_read_only') = 'on' as read_only, current_setting('fsync') = 'off' as no_fsync,
   current_database() as database, current_user as account`
 
-export const checkOrphans = `select count(*)::int as number, min(gid) as gid, min(owner) as owner from pg_prepared_xacts
+export const orphansQuery = `select count(*)::int as number, min(gid) as gid, min(owner) as owner from pg_prepared_xacts
 where database = current_database() and prepared < now() - make_interval(mins => $1::int)`
 
 /** A column that other programs fill with local time. `reset_val`: the zone that the session had before Headrace set it. */
@@ -28,61 +28,61 @@ where zone.name = 'TimeZone' and zone.reset_val !~* '^(Etc/)?(UTC|UCT|GMT|Univer
 export async function checkPostgres(
   name: string,
   connection: PostgresConnection,
-  own: OwnSchema,
+  systemSchema: SystemSchema,
   deadlineMs: number,
   asHome: boolean,
 ): Promise<Finding[]> {
   const findings: Finding[] = []
-  const say = (finding: string, level: Finding['level'], message: string, remedy?: string): void => {
-    findings.push({ name: finding, level, message: `PostgreSQL '${name}' ${message}`, ...(remedy === undefined ? {} : { remedy }) })
+  const report = (findingName: string, level: Finding['level'], message: string, remedy?: string): void => {
+    findings.push({ name: findingName, level, message: `PostgreSQL '${name}' ${message}`, ...(remedy === undefined ? {} : { remedy }) })
   }
   const query = async (text: string, values: readonly unknown[] = []) =>
     (await connection.query(text, values, 'call', deadlineMs)).rows as Record<string, string | number | boolean | null>[]
 
   const [server] = await query(settingsQuery)
   const { version, version_num, prepared_max, standby, read_only, no_fsync, database, account } = server ?? {}
-  if (Number(version_num) < versionMin) say('version', 'error', `has version ${version}.`, 'Use PostgreSQL 12 or newer.')
-  else say('version', 'ok', `responds: version ${version}, database ${database}, user ${account}.`)
+  if (Number(version_num) < versionMin) report('version', 'error', `has version ${version}.`, 'Use PostgreSQL 12 or newer.')
+  else report('version', 'ok', `responds: version ${version}, database ${database}, user ${account}.`)
 
   if (standby === true || read_only === true)
-    say('writable', 'error', standby === true ? 'is a standby and accepts no writes.' : 'is read-only.', 'Use the url of the primary.')
+    report('writable', 'error', standby === true ? 'is a standby and accepts no writes.' : 'is read-only.', 'Use the url of the primary.')
 
   // What is alone prepares nothing.
   if (!asHome && prepared_max === 0)
-    say(
+    report(
       'prepare',
       'error',
       'has max_prepared_transactions = 0, so it cannot take part in a transaction with other databases.',
       'Set max_prepared_transactions to 64, and restart PostgreSQL.',
     )
-  else if (!asHome && Number(prepared_max) < preparedFew)
-    say(
+  else if (!asHome && Number(prepared_max) < preparedRecommendedMin)
+    report(
       'prepare',
       'warning',
       `holds at most ${prepared_max} prepared transactions.`,
       'Set max_prepared_transactions to 64, and restart PostgreSQL.',
     )
-  else if (!asHome) say('prepare', 'ok', `holds up to ${prepared_max} prepared transactions.`)
+  else if (!asHome) report('prepare', 'ok', `holds up to ${prepared_max} prepared transactions.`)
 
-  if (connection.greeting.pooled)
-    say('pooler', 'ok', 'is behind a pooler: Headrace leaves nothing in its sessions, and each statement is parsed when it is sent.')
+  if (connection.serverInfo.pooled)
+    report('pooler', 'ok', 'is behind a pooler: Headrace leaves nothing in its sessions, and each statement is parsed when it is sent.')
 
-  if (no_fsync === true) say('durability', 'warning', 'has fsync = off: a power cut loses or damages data.', 'Set fsync = on.')
+  if (no_fsync === true) report('durability', 'warning', 'has fsync = off: a power cut loses or damages data.', 'Set fsync = on.')
 
-  const [local] = await query(localTimeQuery)
-  if (local !== undefined)
-    say(
+  const [localTimeColumn] = await query(localTimeQuery)
+  if (localTimeColumn !== undefined)
+    report(
       'time zone',
       'warning',
-      `is in the time zone ${local['zone']}, and has timestamp columns without a zone, such as ${local['name']}. Headrace reads and writes them as UTC, while now() in other programs writes local time.`,
+      `is in the time zone ${localTimeColumn['zone']}, and has timestamp columns without a zone, such as ${localTimeColumn['name']}. Headrace reads and writes them as UTC, while now() in other programs writes local time.`,
       `Make the columns timestamptz, or let all programs work in UTC: ALTER DATABASE "${database}" SET timezone = 'UTC'.`,
     )
 
-  await checkTables({ own, connection, query, say, account: String(account) }, asHome)
+  await checkTables({ systemSchema, connection, query, report, account: String(account) }, asHome)
 
-  const [orphans] = await query(checkOrphans, [orphanMinutes])
+  const [orphans] = await query(orphansQuery, [orphanMinutes])
   if (Number(orphans?.['number'] ?? 0) > 0)
-    say(
+    report(
       'orphans',
       'warning',
       `has ${orphans?.['number']} prepared transactions older than ${orphanMinutes} minutes, such as '${orphans?.['gid']}' of ${orphans?.['owner']}: they hold locks, and keep VACUUM from cleaning up.`,

@@ -2,19 +2,19 @@
  * Who of a database gets a connection of its pool: nobody one to a standby, and no
  * branch the last one, once the end of a prepared branch may need it.
  */
-import { noneFreeText, postgresError } from '../../connections/postgres/errors.ts'
+import { poolTimeoutMessage, postgresError } from '../../connections/postgres/errors.ts'
 import type { ConnectionPool } from '../../connections/postgres/pool.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
-import { readOnlyNow } from '../../connections/read-only-server.ts'
-import { Permits } from '../../std/async/semaphore.ts'
-import { unless, within } from '../../std/async/timeout.ts'
-import { givenUp } from '../sql/abort-error.ts'
+import { transientReadOnlyError } from '../../connections/read-only-server.ts'
+import { Semaphore } from '../../std/async/semaphore.ts'
+import { withAbort, withTimeout } from '../../std/async/timeout.ts'
+import { abortError } from '../sql/abort-error.ts'
 
 export class Connections {
   readonly pool: ConnectionPool
   readonly #name: string
   /** Branches wait here and not in the pool, where calls about transactions would stand behind them. */
-  readonly #places: Permits
+  readonly #slots: Semaphore
   /** 'owed': the next place that is given back becomes the reserve. */
   #reserve: 'needless' | 'possible' | 'owed' | 'kept'
 
@@ -22,73 +22,75 @@ export class Connections {
   constructor(pool: ConnectionPool, branchesMax = Number.POSITIVE_INFINITY) {
     this.pool = pool
     this.#name = pool.options.name
-    this.#places = new Permits(pool.max)
+    this.#slots = new Semaphore(pool.max)
     // With a connection for each transaction, the end of a prepared branch finds the one that the branch gave back.
     this.#reserve = pool.max > 1 && pool.max < branchesMax ? 'possible' : 'needless'
   }
 
   /** `signal` ends the wait. A standby is refused: what it answers may be old. */
-  take(signal?: AbortSignal): Promise<PostgresConnection> {
-    return unless(this.#take(), signal, () => this.#giveUp(signal), release)
+  acquire(signal?: AbortSignal): Promise<PostgresConnection> {
+    return withAbort(this.#acquireFromPrimary(), signal, () => this.#throwAborted(signal), release)
   }
 
-  /** As `take`, but not the connection that `reserve` keeps free. */
-  async takeForBranch(signal?: AbortSignal): Promise<PostgresConnection> {
-    const leftMs = this.#places.takeNow() ? null : await this.#waitForPlace(signal)
+  /** As `acquire`, but not the connection that `reserve` keeps free. */
+  async acquireForBranch(signal?: AbortSignal): Promise<PostgresConnection> {
+    const remainingMs = this.#slots.tryAcquire() ? null : await this.#waitForSlot(signal)
     try {
-      const connection = await (leftMs === null ? this.take(signal) : within(this.take(signal), leftMs, this.#noneFree, release))
-      connection.atEnd(this.#givePlace)
+      const connection = await (remainingMs === null
+        ? this.acquire(signal)
+        : withTimeout(this.acquire(signal), remainingMs, this.#throwPoolExhausted, release))
+      connection.onEnd(this.#releaseSlot)
       return connection
     } catch (error) {
-      this.#givePlace()
+      this.#releaseSlot()
       throw error
     }
   }
 
   /** Takes one place for good: all branches may wait for a row of a prepared one, whose end needs a connection. */
   reserve(): void {
-    if (this.#reserve === 'possible') this.#reserve = this.#places.takeNow() ? 'kept' : 'owed'
+    if (this.#reserve === 'possible') this.#reserve = this.#slots.tryAcquire() ? 'kept' : 'owed'
   }
 
-  readonly #givePlace = (): void => {
+  readonly #releaseSlot = (): void => {
     if (this.#reserve === 'owed') this.#reserve = 'kept'
-    else this.#places.give()
+    else this.#slots.release()
   }
 
   /** Gives what is left of `connectTimeoutMs`. */
-  async #waitForPlace(signal: AbortSignal | undefined): Promise<number> {
-    const { life, options } = this.pool
-    const until = performance.now() + options.connectTimeoutMs
-    const left = new AbortController()
-    const place = this.#places.take(left.signal)
-    const refuse = (): never => this.#giveUp(signal)
+  async #waitForSlot(signal: AbortSignal | undefined): Promise<number> {
+    const { lifetime, options } = this.pool
+    const deadline = performance.now() + options.connectTimeoutMs
+    const cancellation = new AbortController()
+    const slot = this.#slots.acquire(cancellation.signal)
+    const onAbort = (): never => this.#throwAborted(signal)
     try {
-      await within(unless(life.during(place), signal, refuse), options.connectTimeoutMs, this.#noneFree)
-      return Math.max(0, Math.ceil(until - performance.now()))
+      await withTimeout(withAbort(lifetime.untilClosed(slot), signal, onAbort), options.connectTimeoutMs, this.#throwPoolExhausted)
+      return Math.max(0, Math.ceil(deadline - performance.now()))
     } catch (error) {
-      left.abort(null)
+      cancellation.abort(null)
       // It may have got the place in this very turn.
-      if (await place) this.#givePlace()
+      if (await slot) this.#releaseSlot()
       throw error
     }
   }
 
-  async #take(): Promise<PostgresConnection> {
-    const connection = await this.pool.take()
-    if (!connection.greeting.standby) return connection
+  async #acquireFromPrimary(): Promise<PostgresConnection> {
+    const connection = await this.pool.acquire()
+    if (!connection.serverInfo.standby) return connection
     connection.release()
-    throw readOnlyNow({
+    throw transientReadOnlyError({
       message: `PostgreSQL '${this.#name}' is a standby. It accepts no writes, and may lack the latest writes. Use the url of the primary.`,
       details: { database: this.#name },
     })
   }
 
-  #giveUp(signal: AbortSignal | undefined): never {
-    throw givenUp(`PostgreSQL '${this.#name}'`, signal)
+  #throwAborted(signal: AbortSignal | undefined): never {
+    throw abortError(`PostgreSQL '${this.#name}'`, signal)
   }
 
-  readonly #noneFree = (): never => {
-    throw postgresError(this.#name, new Error(noneFreeText), 'connect')
+  readonly #throwPoolExhausted = (): never => {
+    throw postgresError(this.#name, new Error(poolTimeoutMessage), 'connect')
   }
 }
 

@@ -7,8 +7,8 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Branch, Participant } from '../participant-contract.ts'
 import { type Server, serverMissing, startPostgres } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
-import { isShutOut } from '../failure-contract.ts'
-import { trustedMs } from '../../connections/read-only-server.ts'
+import { isConnectionRejected } from '../failure-contract.ts'
+import { readOnlyCheckIntervalMs } from '../../connections/read-only-server.ts'
 import { postgres } from './database.ts'
 import type { PostgresOptions } from './options.ts'
 import type { PostgresParticipant } from './participant.ts'
@@ -57,8 +57,10 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     onTestFinished(() => alter(`reset ${setting}`, before))
     await alter(`set ${setting} = ${value}`, value)
   }
-  const asked = async (one: Participant, what: string): Promise<unknown> =>
-    (await (one as PostgresParticipant).ask([{ text: `select ${what} as it`, values: [], keep: false, rows: true }]))[0]?.rows[0]?.['it']
+  const selectValue = async (one: Participant, what: string): Promise<unknown> =>
+    (await (one as PostgresParticipant).query([{ text: `select ${what} as it`, values: [], cacheable: false, rows: true }]))[0]?.rows[0]?.[
+      'it'
+    ]
 
   beforeAll(async () => {
     server = await startPostgres({ maxPreparedTransactions: 2 })
@@ -292,13 +294,13 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     const id = newGid()
     const holder = await one.begin({ gid: newGid(), ...start })
     await holder.database.insertMany('item', [{ id, n: 1 }])
-    const given = new AbortController()
-    const waiter = await one.begin({ gid: newGid(), statementTimeoutMs: 15_000, signal: given.signal })
+    const controller = new AbortController()
+    const waiter = await one.begin({ gid: newGid(), statementTimeoutMs: 15_000, signal: controller.signal })
     const waiting = refusal(waiter.database.insertMany('item', [{ id, n: 1 }]))
     const blocked = async (): Promise<number | null> =>
       (await admin.query("select from pg_stat_activity where wait_event_type = 'Lock' and datname = 'shop'")).rowCount
     await expect.poll(blocked, { interval: 5 }).toBe(1)
-    given.abort()
+    controller.abort()
     expect((await waiting).code).toBe('wait-aborted')
     expect(await blocked()).toBe(0)
     await waiter.abort()
@@ -494,8 +496,8 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     const branch = await one.begin({ gid, ...start })
     await branch.prepare()
     expect((await one.check()).filter(({ name }) => name === 'orphans')).toEqual([])
-    const { checkOrphans } = await import('./configuration-checks.ts')
-    expect((await admin.query(checkOrphans, [0])).rows[0]).toMatchObject({ number: 1, gid: `${gid}.left` })
+    const { orphansQuery } = await import('./configuration-checks.ts')
+    expect((await admin.query(orphansQuery, [0])).rows[0]).toMatchObject({ number: 1, gid: `${gid}.left` })
     await one.rollbackPrepared(gid)
   })
 
@@ -533,8 +535,8 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
   it('reads go on while a server is read-only, but over new connections: the address may lead to a new primary', async () => {
     const one = await ready()
     const sessions = async (): Promise<unknown[]> => {
-      await pause(trustedMs + 5)
-      return [(await one.reader.sql`select pg_backend_pid() as it`)[0]?.['it'], await asked(one, 'pg_backend_pid()')]
+      await pause(readOnlyCheckIntervalMs + 5)
+      return [(await one.reader.sql`select pg_backend_pid() as it`)[0]?.['it'], await selectValue(one, 'pg_backend_pid()')]
     }
     const before = await sessions()
     expect(await sessions()).toEqual(before)
@@ -552,13 +554,13 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     ]
     await ready()
     const all = await Promise.all(calls.map(() => open('watcher', { url: urlOf(server, 'shop') })))
-    const ask = () => Promise.all(calls.map((call, place) => call(all[place] as Participant)))
+    const callAll = () => Promise.all(calls.map((call, place) => call(all[place] as Participant)))
     const sessions = async () => (await admin.query(`select pid from pg_stat_activity where application_name ~ ':watcher:'`)).rows
-    await ask()
+    await callAll()
     const before = await sessions()
     await reload('default_transaction_read_only', 'on')
-    await pause(trustedMs + 5)
-    await ask()
+    await pause(readOnlyCheckIntervalMs + 5)
+    await callAll()
     await expect.poll(async () => (await sessions()).filter(({ pid }) => before.some((old) => old.pid === pid))).toEqual([])
   })
 
@@ -617,7 +619,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
       const branch = await one.begin({ gid: newGid(), ...start, lockTimeoutMs: 50 })
       if (usesClient) await (branch.client as pg.PoolClient).query('select 1')
       await branch.commit()
-      expect(await asked(one, "current_setting('lock_timeout')")).toBe('0')
+      expect(await selectValue(one, "current_setting('lock_timeout')")).toBe('0')
     }
   })
 
@@ -665,11 +667,11 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     const owned = (epoch: number, deployment = 'power') => [{ deployment, partition: 0, epoch }]
     for (const deployment of ['power', 'neighbour']) await dead.raiseEpochs(owned(1, deployment))
     const branch = await dead.begin({ gid: newGid(), epochs: owned(1), ...start })
-    const neighbour = await dead.begin({ gid: newGid(), epochs: owned(1, 'neighbour'), ...start })
+    const otherDeployment = await dead.begin({ gid: newGid(), epochs: owned(1, 'neighbour'), ...start })
     expect((await refusal(next.raiseEpochs(owned(2)))).code).toBe('sql-busy')
     await next.raiseEpochs(owned(2), true)
     expect((await refusal(branch.commit())).retryable).toBe(true)
-    await neighbour.commit()
+    await otherDeployment.commit()
     // Locks have no room for numbers from 2^31: there they begin anew.
     const last = await dead.begin({ gid: newGid(), epochs: owned(2 ** 31 - 1, 'long'), ...start })
     await next.raiseEpochs(owned(2 ** 31, 'long'), true)
@@ -762,8 +764,8 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
       await admin.query(
         'create role stranger login; grant usage on schema headrace to stranger; grant select on headrace.headrace_branch to stranger',
       )
-      const stranger = await open('left', { url: urlOf(server, 'shop', 'stranger') })
-      expect((await refusal(stranger.commitPrepared(gid))).code).toBe('engine-refused')
+      const unprivileged = await open('left', { url: urlOf(server, 'shop', 'stranger') })
+      expect((await refusal(unprivileged.commitPrepared(gid))).code).toBe('engine-refused')
       await one.commitPrepared(gid)
     })
 
@@ -784,8 +786,8 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
       expect(error.code).toBe('engine-refused')
       const findings = await one.check()
       expect(findings[0]?.level).toBe('error')
-      for (const shown of [inspect(error, { depth: 9 }), inspect(handle, { depth: 9 }), JSON.stringify([findings, handle])])
-        expect(shown).not.toContain('wrong-secret')
+      for (const output of [inspect(error, { depth: 9 }), inspect(handle, { depth: 9 }), JSON.stringify([findings, handle])])
+        expect(output).not.toContain('wrong-secret')
       expect((await refusal((async () => postgres('left', { url: 'postgres://u:wrong-secret@[bad' }))())).message).not.toContain(
         'wrong-secret',
       )
@@ -800,7 +802,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
       onTestFinished(async () => void (await admin.query(undo)))
       const one = await open('left', { url: urlOf(server, 'other', 'visitor') })
       const error = await refusal(one.begin({ gid: newGid(), ...start }))
-      expect([error.code, isShutOut(error)]).toEqual(['engine-refused', true])
+      expect([error.code, isConnectionRejected(error)]).toEqual(['engine-refused', true])
     })
 
     it('a wrong database and a server that is away are named', async () => {
@@ -808,8 +810,8 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
       const error = await refusal(lost.begin({ gid: newGid(), ...start }))
       expect(error.code).toBe('engine-refused')
       expect(error.message).toContain('nowhere')
-      const away = await open('left', { url: 'postgres://postgres@127.0.0.1:1/shop' })
-      const gone = await refusal(away.begin({ gid: newGid(), ...start }))
+      const unreachable = await open('left', { url: 'postgres://postgres@127.0.0.1:1/shop' })
+      const gone = await refusal(unreachable.begin({ gid: newGid(), ...start }))
       expect([gone.code, gone.retryable]).toEqual(['engine-unavailable', true])
     })
 

@@ -148,15 +148,15 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
       create table mails (k mail collate folded primary key, n int); create table pairs (k pair primary key, n int)`
     const participant = await migrated({ url: await newDatabase('postgres'), schema })
     onTestFinished(() => participant.close())
-    for (const [table, ...given] of [
+    for (const [table, ...keyValues] of [
       ['mails', 'a', 'b', 'B'],
       ['pairs', '(1,a)', '(2,b)', '(02,b)'],
     ] as const) {
-      const rows = given.map((k) => ({ k, n: 1 }))
+      const rows = keyValues.map((k) => ({ k, n: 1 }))
       await committed(participant, (database) => database.upsertMany(table, 'k', rows, { add: ['n'] }))
       expect(await committed(participant, (database) => database.addMany(table, 'k', rows))).toBe(3)
-      expect(await participant.reader.selectIn(table, 'k', [given[2]])).toEqual([{ k: given[1], n: 4 }])
-      expect(await committed(participant, (database) => database.deleteIn(table, 'k', given))).toBe(2)
+      expect(await participant.reader.selectIn(table, 'k', [keyValues[2]])).toEqual([{ k: keyValues[1], n: 4 }])
+      expect(await committed(participant, (database) => database.deleteIn(table, 'k', keyValues))).toBe(2)
     }
   })
 
@@ -221,7 +221,7 @@ const unusual = [
 
 describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user', 'PgBouncer'] as const)(
   `PostgreSQL with unusual settings, over %s${missing === null ? '' : ` (skipped: ${missing})`}`,
-  (way) => {
+  (poolKind) => {
     let participant: Participant
     let pool: pg.Pool | undefined
     let pooler: Server | undefined
@@ -232,16 +232,16 @@ describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user', 'P
     })
 
     const affected = /^(text|double precision|timestamp(tz)?|date|interval|bytea)$/
-    keyConformance(way, {
+    keyConformance(poolKind, {
       // What finds a key is the same statement on each way.
       columns: columns
         .filter(({ type }) => affected.test(type))
-        .map(({ keys, ...column }) => (way === 'its own pool' && keys !== undefined ? { ...column, keys } : column)),
+        .map(({ keys, ...column }) => (poolKind === 'its own pool' && keys !== undefined ? { ...column, keys } : column)),
       async open(tables) {
         const url = await newDatabase('postgres')
         await byHand(url, unusual.map((setting) => `alter database ${new URL(url).pathname.slice(1)} set ${setting}`).join(';'))
-        if (way === 'PgBouncer') pooler = await startPgbouncer({ postgresUrl: url })
-        if (way === 'a pool of the user') pool = new pg.Pool({ connectionString: url, max: 1 }).on('error', () => {})
+        if (poolKind === 'PgBouncer') pooler = await startPgbouncer({ postgresUrl: url })
+        if (poolKind === 'a pool of the user') pool = new pg.Pool({ connectionString: url, max: 1 }).on('error', () => {})
         const visit = 'create table visit (id int primary key, at timestamp default now(), data bytea, share float8, note text)'
         const schema = [
           visit,

@@ -7,10 +7,10 @@
  */
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 import type { Row } from '../contract.ts'
-import type { Held, Holder } from '../participant-contract.ts'
+import type { LockedResource, LockHolder } from '../participant-contract.ts'
 
 /** Transactions that are looked at, the oldest first. */
-const lookedAtMax = 200
+const transactionsMax = 200
 
 /**
  * $1 is the table, and $2 its schema where the statement names one. Errors of the server name none. So of several tables
@@ -20,7 +20,7 @@ const lookedAtMax = 200
  *
  * A prepared transaction has no pid. Without pg_read_all_stats, the age and the state of another role's session are null.
  */
-const lockers = `with locks as materialized (select * from pg_locks where granted),
+const lockHoldersQuery = `with locks as materialized (select * from pg_locks where granted),
 blockers as materialized (
   select unnest(pg_blocking_pids(pid)) as pid from pg_stat_activity
   where datname = current_database() and wait_event_type = 'Lock' and wait_event <> 'advisory'
@@ -48,30 +48,30 @@ cross join lateral (
 left join pg_stat_activity a on a.pid = l.pid
 left join pg_prepared_xacts p on l.pid is null and p.transaction::text = any(string_to_array(x.xids, ' '))
 order by coalesce(a.xact_start, p.prepared) nulls last
-limit ${lookedAtMax}`
+limit ${transactionsMax}`
 
-type Locker = Readonly<
+type LockHolderRow = Readonly<
   Record<'pid' | 'relation' | 'unreadable' | 'sure' | 'user' | 'application' | 'address' | 'state' | 'gid' | 'age' | 'xids', string | null>
 >
 
-export async function holdersIn(
+export async function findLockHolders(
   connection: PostgresConnection,
-  { table, row, byReaders = false }: Held,
+  { table, row, byReaders = false }: LockedResource,
   deadlineMs: number,
-): Promise<Holder[]> {
-  const ask = async (text: string, ...values: (string | null)[]): Promise<readonly Row[]> =>
+): Promise<LockHolder[]> {
+  const query = async (text: string, ...values: (string | null)[]): Promise<readonly Row[]> =>
     (await connection.query(text, values, 'call', deadlineMs)).rows
   const [name = null, schema = null] = table?.split('.').reverse() ?? []
-  const all = (await ask(lockers, name, schema, String(byReaders))) as readonly Locker[]
+  const lockers = (await query(lockHoldersQuery, name, schema, String(byReaders))) as readonly LockHolderRow[]
   // The server has quoted the name.
-  const relation = all.find((locker) => locker.relation !== null)?.relation
-  const mayRead = row !== null && relation != null && all.every(({ unreadable }) => unreadable !== 'true')
+  const relation = lockers.find((locker) => locker.relation !== null)?.relation
+  const mayRead = row !== null && relation != null && lockers.every(({ unreadable }) => unreadable !== 'true')
   // A role may lack the right to read it; the others are still known.
-  const rows = mayRead ? await ask(`select xmax::text from ${relation} where ctid = $1::tid`, row).catch(() => []) : []
-  const ofRow = all.find(({ xids }) => rows.some(({ xmax }) => xids?.split(' ').includes(String(xmax))))
-  return all.map((locker) => {
+  const rows = mayRead ? await query(`select xmax::text from ${relation} where ctid = $1::tid`, row).catch(() => []) : []
+  const rowHolder = lockers.find(({ xids }) => rows.some(({ xmax }) => xids?.split(' ').includes(String(xmax))))
+  return lockers.map((locker) => {
     const { pid, sure, user, application, address, state, gid, age } = locker
-    const isSure = ofRow === undefined ? sure === 'true' : locker === ofRow
+    const isSure = rowHolder === undefined ? sure === 'true' : locker === rowHolder
     return {
       isSure,
       session: pid === null ? null : Number(pid),

@@ -3,10 +3,10 @@ import type { ClientConfig, Pool } from 'pg'
 import { preparedStatementsMax } from '../../connections/postgres/prepared-statements.ts'
 import { checkSchemaName } from '../../connections/postgres/schema.ts'
 import { isPostgresUrl, postgresSettings } from '../../connections/postgres/url.ts'
-import { shownUrl } from '../../connections/url.ts'
-import { checkWhole } from '../../std/options/bounds.ts'
+import { redactUrl } from '../../connections/url.ts'
+import { checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { checkHandle } from '../sql/handle-options.ts'
+import { checkHandleOptions } from '../sql/handle-options.ts'
 
 export interface PostgresOptions {
   /** `postgres://user:password@host:port/database`. */
@@ -57,7 +57,7 @@ const bounds = {
 type Bounds = { readonly [Name in keyof typeof bounds]: number }
 
 /** Every option, checked, with its default. */
-export interface KnownOptions extends Bounds {
+export interface ResolvedOptions extends Bounds {
   /** What the url says. */
   readonly settings: (() => ClientConfig) | undefined
   readonly pool: Pool | undefined
@@ -68,30 +68,31 @@ export interface KnownOptions extends Bounds {
 }
 
 const optionNames = ['url', 'pool', 'schema', 'headraceSchema', 'isolation', 'pipeline', ...Object.keys(bounds)]
-const onlyOwnPool = ['poolMax', 'readersMax', 'pipeline'] as const
+const managedPoolOptions = ['poolMax', 'readersMax', 'pipeline'] as const
 const isolations = ['read committed', 'repeatable read', 'serializable']
 
-export function knownOptions(name: string, options: PostgresOptions): KnownOptions {
-  checkHandle('PostgreSQL', name, options, optionNames)
+export function resolveOptions(name: string, options: PostgresOptions): ResolvedOptions {
+  checkHandleOptions('PostgreSQL', name, options, optionNames)
   const invalid = (message: string): HeadraceError => new HeadraceError('option-invalid', message)
-  const of = `of PostgreSQL '${name}'`
+  const ofDatabase = `of PostgreSQL '${name}'`
   const { url, pool, schema, headraceSchema, isolation = 'read committed', pipeline = true } = options
-  if ((url === undefined) === (pool === undefined)) throw invalid(`Specify either the url ${of} or a pool of your own, but not both.`)
+  if ((url === undefined) === (pool === undefined))
+    throw invalid(`Specify either the url ${ofDatabase} or a pool of your own, but not both.`)
   if (url !== undefined && !isPostgresUrl(url))
-    throw invalid(`The url ${of} is not valid: use postgres://user:password@host:port/database.`)
+    throw invalid(`The url ${ofDatabase} is not valid: use postgres://user:password@host:port/database.`)
   if (pool !== undefined) {
     if (typeof pool !== 'object' || pool === null || typeof pool.connect !== 'function')
-      throw invalid(`The pool ${of} must be a Pool from the package pg.`)
-    for (const option of onlyOwnPool) {
-      if (options[option] !== undefined) throw invalid(`The option '${option}' ${of} is set by your pool: leave it out.`)
+      throw invalid(`The pool ${ofDatabase} must be a Pool from the package pg.`)
+    for (const option of managedPoolOptions) {
+      if (options[option] !== undefined) throw invalid(`The option '${option}' ${ofDatabase} is set by your pool: leave it out.`)
     }
   }
-  if (headraceSchema !== undefined) checkSchemaName(`The option 'headraceSchema' ${of}`, headraceSchema)
-  if (!isolations.includes(isolation)) throw invalid(`The option 'isolation' ${of} must be one of: ${isolations.join(', ')}.`)
-  if (typeof pipeline !== 'boolean') throw invalid(`The option 'pipeline' ${of} must be true or false.`)
-  const numbers = Object.entries(bounds).map(([option, [standard, min, max]]) => {
-    const value = options[option as keyof Bounds] ?? standard
-    checkWhole(`The option '${option}' ${of}`, value, min, max)
+  if (headraceSchema !== undefined) checkSchemaName(`The option 'headraceSchema' ${ofDatabase}`, headraceSchema)
+  if (!isolations.includes(isolation)) throw invalid(`The option 'isolation' ${ofDatabase} must be one of: ${isolations.join(', ')}.`)
+  if (typeof pipeline !== 'boolean') throw invalid(`The option 'pipeline' ${ofDatabase} must be true or false.`)
+  const numbers = Object.entries(bounds).map(([option, [defaultValue, min, max]]) => {
+    const value = options[option as keyof Bounds] ?? defaultValue
+    checkInteger(`The option '${option}' ${ofDatabase}`, value, min, max)
     return [option, value]
   })
   const settings = url === undefined ? undefined : postgresSettings(`PostgreSQL '${name}'`, url)
@@ -99,8 +100,8 @@ export function knownOptions(name: string, options: PostgresOptions): KnownOptio
 }
 
 /** The options as others may see them: a password is not shown. */
-export function shownOptions(options: PostgresOptions): Readonly<Record<string, unknown>> {
+export function redactOptions(options: PostgresOptions): Readonly<Record<string, unknown>> {
   const { url, ...others } = options
   if (url === undefined) return Object.freeze(others)
-  return Object.freeze({ url: shownUrl(url), ...others })
+  return Object.freeze({ url: redactUrl(url), ...others })
 }

@@ -106,15 +106,15 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
     await open()
     const other = otherProgram()
     await other.query("insert into tag (name) values ('a')")
-    const ask = () =>
+    const upsertTag = () =>
       committed(participant, async (database) => {
         expect(await database.upsertMany('tag', 'name', [{ name: 'a' }], { returning: ['id'] })).toEqual([{ id: 1 }])
         await other.query('insert into tagged values (1)')
       })
-    await ask()
+    await upsertTag()
     await other.query('alter table tag drop column old')
-    await expect(ask()).rejects.toMatchObject({ code: 'sql-conflict', retryable: true })
-    await ask()
+    await expect(upsertTag()).rejects.toMatchObject({ code: 'sql-conflict', retryable: true })
+    await upsertTag()
   })
 
   it('follows a partial index that is added or widened, after one failure', async () => {

@@ -62,7 +62,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       insertRaw: async (client, id, n) => {
         await (client as pg.PoolClient).query('insert into item (id, n) values ($1, $2)', [id, n])
       },
-      giveBack: (client) => (client as pg.PoolClient).release(),
+      releaseClient: (client) => (client as pg.PoolClient).release(),
       byHand: (end, gid, participant) => admin('shop', `${end === 'committed' ? 'commit' : 'rollback'} prepared '${gid}.${participant}'`),
       restart: (how) => server.restart({ hard: how === 'kill -9' }),
       proxy: () => proxy,

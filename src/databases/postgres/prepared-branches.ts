@@ -19,11 +19,11 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Row } from '../contract.ts'
 import { type BranchEnd, gidPattern, type PreparedBranch } from '../participant-contract.ts'
 import { sqlState } from '../../connections/postgres/errors.ts'
-import { checkGid, endOf } from '../sql/system-tables.ts'
+import { checkGid, branchEndOf } from '../sql/system-tables.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
-import type { Part, Result } from '../../connections/postgres/pipeline.ts'
-import type { OwnSchema } from './system-tables/schema.ts'
-import { preparedName, refuseBranch, selectMarker } from './system-tables/statements.ts'
+import type { PipelineStatement, Result } from '../../connections/postgres/pipeline.ts'
+import type { SystemSchema } from './system-tables/schema.ts'
+import { preparedName, markAbortedSql, selectMarker } from './system-tables/statements.ts'
 
 /** Branches of this participant that are remembered; past it the oldest is asked about like any other. */
 const rememberedMax = 10_000
@@ -37,78 +37,78 @@ select gid from pg_prepared_xacts where gid = any($1::text[]) and (database <> c
 export interface PreparedHost {
   readonly name: string
   readonly deadlineMs: number
-  readonly own: OwnSchema
+  readonly systemSchema: SystemSchema
   /** On a connection outside of any branch. */
-  aside<T>(run: (connection: PostgresConnection) => Promise<T>): Promise<T>
+  withConnection<T>(run: (connection: PostgresConnection) => Promise<T>): Promise<T>
   /** A read outside of any branch, and not over a connection whose server has turned read-only. */
-  rows(text: string, values: Part['values']): Promise<readonly Row[]>
+  queryRows(text: string, values: PipelineStatement['values']): Promise<readonly Row[]>
   /** Statements as one transaction, on disk when it resolves; a lock that others hold is waited for only for a moment. */
-  locking(connection: PostgresConnection, text: string): Promise<Result[]>
+  runDurably(connection: PostgresConnection, text: string): Promise<Result[]>
 }
 
 export class PreparedBranches {
   readonly #host: PreparedHost
   /** What was prepared here is ended without a question, which would cost each transaction a round trip. */
-  readonly #own = new Set<string>()
+  readonly #preparedHere = new Set<string>()
 
   constructor(host: PreparedHost) {
     this.#host = host
   }
 
   /** This participant is about to prepare it. */
-  expect(gid: string): void {
-    this.#own.add(gid)
-    if (this.#own.size > rememberedMax) this.#own.delete(this.#own.values().next().value as string)
+  markPreparedHere(gid: string): void {
+    this.#preparedHere.add(gid)
+    if (this.#preparedHere.size > rememberedMax) this.#preparedHere.delete(this.#preparedHere.values().next().value as string)
   }
 
   async commit(gid: string): Promise<void> {
     checkGid(gid)
-    await this.#host.aside(async (connection) => {
+    await this.#host.withConnection(async (connection) => {
       if (await this.#finish(connection, 'commit', gid)) return
-      const end = await this.#markerOf(connection, gid)
+      const end = await this.#readMarker(connection, gid)
       if (end === 'committed') return
       const found = end === 'aborted' ? 'is marked as aborted' : 'is neither prepared nor marked: somebody rolled it back by hand'
-      throw this.#heuristic(gid, `was supposed to be committed, but ${found}`)
+      throw this.#heuristicError(gid, `was supposed to be committed, but ${found}`)
     })
   }
 
   async rollback(gid: string): Promise<void> {
     checkGid(gid)
-    await this.#host.aside(async (connection) => {
+    await this.#host.withConnection(async (connection) => {
       // While it is prepared its marker is locked, so it goes first; what is not prepared yet finds the marker taken.
       let end: BranchEnd | 'busy' = 'busy'
       for (let attempt = 0; attempt < 2 && end === 'busy'; attempt++) {
         await this.#finish(connection, 'rollback', gid)
-        end = await this.#refuse(connection, gid)
+        end = await this.#markAborted(connection, gid)
       }
-      if (end === 'busy') throw this.#busy(gid)
+      if (end === 'busy') throw this.#busyError(gid)
       if (end === 'committed')
-        throw this.#heuristic(gid, 'was supposed to be rolled back, but is marked as committed: somebody committed it by hand')
+        throw this.#heuristicError(gid, 'was supposed to be rolled back, but is marked as committed: somebody committed it by hand')
     })
   }
 
   async settle(gid: string): Promise<BranchEnd> {
     checkGid(gid)
-    const end = await this.#host.aside((connection) => this.#refuse(connection, gid))
-    if (end === 'busy') throw this.#busy(gid)
+    const end = await this.#host.withConnection((connection) => this.#markAborted(connection, gid))
+    if (end === 'busy') throw this.#busyError(gid)
     return end
   }
 
   async marker(gid: string): Promise<BranchEnd | null> {
     checkGid(gid)
-    const [row] = await this.#host.rows(selectMarker(gid, this.#host.name), [])
-    return endOf(row)
+    const [row] = await this.#host.queryRows(selectMarker(gid, this.#host.name), [])
+    return branchEndOf(row)
   }
 
   async list(prefix: string): Promise<PreparedBranch[]> {
     const suffix = preparedName('', this.#host.name)
-    const rows = await this.#host.rows(
+    const rows = await this.#host.queryRows(
       `select gid, prepared from pg_prepared_xacts
 where database = current_database() and left(gid, length($1)) = $1 and right(gid, length($2)) = $2 order by prepared, gid`,
       [prefix, suffix],
     )
     const names = rows.map(({ gid }) => String(gid))
-    const foreign = names.length === 0 ? [] : await this.#host.aside((connection) => this.#foreign(connection, names))
+    const foreign = names.length === 0 ? [] : await this.#host.withConnection((connection) => this.#findForeign(connection, names))
     return rows
       .filter(({ gid }) => !foreign.includes(String(gid)))
       .map(({ gid, prepared }) => ({
@@ -118,47 +118,52 @@ where database = current_database() and left(gid, length($1)) = $1 and right(gid
       .filter(({ gid }) => gidPattern.test(gid))
   }
 
-  async #foreign(connection: PostgresConnection, names: readonly string[]): Promise<string[]> {
-    const { own, deadlineMs } = this.#host
-    const { rows } = await connection.query(selectForeign, [names, own.text(' headrace.headrace_branch')], 'call', deadlineMs)
+  async #findForeign(connection: PostgresConnection, names: readonly string[]): Promise<string[]> {
+    const { systemSchema, deadlineMs } = this.#host
+    const { rows } = await connection.query(
+      selectForeign,
+      [names, systemSchema.qualifySql(' headrace.headrace_branch')],
+      'call',
+      deadlineMs,
+    )
     return rows.map(({ gid }) => String(gid))
   }
 
   /** COMMIT PREPARED or ROLLBACK PREPARED; false when there is no such branch. */
-  async #finish(connection: PostgresConnection, how: 'commit' | 'rollback', gid: string): Promise<boolean> {
+  async #finish(connection: PostgresConnection, action: 'commit' | 'rollback', gid: string): Promise<boolean> {
     const { name, deadlineMs } = this.#host
     const prepared = preparedName(gid, name)
-    if (!this.#own.delete(gid) && (await this.#foreign(connection, [prepared])).length > 0) return false
+    if (!this.#preparedHere.delete(gid) && (await this.#findForeign(connection, [prepared])).length > 0) return false
     try {
-      await connection.script(`${how} prepared '${prepared}'`, 'call', deadlineMs)
+      await connection.script(`${action} prepared '${prepared}'`, 'call', deadlineMs)
       return true
     } catch (error) {
       const state = sqlState((error as HeadraceError).cause)
       if (state === '42704') return false
       // Somebody else is at it, or the session that prepared has not let go yet.
-      if (state === '55000') throw this.#busy(gid)
+      if (state === '55000') throw this.#busyError(gid)
       throw error
     }
   }
 
   /** Takes the marker as 'aborted' unless it is there; 'busy' when somebody holds it for longer than a moment. */
-  async #refuse(connection: PostgresConnection, gid: string): Promise<BranchEnd | 'busy'> {
+  async #markAborted(connection: PostgresConnection, gid: string): Promise<BranchEnd | 'busy'> {
     try {
-      const results = await this.#host.locking(connection, refuseBranch(gid, this.#host.name))
-      return endOf(results.at(-1)?.rows[0]) ?? 'busy'
+      const results = await this.#host.runDurably(connection, markAbortedSql(gid, this.#host.name))
+      return branchEndOf(results.at(-1)?.rows[0]) ?? 'busy'
     } catch (error) {
       if (HeadraceError.is(error) && error.code === 'sql-busy') return 'busy'
       throw error
     }
   }
 
-  async #markerOf(connection: PostgresConnection, gid: string): Promise<BranchEnd | null> {
-    const { name, own, deadlineMs } = this.#host
-    const [result] = await connection.script(own.text(selectMarker(gid, name)), 'call', deadlineMs)
-    return endOf(result?.rows[0])
+  async #readMarker(connection: PostgresConnection, gid: string): Promise<BranchEnd | null> {
+    const { name, systemSchema, deadlineMs } = this.#host
+    const [result] = await connection.script(systemSchema.qualifySql(selectMarker(gid, name)), 'call', deadlineMs)
+    return branchEndOf(result?.rows[0])
   }
 
-  #busy(gid: string): HeadraceError {
+  #busyError(gid: string): HeadraceError {
     const { name } = this.#host
     return new HeadraceError(
       'sql-busy',
@@ -170,7 +175,7 @@ where database = current_database() and left(gid, length($1)) = $1 and right(gid
     )
   }
 
-  #heuristic(gid: string, what: string): HeadraceError {
+  #heuristicError(gid: string, what: string): HeadraceError {
     const { name } = this.#host
     return new HeadraceError('transaction-heuristic', `The branch '${gid}' of PostgreSQL '${name}' ${what}.`, {
       details: { database: name, gid },

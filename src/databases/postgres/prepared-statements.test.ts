@@ -9,7 +9,7 @@ import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import type { SqlValue } from '../contract.ts'
 import { postgres } from './database.ts'
-import type { Part } from '../../connections/postgres/pipeline.ts'
+import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import type { PostgresOptions } from './options.ts'
 import type { PostgresParticipant } from './participant.ts'
 
@@ -32,7 +32,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
   }
   const begin = (participant: Participant, gid = newGid()): Promise<Branch> => participant.begin({ gid, statementTimeoutMs: 5_000 })
   const numberOf = async (id: string): Promise<unknown> => (await admin.query('select n from item where id = $1', [id])).rows[0]?.n
-  const kept = async (branch: Branch): Promise<number> => {
+  const preparedCount = async (branch: Branch): Promise<number> => {
     const { rows } = await (branch.client as pg.PoolClient).query(
       "select count(*)::int as n from pg_prepared_statements where name like 'headrace_%'",
     )
@@ -143,7 +143,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
       await branch.database.sql([`select ${nth} as n`] as unknown as TemplateStringsArray)
       await branch.database.sql`select 'often' as n`
     }
-    expect(await kept(branch)).toBeLessThanOrEqual(4)
+    expect(await preparedCount(branch)).toBeLessThanOrEqual(4)
     const { rows } = await (branch.client as pg.PoolClient).query(
       "select 1 from pg_prepared_statements where statement like 'select ''often''%'",
     )
@@ -151,16 +151,16 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     await branch.abort()
     // Also fewer than one message uses.
     const few = (await open({ url, poolMax: 1, preparedStatementsMax: 1 })) as PostgresParticipant
-    const part = (text: string): Part => ({ text, values: [], keep: true, rows: true })
+    const part = (text: string): PipelineStatement => ({ text, values: [], cacheable: true, rows: true })
     for (let nth = 0; nth < 4; nth++)
-      expect((await few.ask([part('select 1 as n'), part('select 2 as n')])).map(({ rows }) => rows)).toEqual([[{ n: 1 }], [{ n: 2 }]])
+      expect((await few.query([part('select 1 as n'), part('select 2 as n')])).map(({ rows }) => rows)).toEqual([[{ n: 1 }], [{ n: 2 }]])
   })
 
   it('the option turns it off', async () => {
     const one = await open({ url, preparedStatementsMax: 0 })
     const branch = await begin(one)
     await branch.database.insertMany('item', [{ id: newGid(), n: 1 }])
-    expect(await kept(branch)).toBe(0)
+    expect(await preparedCount(branch)).toBe(0)
     await branch.commit()
   })
 
@@ -225,14 +225,14 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
 
   it('times that differ from one transaction to the next are kept apart', async () => {
     const one = await open({ url, poolMax: 1 })
-    for (const [statementTimeoutMs, shown] of [
+    for (const [statementTimeoutMs, expectedSetting] of [
       [5_000, '5s'],
       [300, '300ms'],
       [7_000, '7s'],
       [5_000, '5s'],
     ] as const) {
       const branch = await one.begin({ gid: newGid(), statementTimeoutMs })
-      expect(await branch.database.sql`show statement_timeout`).toEqual([{ statement_timeout: shown }])
+      expect(await branch.database.sql`show statement_timeout`).toEqual([{ statement_timeout: expectedSetting }])
       await branch.abort()
     }
   })
@@ -289,10 +289,10 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     await branch.database.insertMany('item', [{ id, n: 1 }])
     // The answer is held back: what was sent arrives.
     proxy.hold('down')
-    const answered = codeOf(branch.commit())
+    const errorCode = codeOf(branch.commit())
     await expect.poll(() => numberOf(id), { interval: 5 }).toBe('1')
     proxy.drop()
-    expect(await answered).toBe('transaction-unknown')
+    expect(await errorCode).toBe('transaction-unknown')
     proxy.heal()
     expect(await one.settle(branch.gid)).toBe('committed')
   })
@@ -304,13 +304,13 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     await branch.database.insertMany('item', [{ id, n: 1 }])
     const { connection } = branch.client as unknown as { readonly connection: EventEmitter }
     proxy.hold('down')
-    const answered = codeOf(branch.commit())
+    const errorCode = codeOf(branch.commit())
     await expect.poll(() => numberOf(id), { interval: 5 }).toBe('1')
     // As a pooler does that has lost the server.
-    const said = { severity: 'FATAL', code: 'XX000' }
-    connection.emit('errorMessage', Object.assign(new Error('connection to database closed'), said))
+    const errorFields = { severity: 'FATAL', code: 'XX000' }
+    connection.emit('errorMessage', Object.assign(new Error('connection to database closed'), errorFields))
     proxy.drop()
-    expect(await answered).toBe('transaction-unknown')
+    expect(await errorCode).toBe('transaction-unknown')
     proxy.heal()
     expect(await one.settle(branch.gid)).toBe('committed')
   })

@@ -9,46 +9,46 @@ import { noResult } from '../../connections/postgres/pipeline.ts'
 import { deadlineGraceMs, type PostgresConnection } from '../../connections/postgres/connection.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ReadDatabase, Row } from '../contract.ts'
-import { readerOf, type Verb } from '../sql/method-calls.ts'
-import type { Catalog } from './catalog/table-metadata.ts'
+import { readerOf, type MethodCall } from '../sql/method-calls.ts'
+import type { TableMetadataCache } from './catalog/table-metadata.ts'
 import type { Connections } from './connections.ts'
-import { forTransaction } from './session-settings.ts'
-import type { Verbs } from './methods/methods.ts'
+import { transactionSettings } from './session-settings.ts'
+import type { DatabaseMethods } from './methods/methods.ts'
 
 export interface ReaderContext {
   readonly name: string
   /** Of a pool of our own, they are set to only read; those of the user's pool also write. */
   readonly connections: Connections
-  readonly catalog: Catalog
-  readonly verbs: Verbs
+  readonly catalog: TableMetadataCache
+  readonly methods: DatabaseMethods
   readonly statementTimeoutMs: number
 }
 
-type Answer = Row[] | number
+type CallResult = Row[] | number
 
-export function postgresReader({ name, connections, catalog, verbs, statementTimeoutMs }: ReaderContext): ReadDatabase {
+export function postgresReader({ name, connections, catalog, methods, statementTimeoutMs }: ReaderContext): ReadDatabase {
   const deadlineMs = statementTimeoutMs + deadlineGraceMs
-  const begin = `begin read only; set local statement_timeout = ${statementTimeoutMs}; ${forTransaction.join('; ')}`
+  const begin = `begin read only; set local statement_timeout = ${statementTimeoutMs}; ${transactionSettings.join('; ')}`
 
   /** Null as in `PostgresConnection.read`. */
-  async function send(connection: PostgresConnection, verb: Verb): Promise<Answer | null> {
-    const columns = 'column' in verb ? [verb.column] : []
+  async function send(connection: PostgresConnection, call: MethodCall): Promise<CallResult | null> {
+    const columns = 'column' in call ? [call.column] : []
     const { text, values, read } =
-      verb.verb === 'sql'
-        ? verbs.sql(verb)
-        : verbs.statement(verb, await catalog.of(verbs.names.table(verb.table), columns, connection, deadlineMs))
-    const results = await connection.read([{ text, values, keep: false, rows: true }], 'read', deadlineMs)
+      call.method === 'sql'
+        ? methods.sql(call)
+        : methods.statement(call, await catalog.get(methods.names.table(call.table), columns, connection, deadlineMs))
+    const results = await connection.read([{ text, values, cacheable: false, rows: true }], 'read', deadlineMs)
     return results === null ? null : read(results[0] ?? noResult)
   }
 
-  async function tryToRead(verb: Verb): Promise<Answer | null> {
-    const connection = await connections.take()
+  async function tryToRead(call: MethodCall): Promise<CallResult | null> {
+    const connection = await connections.acquire()
     try {
-      if (connections.pool.isOwn && !connection.greeting.pooled) return await send(connection, verb)
+      if (connections.pool.isOwn && !connection.serverInfo.pooled) return await send(connection, call)
       // Sessions that others use, too, may write.
       await connection.script(begin, 'read', deadlineMs)
       try {
-        return await send(connection, verb)
+        return await send(connection, call)
       } finally {
         await connection.rollBack(deadlineMs)
       }
@@ -61,15 +61,15 @@ export function postgresReader({ name, connections, catalog, verbs, statementTim
     }
   }
 
-  const read = async (verb: Verb): Promise<Answer> => (await tryToRead(verb)) ?? read(verb)
+  const read = async (call: MethodCall): Promise<CallResult> => (await tryToRead(call)) ?? read(call)
 
-  return readerOf(async (verb) => {
+  return readerOf(async (call) => {
     try {
-      return await read(verb)
+      return await read(call)
     } catch (error) {
-      if (verb.verb === 'sql' || !catalog.forgetAfter(error, verb.table)) throw error
+      if (call.method === 'sql' || !catalog.invalidateOnError(error, call.table)) throw error
       // Once more, with a fresh look at the table.
-      return read(verb)
+      return read(call)
     }
   })
 }

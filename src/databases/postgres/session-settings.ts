@@ -19,17 +19,17 @@ const settings = Object.entries({
 })
 
 /** For a session that is Headrace's alone. */
-export const forSession = settings.map(([name, value]) => `set ${name} = '${value}'`).join('; ')
+export const sessionSettingsSql = settings.map(([name, value]) => `set ${name} = '${value}'`).join('; ')
 
 /** For one transaction in a session that others use, too. */
-export const forTransaction: readonly string[] = settings.map(([name, value]) => `set local ${name} = '${value}'`)
+export const transactionSettings: readonly string[] = settings.map(([name, value]) => `set local ${name} = '${value}'`)
 
 /** The one of them that the lent client goes without: `pg` reads and writes a `timestamp` in the zone of the process. */
-export const inUtc = "set local timezone = 'UTC'"
+export const setUtcSql = "set local timezone = 'UTC'"
 
 /** Goes back to the zone that a session came with. Null: that is UTC. */
-export const backTo = (zone: string): string | null =>
+export const restoreZoneSql = (zone: string): string | null =>
   /^(?:Etc\/)?UTC$/.test(zone) ? null : `set local timezone = '${zone.replaceAll("'", "''")}'`
 
-/** `forTransaction` as one statement, which is cheaper. It is a query, so it takes the snapshot, and SET TRANSACTION cannot follow it. */
-export const forTransactionAtOnce = `select ${settings.map(([name, value]) => `set_config('${name}', '${value}', true)`).join(', ')}`
+/** `transactionSettings` as one statement, which is cheaper. It is a query, so it takes the snapshot, and SET TRANSACTION cannot follow it. */
+export const transactionSettingsQuery = `select ${settings.map(([name, value]) => `set_config('${name}', '${value}', true)`).join(', ')}`

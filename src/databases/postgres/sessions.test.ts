@@ -80,12 +80,12 @@ describe.skipIf(missing !== null)(`a session of PostgreSQL${missing === null ? '
 
   it('is encrypted when its url says so, with a server whose certificate is trusted; else the error says what to do', async () => {
     const refusal = async (query: string): Promise<string> => {
-      let said = ''
+      let message = ''
       await using({ url: `${server.url}?${query}` }, async (participant) => {
         expect(await codeOf(participant.marker('none'))).toBe('engine-unavailable')
-        said = (await participant.check())[0]?.message ?? ''
+        message = (await participant.check())[0]?.message ?? ''
       })
-      return said
+      return message
     }
     expect(await refusal('sslmode=verify-full')).toContain('ssl = on')
 

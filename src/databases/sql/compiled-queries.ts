@@ -4,25 +4,28 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Template } from './list-parameters.ts'
 
 /** What may hold a placeholder that is none (texts, quoted names, comments), and placeholders. */
-const piece = /'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|--[^\n]*|\/\*[\s\S]*?\*\/|\$(\d+)|\?/g
+const tokenPattern = /'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|--[^\n]*|\/\*[\s\S]*?\*\/|\$(\d+)|\?/g
 
 /** As a template has them: the text between the values, and the values. Throws 'statement-refused'. */
-export function partsOf(query: CompiledQuery): Template<SqlParameter> {
+export function templateOf(query: CompiledQuery): Template<SqlParameter> {
   const { sql } = query
-  const given = ('parameters' in query ? query.parameters : query.params) as readonly SqlParameter[]
-  if (given.length === 0) return { parts: [sql], values: [] }
-  const found = [...sql.matchAll(piece)]
-  const numbered = found.some(([, number]) => number !== undefined)
-  const placeholders = found.filter(([text, number]) => (numbered ? number !== undefined : text === '?'))
-  const values = placeholders.map(([, number], place) => given[numbered ? Number(number) - 1 : place])
-  const used = numbered ? Math.max(...placeholders.map(([, number]) => Number(number))) : placeholders.length
-  if (used !== given.length)
-    throw new HeadraceError('statement-refused', `The statement has ${used} placeholders, but ${given.length} values were passed.`)
+  const parameters = ('parameters' in query ? query.parameters : query.params) as readonly SqlParameter[]
+  if (parameters.length === 0) return { parts: [sql], values: [] }
+  const tokens = [...sql.matchAll(tokenPattern)]
+  const isNumbered = tokens.some(([, number]) => number !== undefined)
+  const placeholders = tokens.filter(([text, number]) => (isNumbered ? number !== undefined : text === '?'))
+  const values = placeholders.map(([, number], position) => parameters[isNumbered ? Number(number) - 1 : position])
+  const placeholderCount = isNumbered ? Math.max(...placeholders.map(([, number]) => Number(number))) : placeholders.length
+  if (placeholderCount !== parameters.length)
+    throw new HeadraceError(
+      'statement-refused',
+      `The statement has ${placeholderCount} placeholders, but ${parameters.length} values were passed.`,
+    )
   const parts: string[] = []
-  let at = 0
+  let offset = 0
   for (const { 0: text, index } of placeholders) {
-    parts.push(sql.slice(at, index))
-    at = index + text.length
+    parts.push(sql.slice(offset, index))
+    offset = index + text.length
   }
-  return { parts: [...parts, sql.slice(at)], values: values as readonly SqlParameter[] }
+  return { parts: [...parts, sql.slice(offset)], values: values as readonly SqlParameter[] }
 }

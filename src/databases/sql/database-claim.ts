@@ -3,4 +3,4 @@ import { nameTag } from '../../std/hash.ts'
 
 export const claimPrefix = 'claim_'
 
-export const claimOf = (app: string): string => claimPrefix + nameTag(app)
+export const claimGidOf = (app: string): string => claimPrefix + nameTag(app)

@@ -9,8 +9,14 @@ interface HandleOptions {
   readonly schema?: string | readonly string[] | undefined
 }
 
-/** `engine`: as messages call it; `steps`: the schema may be a list. Throws 'option-invalid' and 'option-unknown'. */
-export function checkHandle(engine: string, name: string, options: HandleOptions, known: readonly string[], steps = false): void {
+/** `engine`: as messages call it; `allowsSteps`: the schema may be a list. Throws 'option-invalid' and 'option-unknown'. */
+export function checkHandleOptions(
+  engine: string,
+  name: string,
+  options: HandleOptions,
+  optionNames: readonly string[],
+  allowsSteps = false,
+): void {
   if (typeof name !== 'string' || !namePattern.test(name))
     throw new HeadraceError(
       'option-invalid',
@@ -18,12 +24,12 @@ export function checkHandle(engine: string, name: string, options: HandleOptions
     )
   if (typeof options !== 'object' || options === null)
     throw new HeadraceError('option-invalid', `The options of ${engine} '${name}' must be an object.`)
-  checkNames(`${engine} '${name}'`, options, known)
+  checkNames(`${engine} '${name}'`, options, optionNames)
   const { schema } = options
-  const texts: readonly unknown[] = steps && Array.isArray(schema) ? schema : [schema]
+  const texts: readonly unknown[] = allowsSteps && Array.isArray(schema) ? schema : [schema]
   if (schema !== undefined && !texts.every((text) => typeof text === 'string' && text.trim() !== ''))
     throw new HeadraceError(
       'option-invalid',
-      `The option 'schema' of ${engine} '${name}' must be a string${steps ? ', or a list of strings' : ''}.`,
+      `The option 'schema' of ${engine} '${name}' must be a string${allowsSteps ? ', or a list of strings' : ''}.`,
     )
 }

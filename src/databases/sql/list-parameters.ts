@@ -18,14 +18,14 @@ export interface Template<Value> {
 
 export const isList = (value: SqlParameter): value is readonly SqlValue[] => Array.isArray(value)
 
-const opensIn = /\b(not\s+)?in\s*\(\s*$/i
-const beforeArray = /(?:\b(?:any|all|some)\s*\(|&&|@>|<@|\?[|&]|#>>?)\s*$/i
-const afterArray = /^\s*(?:&&|@>|<@|(?:::|as\s)[\w\s."]+(?:\([\d\s,]+\)[\w\s]*)?\[)/i
+const inOpeningPattern = /\b(not\s+)?in\s*\(\s*$/i
+const beforeArrayPattern = /(?:\b(?:any|all|some)\s*\(|&&|@>|<@|\?[|&]|#>>?)\s*$/i
+const afterArrayPattern = /^\s*(?:&&|@>|<@|(?:::|as\s)[\w\s."]+(?:\([\d\s,]+\)[\w\s]*)?\[)/i
 
-const isAloneInIn = (parts: readonly string[], place: number): boolean =>
-  opensIn.test(parts[place] ?? '') && /^\s*\)/.test(parts[place + 1] ?? '')
+const isSoleInOperand = (parts: readonly string[], position: number): boolean =>
+  inOpeningPattern.test(parts[position] ?? '') && /^\s*\)/.test(parts[position + 1] ?? '')
 
-export interface Spreading {
+export interface ListExpansionOptions {
   /** What stands between the brackets for an empty list, by the text around it. Default: nothing. */
   readonly empty?: (before: string, after: string) => string
   /** Repeats the last value up to a power of two, so that lists of all lengths need few prepared statements. */
@@ -33,16 +33,16 @@ export interface Spreading {
 }
 
 /** With a value of its own for each value of a list. Throws 'sql-failed'. */
-export function spreadLists(template: Template<SqlParameter>, { empty, pads = false }: Spreading = {}): Template<SqlValue> {
+export function expandLists(template: Template<SqlParameter>, { empty, pads = false }: ListExpansionOptions = {}): Template<SqlValue> {
   if (!template.values.some(isList)) return template as Template<SqlValue>
   checkLengths(template.values)
   const parts = [template.parts[0] ?? '']
   const values: SqlValue[] = []
-  for (const [place, value] of template.values.entries()) {
-    const after = template.parts[place + 1] ?? ''
-    if (isList(value) && !isAloneInIn(template.parts, place)) throw misplaced(place)
+  for (const [position, value] of template.values.entries()) {
+    const after = template.parts[position + 1] ?? ''
+    if (isList(value) && !isSoleInOperand(template.parts, position)) throw misplacedListError(position)
     const list = isList(value) ? value : [value]
-    if (list.length === 0) parts.push(`${parts.pop()}${empty?.(template.parts[place] ?? '', after) ?? ''}${after}`)
+    if (list.length === 0) parts.push(`${parts.pop()}${empty?.(template.parts[position] ?? '', after) ?? ''}${after}`)
     const length = pads ? 2 ** Math.ceil(Math.log2(list.length)) : list.length
     for (let at = 0; at < length; at++) {
       values.push(list[Math.min(at, list.length - 1)] as SqlValue)
@@ -56,11 +56,11 @@ export function spreadLists(template: Template<SqlParameter>, { empty, pads = fa
 export function partsForArrays({ parts, values }: Template<SqlParameter>): readonly string[] {
   if (!values.some(isList)) return parts
   checkLengths(values)
-  return parts.map((part, place) => {
-    if (!isList(values[place] ?? null)) return part
-    if (isAloneInIn(parts, place)) return part.replace(opensIn, (_, not) => (not === undefined ? ' = any(' : ' <> all('))
-    if (beforeArray.test(part) || afterArray.test(parts[place + 1] ?? '')) return part
-    throw misplaced(place, ` To use it as an array, cast it: "\${tags}::text[]".`)
+  return parts.map((part, position) => {
+    if (!isList(values[position] ?? null)) return part
+    if (isSoleInOperand(parts, position)) return part.replace(inOpeningPattern, (_, not) => (not === undefined ? ' = any(' : ' <> all('))
+    if (beforeArrayPattern.test(part) || afterArrayPattern.test(parts[position + 1] ?? '')) return part
+    throw misplacedListError(position, ` To use it as an array, cast it: "\${tags}::text[]".`)
   })
 }
 
@@ -73,8 +73,8 @@ function checkLengths(values: readonly SqlParameter[]): void {
   )
 }
 
-const misplaced = (place: number, more = ''): HeadraceError =>
+const misplacedListError = (position: number, hint = ''): HeadraceError =>
   new HeadraceError(
     'sql-failed',
-    `The value for 'parameter ${place + 1}' is a list: write it alone between the brackets of IN, as in "where id in (\${ids})".${more}`,
+    `The value for 'parameter ${position + 1}' is a list: write it alone between the brackets of IN, as in "where id in (\${ids})".${hint}`,
   )

@@ -1,11 +1,11 @@
 /**
  * What an app calls on a database, as data: the methods of `databases/contract.ts`
- * become a `Verb` here, and `<engine>/verbs.ts` turns each verb into SQL.
+ * become a `MethodCall` here, and `<engine>/verbs.ts` turns each verb into SQL.
  */
-import { partsOf } from './compiled-queries.ts'
+import { templateOf } from './compiled-queries.ts'
 import { keyText } from './key-text.ts'
 import type { Template } from './list-parameters.ts'
-import { inGivenOrder } from './returning.ts'
+import { inInputOrder } from './returning.ts'
 import { checkInsertOptions, checkSelectOptions, checkUpsertOptions } from './method-options.ts'
 import type {
   Database,
@@ -13,92 +13,92 @@ import type {
   ReadDatabase,
   ReturningOptions,
   Row,
-  Selecting,
+  InternalSelectOptions,
   SqlParameter,
   SqlValue,
   UpsertOptions,
 } from '../contract.ts'
 
 /** `Rows`: how the engine carries rows; SQLite packs them (`databases/sqlite/methods/packed-rows.ts`). */
-export type Verb<Rows = readonly Row[]> = SqlVerb | TableVerb<Rows>
+export type MethodCall<Rows = readonly Row[]> = SqlCall | TableCall<Rows>
 
-export interface SqlVerb extends Template<SqlParameter> {
-  readonly verb: 'sql'
+export interface SqlCall extends Template<SqlParameter> {
+  readonly method: 'sql'
 }
 
 /** With `returning`, an engine answers rows as `returning.ts` says. */
-export type Inserting = InsertOptions & Partial<ReturningOptions> & SetsIdentity
-export type Upserting = UpsertOptions & Partial<ReturningOptions> & SetsIdentity
+export type InternalInsertOptions = InsertOptions & Partial<ReturningOptions> & SetsIdentity
+export type InternalUpsertOptions = UpsertOptions & Partial<ReturningOptions> & SetsIdentity
 
 /** `setsIdentity`: in PostgreSQL, the rows may give a value for a column that is `generated always as identity`. */
 type SetsIdentity = { readonly setsIdentity?: boolean }
 
-export type TableVerb<Rows = readonly Row[]> = { readonly table: string } & (
-  | { readonly verb: 'selectIn'; readonly column: string; readonly values: readonly SqlValue[]; readonly options: Selecting }
-  | { readonly verb: 'selectKeys'; readonly rows: Rows; readonly options: Selecting }
-  | { readonly verb: 'deleteIn'; readonly column: string; readonly values: readonly SqlValue[] }
-  | { readonly verb: 'deleteKeys'; readonly rows: Rows }
-  | { readonly verb: 'insertMany'; readonly rows: Rows; readonly options: Inserting }
-  | { readonly verb: 'updateMany' | 'addMany'; readonly key: readonly string[]; readonly rows: Rows }
-  | { readonly verb: 'upsertMany'; readonly key: readonly string[]; readonly rows: Rows; readonly options: Upserting }
+export type TableCall<Rows = readonly Row[]> = { readonly table: string } & (
+  | { readonly method: 'selectIn'; readonly column: string; readonly values: readonly SqlValue[]; readonly options: InternalSelectOptions }
+  | { readonly method: 'selectKeys'; readonly rows: Rows; readonly options: InternalSelectOptions }
+  | { readonly method: 'deleteIn'; readonly column: string; readonly values: readonly SqlValue[] }
+  | { readonly method: 'deleteKeys'; readonly rows: Rows }
+  | { readonly method: 'insertMany'; readonly rows: Rows; readonly options: InternalInsertOptions }
+  | { readonly method: 'updateMany' | 'addMany'; readonly key: readonly string[]; readonly rows: Rows }
+  | { readonly method: 'upsertMany'; readonly key: readonly string[]; readonly rows: Rows; readonly options: InternalUpsertOptions }
 )
 
 /** Resolves with rows for reads, and with the number of rows changed for writes. */
-type Run = (verb: Verb) => Promise<readonly Row[] | number>
+type RunCall = (call: MethodCall) => Promise<readonly Row[] | number>
 
 /** A database that only reads. */
-export function readerOf(run: Run): ReadDatabase {
-  return readsOf(run, false)
+export function readerOf(run: RunCall): ReadDatabase {
+  return readMethodsOf(run, false)
 }
 
 /** A database inside of a transaction. */
-export function databaseOf(run: Run): Database {
-  const write = (rows: readonly unknown[], verb: Verb): Promise<number> =>
-    rows.length === 0 ? Promise.resolve(0) : (mayBeLeft(run(verb)) as Promise<number>)
+export function databaseOf(run: RunCall): Database {
+  const write = (rows: readonly unknown[], call: MethodCall): Promise<number> =>
+    rows.length === 0 ? Promise.resolve(0) : (allowUnawaited(run(call)) as Promise<number>)
   // Made for each batch: a spread with further fields is slow on Node 20.
-  const { sql, run: runCompiled, selectIn } = readsOf(run, true)
+  const { sql, run: runCompiled, selectIn } = readMethodsOf(run, true)
   return {
     sql,
     run: runCompiled,
     selectIn,
-    insertMany(table: string, rows: readonly Row[], options: Inserting = {}) {
+    insertMany(table: string, rows: readonly Row[], options: InternalInsertOptions = {}) {
       checkInsertOptions(options)
-      const verb: Verb = { verb: 'insertMany', table, rows, options }
-      return options.returning === undefined ? write(rows, verb) : returned(run, verb)
+      const call: MethodCall = { method: 'insertMany', table, rows, options }
+      return options.returning === undefined ? write(rows, call) : runReturning(run, call)
     },
-    updateMany: (table, key, rows) => write(rows, { verb: 'updateMany', table, key: listOf(key), rows }),
-    addMany: (table, key, rows) => write(rows, { verb: 'addMany', table, key: listOf(key), rows }),
-    upsertMany(table: string, key: string | readonly string[], rows: readonly Row[], options: Upserting = {}) {
+    updateMany: (table, key, rows) => write(rows, { method: 'updateMany', table, key: listOf(key), rows }),
+    addMany: (table, key, rows) => write(rows, { method: 'addMany', table, key: listOf(key), rows }),
+    upsertMany(table: string, key: string | readonly string[], rows: readonly Row[], options: InternalUpsertOptions = {}) {
       checkUpsertOptions(options)
-      const verb: Verb = { verb: 'upsertMany', table, key: listOf(key), rows, options }
-      return options.returning === undefined ? write(rows, verb) : returned(run, verb)
+      const call: MethodCall = { method: 'upsertMany', table, key: listOf(key), rows, options }
+      return options.returning === undefined ? write(rows, call) : runReturning(run, call)
     },
     deleteIn: (table, column, values) =>
       typeof column === 'string'
-        ? write(values, { verb: 'deleteIn', table, column, values: values as readonly SqlValue[] })
-        : write(values, { verb: 'deleteKeys', table, rows: keysOf(column, values as readonly (readonly SqlValue[])[]) }),
+        ? write(values, { method: 'deleteIn', table, column, values: values as readonly SqlValue[] })
+        : write(values, { method: 'deleteKeys', table, rows: keyRowsOf(column, values as readonly (readonly SqlValue[])[]) }),
   }
 }
 
-function returned(run: Run, verb: Extract<Verb, { rows: unknown }>): Promise<never> {
-  const count = verb.rows.length
+function runReturning(run: RunCall, call: Extract<MethodCall, { rows: unknown }>): Promise<never> {
+  const count = call.rows.length
   if (count === 0) return Promise.resolve([] as never)
-  return mayBeLeft(run(verb).then((answered) => inGivenOrder(answered as readonly Row[], count, verb.table) as never))
+  return allowUnawaited(run(call).then((returnedRows) => inInputOrder(returnedRows as readonly Row[], count, call.table) as never))
 }
 
-function readsOf(run: Run, lock: boolean): ReadDatabase {
+function readMethodsOf(run: RunCall, lock: boolean): ReadDatabase {
   return {
-    sql: (parts, ...values) => mayBeLeft(run({ verb: 'sql', parts, values })) as Promise<never>,
-    run: (query) => mayBeLeft((async () => run({ verb: 'sql', ...partsOf(query) }))()) as Promise<never>,
-    selectIn: (table, column, values, given = {}) => {
-      checkSelectOptions(given)
+    sql: (parts, ...values) => allowUnawaited(run({ method: 'sql', parts, values })) as Promise<never>,
+    run: (query) => allowUnawaited((async () => run({ method: 'sql', ...templateOf(query) }))()) as Promise<never>,
+    selectIn: (table, column, values, selectOptions = {}) => {
+      checkSelectOptions(selectOptions)
       if (values.length === 0) return Promise.resolve([])
-      const options = { ...given, lock: given.lock ?? lock }
-      const verb: Verb =
+      const options = { ...selectOptions, lock: selectOptions.lock ?? lock }
+      const call: MethodCall =
         typeof column === 'string'
-          ? { verb: 'selectIn', table, column, values: values as readonly SqlValue[], options }
-          : { verb: 'selectKeys', table, rows: keysOf(column, values as readonly (readonly SqlValue[])[]), options }
-      return mayBeLeft(run(verb)) as Promise<never>
+          ? { method: 'selectIn', table, column, values: values as readonly SqlValue[], options }
+          : { method: 'selectKeys', table, rows: keyRowsOf(column, values as readonly (readonly SqlValue[])[]), options }
+      return allowUnawaited(run(call)) as Promise<never>
     },
   }
 }
@@ -106,7 +106,7 @@ function readsOf(run: Run, lock: boolean): ReadDatabase {
 const listOf = (key: string | readonly string[]): readonly string[] => (typeof key === 'string' ? [key] : key)
 
 /** A handler may leave a call unawaited: its failure must not end the process. The transaction is held to it all the same. */
-function mayBeLeft<T>(call: Promise<T>): Promise<T> {
+function allowUnawaited<T>(call: Promise<T>): Promise<T> {
   call.catch(() => undefined)
   return call
 }
@@ -115,7 +115,7 @@ function mayBeLeft<T>(call: Promise<T>): Promise<T> {
 const isInexact = (value: SqlValue): boolean => typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER
 
 /** Keys of several columns as rows that have no other columns, each once. */
-function keysOf(columns: readonly string[], keys: readonly (readonly SqlValue[])[]): readonly Row[] {
+function keyRowsOf(columns: readonly string[], keys: readonly (readonly SqlValue[])[]): readonly Row[] {
   const distinct = new Map(keys.map((key) => [key.some(isInexact) ? key : keyText(key), key]))
-  return [...distinct.values()].map((key) => Object.fromEntries(columns.map((column, place) => [column, key[place] as SqlValue])))
+  return [...distinct.values()].map((key) => Object.fromEntries(columns.map((column, position) => [column, key[position] as SqlValue])))
 }

@@ -1,12 +1,12 @@
 /** Refuses unknown options of the verbs, the same way on every engine. */
 import { checkNames } from '../../std/options/bounds.ts'
 
-/** `internal` are the options that only Headrace passes: see `Selecting`, `Inserting` and `Upserting`. */
-function checkOf(verb: string, known: readonly string[], internal: readonly string[]): (options: object) => void {
-  const accepted = [...known, ...internal]
-  return (options) => checkNames(verb, options, known, accepted)
+/** `internal` are the options that only Headrace passes: see `InternalSelectOptions`, `InternalInsertOptions` and `InternalUpsertOptions`. */
+function createOptionsCheck(method: string, documented: readonly string[], internal: readonly string[]): (options: object) => void {
+  const accepted = [...documented, ...internal]
+  return (options) => checkNames(method, options, documented, accepted)
 }
 
-export const checkSelectOptions = checkOf('selectIn()', ['columns', 'lock'], ['keepsKeys', 'limit'])
-export const checkInsertOptions = checkOf('insertMany()', ['onConflict', 'returning'], ['setsIdentity'])
-export const checkUpsertOptions = checkOf('upsertMany()', ['add', 'insertOnly', 'returning'], ['setsIdentity'])
+export const checkSelectOptions = createOptionsCheck('selectIn()', ['columns', 'lock'], ['keepsKeys', 'limit'])
+export const checkInsertOptions = createOptionsCheck('insertMany()', ['onConflict', 'returning'], ['setsIdentity'])
+export const checkUpsertOptions = createOptionsCheck('upsertMany()', ['add', 'insertOnly', 'returning'], ['setsIdentity'])

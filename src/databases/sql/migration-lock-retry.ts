@@ -4,39 +4,45 @@
  * the others pass, and begins anew: a migration is safe to run again.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { insist } from '../../std/async/retry.ts'
+import { retry } from '../../std/async/retry.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 
 /** How long one try may take, in milliseconds: a large table may be rebuilt. */
 export const migrationMsMax = 600_000
 
-export interface MigrationTries {
+export interface MigrationRetryOptions {
   /** How the database is called in messages, such as PostgreSQL 'stock'. */
   readonly database: string
-  readonly life: Lifetime
+  readonly lifetime: Lifetime
   /** How long the engine lets one try wait for a lock, in milliseconds. */
   readonly lockWaitMs: number
   /** No try begins after this time, in milliseconds. */
-  readonly patienceMs: number
+  readonly maxElapsedMs: number
 }
 
 /** The errors of a statement whose table another transaction has. */
-export const lockedOut: ReadonlySet<string> = new Set(['sql-busy', 'row-locked', 'sql-conflict'])
-const isLockedOut = (error: unknown): error is HeadraceError => HeadraceError.is(error) && lockedOut.has(error.code)
+export const lockErrorCodes: ReadonlySet<string> = new Set(['sql-busy', 'row-locked', 'sql-conflict'])
+const isLockError = (error: unknown): error is HeadraceError => HeadraceError.is(error) && lockErrorCodes.has(error.code)
 
 /** Runs `migrate`, and again while other transactions have its tables. */
-export async function whenUnlocked(
+export async function retryWhileLocked(
   migrate: () => Promise<void>,
-  { database, life, lockWaitMs, patienceMs }: MigrationTries,
+  { database, lifetime, lockWaitMs, maxElapsedMs }: MigrationRetryOptions,
 ): Promise<void> {
   try {
-    await insist(migrate, { passes: isLockedOut, signal: life.signal, patienceMs, baseMs: 2 * lockWaitMs, maxMs: 10 * lockWaitMs })
+    await retry(migrate, {
+      shouldRetry: isLockError,
+      signal: lifetime.signal,
+      maxElapsedMs,
+      baseMs: 2 * lockWaitMs,
+      maxMs: 10 * lockWaitMs,
+    })
   } catch (error) {
-    life.check()
-    if (!isLockedOut(error)) throw error
+    lifetime.throwIfClosed()
+    if (!isLockError(error)) throw error
     throw new HeadraceError(
       error.code,
-      `The migration of ${database} found a table in use for ${patienceMs / 1_000} s. End the long-running or prepared transaction that has locked the table, or let another migration finish. Then run headrace migrate again.`,
+      `The migration of ${database} found a table in use for ${maxElapsedMs / 1_000} s. End the long-running or prepared transaction that has locked the table, or let another migration finish. Then run headrace migrate again.`,
       { details: { ...error.details }, cause: error },
     )
   }

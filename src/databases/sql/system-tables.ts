@@ -15,23 +15,23 @@ import type { Row } from '../contract.ts'
 import { type BranchEnd, type Decision, gidPattern, type Participant, type PartitionEpoch } from '../participant-contract.ts'
 
 /** What the account of the app needs on each table; `headrace migrate` needs the right to create tables. */
-export const tableRights = {
+export const tablePrivileges = {
   headrace_branch: ['select', 'insert', 'delete'],
   headrace_decision: ['select', 'insert', 'delete'],
   headrace_epoch: ['select', 'insert', 'update'],
   headrace_meta: ['select'],
 } as const
 
-export type OwnTable = keyof typeof tableRights
-export const ownTableNames = Object.keys(tableRights) as OwnTable[]
+export type SystemTable = keyof typeof tablePrivileges
+export const systemTableNames = Object.keys(tablePrivileges) as SystemTable[]
 
 /** How an engine writes the types of these tables. */
-export interface TableTypes {
+export interface SystemColumnTypes {
   /** A short text that is compared byte by byte, and may be a key. */
   name(lengthMax: number): string
   readonly text: string
   /** A whole number of 64 bits. */
-  readonly whole: string
+  readonly integer: string
   readonly flag: string
   /** The time of the insert. */
   readonly now: string
@@ -42,10 +42,10 @@ export interface TableTypes {
 }
 
 /** Step 1 on every engine (`connections/migration-steps.ts`). Further steps are in `tables.ts` of each. */
-export function ownTablesSql({ name, text, whole, flag, now, options, marker = '' }: TableTypes): string {
+export function systemTablesSql({ name, text, integer, flag, now, options, marker = '' }: SystemColumnTypes): string {
   return `create table if not exists headrace_meta (
   name ${name(32)} not null,
-  value ${whole} not null,
+  value ${integer} not null,
   primary key (name)
 )${options};
 
@@ -63,15 +63,15 @@ create table if not exists headrace_decision (
   gid ${name(60)} not null,
   verdict ${name(6)} not null,
   participants ${text} not null,
-  decided_at ${whole} not null,
+  decided_at ${integer} not null,
   constraint headrace_decision_key primary key (gid)
 )${options};
 
 -- The highest epoch seen of each partition: an older owner is refused.
 create table if not exists headrace_epoch (
   deployment ${name(200)} not null,
-  part ${whole} not null,
-  epoch ${whole} not null,
+  part ${integer} not null,
+  epoch ${integer} not null,
   constraint headrace_epoch_key primary key (deployment, part)
 )${options};
 `
@@ -86,8 +86,10 @@ export const versionInMeta: VersionRecord = {
 }
 
 /** The schema of the app as it follows Headrace's own tables. */
-export function withSchema(own: string, schema: string | null | undefined): string {
-  return schema === null || schema === undefined ? own : `${own}\n-- The tables of the app.\n${schema.trim().replace(/;?$/, ';')}\n`
+export function withAppSchema(systemSql: string, schema: string | null | undefined): string {
+  return schema === null || schema === undefined
+    ? systemSql
+    : `${systemSql}\n-- The tables of the app.\n${schema.trim().replace(/;?$/, ';')}\n`
 }
 
 /** Throws 'option-invalid': a gid is pasted into statements that take no parameters. */
@@ -100,7 +102,7 @@ export function checkGid(gid: unknown): asserts gid is string {
 }
 
 /** What a marker says; null when there is none. */
-export function endOf(row: Row | undefined): BranchEnd | null {
+export function branchEndOf(row: Row | undefined): BranchEnd | null {
   if (row === undefined) return null
   return row['committed'] === true || row['committed'] === 1 ? 'committed' : 'aborted'
 }
@@ -121,7 +123,7 @@ export function decisionOf(row: Row): Decision {
 }
 
 /** `highest`: what the database has seen, if it is known. */
-export function epochOutdated(database: string, { deployment, partition, epoch }: PartitionEpoch, highest?: number): HeadraceError {
+export function epochOutdatedError(database: string, { deployment, partition, epoch }: PartitionEpoch, highest?: number): HeadraceError {
   const seen = highest === undefined ? 'a higher epoch' : `epoch ${highest}`
   return new HeadraceError(
     'epoch-outdated',

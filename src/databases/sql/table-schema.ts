@@ -3,7 +3,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ReadDatabase, Row, SqlValue } from '../contract.ts'
 import { type ColumnSchema, type Predicted, unknown, type ValueType } from '../table-contract.ts'
 
-export interface ColumnFacts {
+export interface ColumnMetadata {
   readonly name: string
   readonly type: ValueType
   readonly isNotNull: boolean
@@ -16,18 +16,18 @@ export interface ColumnFacts {
  * `checks` is the SQL of checks, generated columns and indexes on expressions. `relations` is the SQL of unique indexes
  * and foreign keys, or the names of their columns. A column counts as part of each text that contains its name.
  */
-export function columnsOf(
-  facts: readonly ColumnFacts[],
+export function columnSchemasOf(
+  metadata: readonly ColumnMetadata[],
   checks: readonly string[],
   relations: readonly string[],
 ): Map<string, ColumnSchema> {
   const nonNegative = checks.map((sql) => /^(?:check)?[\s(]*["`]?(\w+)["`]?\s*>=\s*\(?0\)?(?:::numeric)?[\s)]*$/i.exec(sql)?.[1])
-  const isKnown = (name: string | undefined): boolean => facts.some((each) => each.name === name && each.type.arithmetic !== undefined)
-  const isChecked = mentions(checks.filter((_, index) => !isKnown(nonNegative[index])))
-  const isRelated = mentions(relations)
-  const hasComputedRelation = facts.some(({ name, isComputed }) => isComputed && isRelated(name))
+  const isKnown = (name: string | undefined): boolean => metadata.some((each) => each.name === name && each.type.arithmetic !== undefined)
+  const isChecked = mentionedIn(checks.filter((_, index) => !isKnown(nonNegative[index])))
+  const isRelated = mentionedIn(relations)
+  const hasComputedRelation = metadata.some(({ name, isComputed }) => isComputed && isRelated(name))
   return new Map(
-    facts.map(({ name, type, isNotNull, defaultSql, isComputed }) => {
+    metadata.map(({ name, type, isNotNull, defaultSql, isComputed }) => {
       const refusesNegative = isKnown(name) && nonNegative.includes(name)
       const store = (value: SqlValue): Predicted => {
         if (value === null) return isNotNull ? unknown : null
@@ -49,7 +49,7 @@ export function columnsOf(
   )
 }
 
-function mentions(texts: readonly string[]): (column: string) => boolean {
+function mentionedIn(texts: readonly string[]): (column: string) => boolean {
   const all = texts.join(' ').toLowerCase()
   const words = new Set(all.split(/[^\w$]+/))
   // An expression may take the whole row.
@@ -65,7 +65,7 @@ function constantOf(sql: string | null, type: ValueType): Predicted {
 }
 
 /** Runs a statement whose text is built at run time. */
-export const ask = (database: ReadDatabase, sql: string): Promise<Row[]> => database.sql(Object.assign([sql], { raw: [sql] }))
+export const runQuery = (database: ReadDatabase, sql: string): Promise<Row[]> => database.sql(Object.assign([sql], { raw: [sql] }))
 
 /** Returns the `count` integers that follow the highest of the given values. */
 export function idsAfter(values: readonly (SqlValue | undefined)[], count: number): bigint[] {
@@ -76,6 +76,6 @@ export function idsAfter(values: readonly (SqlValue | undefined)[], count: numbe
   return Array.from({ length: count }, (_, index) => highest + BigInt(index + 1))
 }
 
-export function tableChanged(table: string): HeadraceError {
+export function tableChangedError(table: string): HeadraceError {
   return new HeadraceError('sql-conflict', `The definition of the table '${table}' has changed. Try again.`, { details: { table } })
 }

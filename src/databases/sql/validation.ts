@@ -7,7 +7,7 @@ import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 
 /** In what engines differ. */
-export interface NameRules {
+export interface IdentifierRules {
   readonly quote: '"' | '`'
   readonly lengthMax: number
   /** False: `billing.invoice` is the name of one table, so that it can stand in for that of a server. Default: true. */
@@ -17,17 +17,17 @@ export interface NameRules {
 const plainName = /^[A-Za-z_][A-Za-z0-9_$]*$/
 
 /** Quotes the names that an app gives for one database. Throws 'sql-failed' and 'statement-refused'. */
-export class Names {
+export class IdentifierQuoter {
   readonly #database: string
-  readonly #rules: NameRules
+  readonly #rules: IdentifierRules
 
-  constructor(database: string, rules: NameRules) {
+  constructor(database: string, rules: IdentifierRules) {
     this.#database = database
     this.#rules = rules
   }
 
   column(name: string): string {
-    return this.#quoted('column', name)
+    return this.#quote('column', name)
   }
 
   columns(names: readonly string[]): string {
@@ -35,36 +35,36 @@ export class Names {
   }
 
   table(name: string): string {
-    const [schema, table] = schemaAndTable(name)
-    refuseOwnTables(table, this.#database)
-    if (schema === null) return this.#quoted('table', name)
+    const [schema, table] = splitTableName(name)
+    refuseSystemTables(table, this.#database)
+    if (schema === null) return this.#quote('table', name)
     const { quote, hasSchemas = true } = this.#rules
-    const quoted = `${this.#quoted('schema', schema)}.${this.#quoted('table', table)}`
+    const quoted = `${this.#quote('schema', schema)}.${this.#quote('table', table)}`
     return hasSchemas ? quoted : `${quote}${name}${quote}`
   }
 
-  #quoted(what: string, name: string): string {
+  #quote(kind: string, name: string): string {
     const { quote, lengthMax } = this.#rules
     if (plainName.test(name) && name.length <= lengthMax) return `${quote}${name}${quote}`
     throw new HeadraceError(
       'sql-failed',
-      `${JSON.stringify(name)} is not a plain ${what} name on '${this.#database}': use up to ${lengthMax} letters, digits and underscores.`,
+      `${JSON.stringify(name)} is not a plain ${kind} name on '${this.#database}': use up to ${lengthMax} letters, digits and underscores.`,
     )
   }
 }
 
-export function schemaAndTable(name: string): [schema: string | null, table: string] {
+export function splitTableName(name: string): [schema: string | null, table: string] {
   const dot = name.indexOf('.')
   return dot < 0 ? [null, name] : [name.slice(0, dot), name.slice(dot + 1)]
 }
 
 /** Throws 'statement-refused' when a text names a table of Headrace. */
-export function refuseOwnTables(text: string, database: string): void {
+export function refuseSystemTables(text: string, database: string): void {
   if (/headrace_/i.test(text)) throw new HeadraceError('statement-refused', `The tables headrace_… of '${database}' belong to Headrace.`)
 }
 
 /** For a statement that begins or ends a transaction, or changes the schema. */
-export function statementRefused(word: string, database: string): HeadraceError {
+export function statementRefusedError(word: string, database: string): HeadraceError {
   return new HeadraceError(
     'statement-refused',
     `${word.toUpperCase()} is not allowed inside a command or a query of '${database}'. Headrace begins and ends the transaction, and headrace migrate changes the schema.`,
@@ -83,7 +83,7 @@ export function columnsOf(rows: readonly Row[], table: string, database: string)
 }
 
 /** The columns beside the key, which must be among them. */
-export function columnsBeside(key: readonly string[], columns: readonly string[], database: string): string[] {
+export function nonKeyColumns(key: readonly string[], columns: readonly string[], database: string): string[] {
   if (key.length === 0) throw new HeadraceError('sql-failed', `No key column is specified for the rows on '${database}'.`)
   const missing = key.find((column) => !columns.includes(column))
   if (missing !== undefined) throw new HeadraceError('sql-failed', `A row has no value for its key column '${missing}' on '${database}'.`)
@@ -111,8 +111,8 @@ export function changedColumns(
 }
 
 /** For a value that no database can keep: undefined, NaN, a list … `where` is a column or a parameter. */
-export function valueRefused(value: unknown, where: string): HeadraceError {
-  const [what, remedy] =
+export function valueRefusedError(value: unknown, where: string): HeadraceError {
+  const [kind, remedy] =
     value === undefined || typeof value === 'number'
       ? [String(value), 'use null for no value']
       : isDate(value)
@@ -121,5 +121,5 @@ export function valueRefused(value: unknown, where: string): HeadraceError {
             Array.isArray(value) ? 'a list' : `of type ${typeof value}`,
             'use a string, a number, a bigint, true, false, null, bytes or a date',
           ]
-  return new HeadraceError('sql-failed', `The value for '${where}' is ${what}: ${remedy}.`)
+  return new HeadraceError('sql-failed', `The value for '${where}' is ${kind}: ${remedy}.`)
 }

@@ -5,31 +5,35 @@ import { type NonNull, unknown, type ValueType } from '../table-contract.ts'
 
 export const opaque: ValueType = { store: () => unknown, fold: () => null }
 
-const only = (isPlain: (value: NonNull) => boolean): ValueType => ({ store: (value) => (isPlain(value) ? value : unknown), fold: String })
+const passThroughType = (isPlain: (value: NonNull) => boolean): ValueType => ({
+  store: (value) => (isPlain(value) ? value : unknown),
+  fold: String,
+})
 
 /** Integers beyond 2^53 are read as bigint, and all others as numbers. */
-const narrowed = (whole: bigint): number | bigint => (Number.isSafeInteger(Number(whole)) ? Number(whole) : whole)
+const narrowInteger = (integerValue: bigint): number | bigint =>
+  Number.isSafeInteger(Number(integerValue)) ? Number(integerValue) : integerValue
 
 export function integer(min: bigint, max: bigint): ValueType {
-  const within = (lowest: bigint): ValueType['store'] => {
+  const storeFrom = (lowest: bigint): ValueType['store'] => {
     const [low, high] = [Math.max(Number(lowest), Number.MIN_SAFE_INTEGER), Math.min(Number(max), Number.MAX_SAFE_INTEGER)]
     return (value) => {
       // Adding zero turns -0 into 0.
       if (typeof value === 'number') return Number.isInteger(value) && value >= low && value <= high ? value + 0 : unknown
       if (typeof value !== 'bigint' && !(typeof value === 'string' && /^-?\d{1,20}$/.test(value))) return unknown
-      const whole = BigInt(value)
-      return whole >= lowest && whole <= max ? narrowed(whole) : unknown
+      const integerValue = BigInt(value)
+      return integerValue >= lowest && integerValue <= max ? narrowInteger(integerValue) : unknown
     }
   }
   const sum = (a: NonNull, b: NonNull): NonNull =>
     typeof a === 'number' && typeof b === 'number' && Number.isSafeInteger(a + b) ? a + b : BigInt(a as number) + BigInt(b as number)
-  return { store: within(min), fold: String, arithmetic: { amount: within(-max), sum } }
+  return { store: storeFrom(min), fold: String, arithmetic: { amount: storeFrom(-max), sum } }
 }
 
 export const signedInteger = (bits: number): ValueType => integer(-(2n ** BigInt(bits - 1)), 2n ** BigInt(bits - 1) - 1n)
 
-const placesOf = (digits: string): number => (digits.includes('.') ? digits.length - digits.indexOf('.') - 1 : 0)
-const unitsOf = (digits: string, places: number): bigint => BigInt(digits.replace('.', '') + '0'.repeat(places - placesOf(digits)))
+const scaleOf = (digits: string): number => (digits.includes('.') ? digits.length - digits.indexOf('.') - 1 : 0)
+const unitsOf = (digits: string, places: number): bigint => BigInt(digits.replace('.', '') + '0'.repeat(places - scaleOf(digits)))
 
 function decimalText(units: bigint, places: number): string {
   const digits = String(units < 0n ? -units : units).padStart(places + 1, '0')
@@ -42,13 +46,13 @@ export function decimal(precision = 100, scale?: number): ValueType {
   const store: ValueType['store'] = (value) => {
     const digits = typeof value === 'object' ? '' : String(value)
     if (!/^-?\d{1,100}(\.\d{1,100})?$/.test(digits)) return unknown
-    const places = scale ?? placesOf(digits)
-    if (placesOf(digits) > places) return unknown
+    const places = scale ?? scaleOf(digits)
+    if (scaleOf(digits) > places) return unknown
     const units = unitsOf(digits, places)
     return units < limit && units > -limit ? decimalText(units, places) : unknown
   }
   const sum = (a: NonNull, b: NonNull): string => {
-    const places = Math.max(placesOf(String(a)), placesOf(String(b)))
+    const places = Math.max(scaleOf(String(a)), scaleOf(String(b)))
     return decimalText(unitsOf(String(a), places) + unitsOf(String(b), places), places)
   }
   const fold = (stored: NonNull): string => (String(stored).includes('.') ? String(stored).replace(/\.?0*$/, '') : String(stored))
@@ -67,7 +71,7 @@ export function text(lengthMax: number, fold: (stored: string) => string | null 
 }
 
 export function bytes(lengthMin: number, lengthMax: number): ValueType {
-  const { store } = only((value) => value instanceof Uint8Array && value.length >= lengthMin && value.length <= lengthMax)
+  const { store } = passThroughType((value) => value instanceof Uint8Array && value.length >= lengthMin && value.length <= lengthMax)
   return { store, fold: (stored) => Buffer.from(stored as Uint8Array).toString('hex') }
 }
 
@@ -77,7 +81,9 @@ const timestampMsMax = Date.UTC(2038, 0, 1)
 /** A point in time, with so many digits after the second. */
 export function timestamp(places: number, msMax = timestampMsMax): ValueType {
   const stepMs = 10 ** Math.max(0, 3 - places)
-  const { store } = only((value) => isDate(value) && value.getTime() >= 1_000 && value.getTime() < msMax && value.getTime() % stepMs === 0)
+  const { store } = passThroughType(
+    (value) => isDate(value) && value.getTime() >= 1_000 && value.getTime() < msMax && value.getTime() % stepMs === 0,
+  )
   return { store, fold: (stored) => String((stored as Date).getTime()), losesPrecision: places > 3 }
 }
 
@@ -86,15 +92,17 @@ export const uuid: ValueType = {
   fold: String,
 }
 
-export const date = only((value) => typeof value === 'string' && /^[12]/.test(value) && new Date(value).toJSON()?.slice(0, 10) === value)
-export const boolean = only((value) => typeof value === 'boolean')
-export const double = only(
+export const date = passThroughType(
+  (value) => typeof value === 'string' && /^[12]/.test(value) && new Date(value).toJSON()?.slice(0, 10) === value,
+)
+export const boolean = passThroughType((value) => typeof value === 'boolean')
+export const double = passThroughType(
   (value) => typeof value === 'number' && (Object.is(value, 0) || (Math.abs(value) > 1e-9 && Math.abs(value) < 1e15)),
 )
-export const oneOf = (labels: readonly string[]): ValueType => only((value) => labels.includes(value as string))
+export const oneOf = (labels: readonly string[]): ValueType => passThroughType((value) => labels.includes(value as string))
 
 /** The same type for an engine that converts some values before it sends them. */
-export const converting = (type: ValueType, convert: (value: NonNull) => NonNull): ValueType => ({
+export const withConversion = (type: ValueType, convert: (value: NonNull) => NonNull): ValueType => ({
   ...type,
   store: (value) => type.store(convert(value)),
 })

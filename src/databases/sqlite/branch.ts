@@ -15,19 +15,19 @@
 import type { Database } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Branch, BranchStart, Decision } from '../participant-contract.ts'
-import { type ClientMethods, lentClient } from '../../connections/scoped-client.ts'
-import { givenUp } from '../sql/abort-error.ts'
+import { type ClientMethods, scopedClient } from '../../connections/scoped-client.ts'
+import { abortError } from '../sql/abort-error.ts'
 import { writeHandle } from './handle.ts'
-import type { RowSet } from './methods/packed-rows.ts'
-import type { Connections, Writing } from './connections.ts'
-import type { Verb } from './methods/methods.ts'
+import type { PackedRows } from './methods/packed-rows.ts'
+import type { Connections, WriteTransaction } from './connections.ts'
+import type { PackedCall } from './methods/methods.ts'
 
-const methods: ClientMethods = {
+const clientMethods: ClientMethods = {
   sends: new Set(['exec', 'prepare', 'createTagStore', 'applyChangeset', 'run', 'get', 'all', 'iterate']),
-  givesBack: new Set(['close', Symbol.dispose]),
+  releases: new Set(['close', Symbol.dispose]),
 }
 /** The branch that has the file, by the connection that writes. */
-const holders = new WeakMap<object, SqliteBranch>()
+const openBranches = new WeakMap<object, SqliteBranch>()
 const savepointName = 'headrace'
 /** SELECT writes nothing in SQLite; what begins otherwise may. */
 const plainRead = /^\s*(select\b|values\b|with\b(?!.*\b(insert|update|delete|replace)\b))/is
@@ -37,65 +37,65 @@ export class SqliteBranch implements Branch {
   readonly gid: string
   readonly database: Database
   readonly #file: Connections
-  readonly #writing: Writing
+  readonly #transaction: WriteTransaction
   readonly #signal: AbortSignal | undefined
   /** Takes back that the closing of the file undoes it. */
-  readonly #forget: () => void
-  #open = true
+  readonly #removeCloseHook: () => void
+  #isOpen = true
   #wrote = false
-  #savepoint = false
+  #hasSavepoint = false
   #client: object | null = null
   /** The first failure since the last savepoint that was rolled back. */
-  #failed: HeadraceError | null = null
+  #failure: HeadraceError | null = null
   /** A failure that no savepoint rescues. */
-  #undone: HeadraceError | null = null
+  #fatalError: HeadraceError | null = null
 
-  constructor(file: Connections, writing: Writing, { gid, signal }: BranchStart) {
+  constructor(file: Connections, transaction: WriteTransaction, { gid, signal }: BranchStart) {
     this.participant = file.name
     this.gid = gid
     this.#file = file
-    this.#writing = writing
+    this.#transaction = transaction
     this.#signal = signal
-    this.#forget = file.life.atClose(() => this.#undo())
-    signal?.addEventListener('abort', this.#stop)
-    holders.set(writing.writer, this)
-    this.database = writeHandle(async (verb) => {
-      const result = this.#run(verb)
-      await file.breathe()
+    this.#removeCloseHook = file.lifetime.onClose(() => this.#rollBack())
+    signal?.addEventListener('abort', this.#onAbort)
+    openBranches.set(transaction.writer, this)
+    this.database = writeHandle(async (call) => {
+      const result = this.#run(call)
+      await file.yieldIfDue()
       return result
     })
   }
 
   get client(): unknown {
-    this.#mustBeOpen()
+    this.#assertOpen()
     this.#wrote = true
-    const { database } = this.#writing.writer
-    const mustGoOn = (target: object, given: readonly unknown[]): void => {
-      if (target === database) this.#lend()
-      else this.#mayRun(textOf(target, given))
+    const { database } = this.#transaction.writer
+    const beforeCall = (target: object, args: readonly unknown[]): void => {
+      if (target === database) this.#beforeClientCall()
+      else this.#assertMayRun(textOf(target, args))
     }
-    this.#client ??= lentClient(database, methods, mustGoOn, (error) => {
+    this.#client ??= scopedClient(database, clientMethods, beforeCall, (error) => {
       throw error
     })
     return this.#client
   }
 
-  #lend(): void {
-    this.#mustBeOpen()
-    this.#mustBeBegun()
+  #beforeClientCall(): void {
+    this.#assertOpen()
+    this.#assertInTransaction()
     this.#wrote = true
   }
 
   /** All branches write through one connection, so an app may keep a statement for the next ones: it is part of the one that is open. */
-  #mayRun(text: string): void {
-    const open = holders.get(this.#writing.writer)
-    const reads = plainRead.test(text)
+  #assertMayRun(text: string): void {
+    const open = openBranches.get(this.#transaction.writer)
+    const isRead = plainRead.test(text)
     if (open === undefined) {
-      if (!reads) throw this.#closed()
+      if (!isRead) throw this.#closedError()
       return
     }
-    open.#mustBeBegun()
-    if (!reads) open.#wrote = true
+    open.#assertInTransaction()
+    if (!isRead) open.#wrote = true
   }
 
   get wrote(): boolean {
@@ -103,81 +103,81 @@ export class SqliteBranch implements Branch {
   }
 
   async savepoint(): Promise<void> {
-    this.#mustGoOn('a savepoint')
+    this.#assertCanRun('a savepoint')
     // One level: the older one goes when a newer one is set.
-    if (this.#savepoint) this.#control(`release ${savepointName}`)
+    if (this.#hasSavepoint) this.#control(`release ${savepointName}`)
     this.#control(`savepoint ${savepointName}`)
-    this.#savepoint = true
+    this.#hasSavepoint = true
   }
 
   async rollbackToSavepoint(): Promise<void> {
-    this.#mustBeOpen()
-    if (this.#undone !== null) throw this.#votedToAbort('a savepoint', this.#undone)
-    if (!this.#savepoint) throw new HeadraceError('internal', 'There is no savepoint to roll back to.')
+    this.#assertOpen()
+    if (this.#fatalError !== null) throw this.#votedToAbortError('a savepoint', this.#fatalError)
+    if (!this.#hasSavepoint) throw new HeadraceError('internal', 'There is no savepoint to roll back to.')
     this.#control(`rollback to ${savepointName}`)
-    this.#failed = null
+    this.#failure = null
   }
 
   async releaseSavepoint(): Promise<void> {
-    this.#mustGoOn('a savepoint')
-    if (!this.#savepoint) return
+    this.#assertCanRun('a savepoint')
+    if (!this.#hasSavepoint) return
     this.#control(`release ${savepointName}`)
-    this.#savepoint = false
+    this.#hasSavepoint = false
   }
 
   async prepare(): Promise<void> {
-    this.#mustBeOpen()
-    this.#undone = new HeadraceError(
+    this.#assertOpen()
+    this.#fatalError = new HeadraceError(
       'prepare-unavailable',
       `SQLite '${this.participant}' cannot prepare. It must be home, and every other database that the transaction writes to must be able to prepare.`,
       { details: { database: this.participant } },
     )
-    throw this.#undone
+    throw this.#fatalError
   }
 
   async commit(decision?: Decision): Promise<void> {
-    this.#mustBeOpen()
+    this.#assertOpen()
     this.#end()
-    const { own, writer } = this.#writing
+    const { systemTables, writer } = this.#transaction
     try {
-      this.#mustBeWhole('commit')
-      own.mark(this.gid, 'committed')
-      if (decision !== undefined) own.decide(decision)
+      this.#assertNotFailed('commit')
+      systemTables.mark(this.gid, 'committed')
+      if (decision !== undefined) systemTables.decide(decision)
     } catch (error) {
       writer.rollback()
-      throw writer.failed(error)
+      throw writer.handleError(error)
     }
-    this.#file.commit(this.#writing, this.gid)
-    await this.#file.breathe()
+    this.#file.commit(this.#transaction, this.gid)
+    await this.#file.yieldIfDue()
   }
 
   async abort(): Promise<void> {
-    this.#undo()
+    this.#rollBack()
   }
 
-  #undo(): void {
-    if (!this.#open) return
+  #rollBack(): void {
+    if (!this.#isOpen) return
     this.#end()
-    this.#writing.writer.rollback()
+    this.#transaction.writer.rollback()
   }
 
   #end(): void {
-    this.#open = false
-    this.#signal?.removeEventListener('abort', this.#stop)
-    holders.delete(this.#writing.writer)
-    this.#forget()
+    this.#isOpen = false
+    this.#signal?.removeEventListener('abort', this.#onAbort)
+    openBranches.delete(this.#transaction.writer)
+    this.#removeCloseHook()
   }
 
-  readonly #stop = (): void => {
-    this.#undone ??= givenUp(`SQLite '${this.participant}'`, this.#signal)
+  readonly #onAbort = (): void => {
+    this.#fatalError ??= abortError(`SQLite '${this.participant}'`, this.#signal)
   }
 
-  #run(verb: Verb): RowSet | number {
-    this.#mustGoOn('a statement')
-    if (verb.verb !== 'selectIn' && verb.verb !== 'selectKeys' && !(verb.verb === 'sql' && plainRead.test(verb.parts.join('?'))))
+  #run(call: PackedCall): PackedRows | number {
+    this.#assertCanRun('a statement')
+    if (call.method !== 'selectIn' && call.method !== 'selectKeys' && !(call.method === 'sql' && plainRead.test(call.parts.join('?'))))
       this.#wrote = true
     try {
-      return this.#writing.writes.run(verb)
+      return this.#transaction.writeMethods.run(call)
     } catch (error) {
       throw this.#fail(error)
     }
@@ -185,55 +185,55 @@ export class SqliteBranch implements Branch {
 
   #control(text: string): void {
     try {
-      this.#writing.writer.database.exec(text)
+      this.#transaction.writer.database.exec(text)
     } catch (error) {
       throw this.#fail(error)
     }
   }
 
   #fail(error: unknown): HeadraceError {
-    const known = this.#writing.writer.failed(error)
-    this.#failed ??= known
-    if (!this.#writing.writer.database.isTransaction) this.#undone ??= known
-    return known
+    const mapped = this.#transaction.writer.handleError(error)
+    this.#failure ??= mapped
+    if (!this.#transaction.writer.database.isTransaction) this.#fatalError ??= mapped
+    return mapped
   }
 
-  #mustGoOn(doing: string): void {
-    this.#mustBeOpen()
-    this.#mustBeWhole(doing)
+  #assertCanRun(action: string): void {
+    this.#assertOpen()
+    this.#assertNotFailed(action)
   }
 
-  #mustBeOpen(): void {
-    if (!this.#open) throw this.#closed()
+  #assertOpen(): void {
+    if (!this.#isOpen) throw this.#closedError()
   }
 
-  #closed(): HeadraceError {
+  #closedError(): HeadraceError {
     return new HeadraceError('transaction-closed', `The transaction '${this.gid}' on SQLite '${this.participant}' has ended.`)
   }
 
-  #mustBeWhole(doing: string): void {
-    const failure = this.#undone ?? this.#failed
-    if (failure !== null) throw this.#votedToAbort(doing, failure)
-    this.#mustBeBegun()
+  #assertNotFailed(action: string): void {
+    const failure = this.#fatalError ?? this.#failure
+    if (failure !== null) throw this.#votedToAbortError(action, failure)
+    this.#assertInTransaction()
   }
 
-  #mustBeBegun(): void {
-    if (this.#writing.writer.database.isTransaction) return
-    this.#undone ??= new HeadraceError(
+  #assertInTransaction(): void {
+    if (this.#transaction.writer.database.isTransaction) return
+    this.#fatalError ??= new HeadraceError(
       'transaction-closed',
       `The transaction of SQLite '${this.participant}' was ended through its client, or SQLite rolled it back after an error in that client.`,
     )
-    throw this.#undone
+    throw this.#fatalError
   }
 
-  #votedToAbort(doing: string, { code, message, details }: HeadraceError): HeadraceError {
-    return new HeadraceError(code, `${message} The transaction can only be rolled back, so ${doing} is refused.`, {
+  #votedToAbortError(action: string, { code, message, details }: HeadraceError): HeadraceError {
+    return new HeadraceError(code, `${message} The transaction can only be rolled back, so ${action} is refused.`, {
       ...(details === undefined ? {} : { details }),
     })
   }
 }
 
 /** The text of a prepared statement, or of one that a store of statements is given. */
-function textOf(target: object, given: readonly unknown[]): string {
-  return 'sourceSQL' in target ? String(target.sourceSQL) : (given[0] as readonly string[]).join('?')
+function textOf(target: object, args: readonly unknown[]): string {
+  return 'sourceSQL' in target ? String(target.sourceSQL) : (args[0] as readonly string[]).join('?')
 }

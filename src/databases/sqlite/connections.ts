@@ -19,22 +19,22 @@ import { makeFolder } from '../../std/os/private-files.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
 import { retryWhileBusy } from '../../connections/sqlite/busy-retry.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
-import { givenUp } from '../sql/abort-error.ts'
+import { abortError } from '../sql/abort-error.ts'
 import { openDatabase, setUpFile } from '../../connections/sqlite/file.ts'
 import type { TurnOptions } from '../../connections/sqlite/write-queue.ts'
 import { SqliteWriter } from '../../connections/sqlite/writer.ts'
-import { OwnTables, refuseApps } from './system-tables/statements.ts'
-import { ownTables } from './system-tables/tables.ts'
+import { SystemTables, refuseAppFile } from './system-tables/statements.ts'
+import { systemTables } from './system-tables/tables.ts'
 import { stepsSetUp } from '../../connections/sqlite/migration-steps.ts'
-import { makeTables, type Schema } from './user-schema.ts'
-import { Verbs } from './methods/methods.ts'
+import { applyUserSchema, type Schema } from './user-schema.ts'
+import { DatabaseMethods } from './methods/methods.ts'
 
 /** How long the thread itself waits for another process, in milliseconds; longer waits leave the event loop free. */
-const busyMs = 2
+const busyTimeoutMs = 2
 /** The longest that opening waits for other processes, and a read for one that holds the whole file, in milliseconds. */
 const openWaitMs = 2_000
 /** Work in one turn of the event loop, in milliseconds; then others have theirs. */
-const turnMsMax = 4
+const blockingMsMax = 4
 const cacheKiB = 16 * 1024
 
 export interface ConnectionsOptions {
@@ -43,39 +43,39 @@ export interface ConnectionsOptions {
   readonly schema: Schema | null
 }
 
-interface Opened {
+interface OpenConnections {
   readonly writer: SqliteWriter
   readonly reader: DatabaseSyncInstance
-  readonly writes: Verbs
-  readonly reads: Verbs
+  readonly writeMethods: DatabaseMethods
+  readonly readMethods: DatabaseMethods
   /** Over the writer, and over the reader. */
-  readonly own: OwnTables
-  readonly seen: OwnTables
+  readonly systemTables: SystemTables
+  readonly committedTables: SystemTables
 }
 
 /** A transaction that has begun. It ends by `commit` of the connections, or by `rollback` of its writer. */
-export type Writing = Pick<Opened, 'writer' | 'writes' | 'own'>
+export type WriteTransaction = Pick<OpenConnections, 'writer' | 'writeMethods' | 'systemTables'>
 
 export class Connections {
   readonly name: string
   /** Over when they are closed. */
-  readonly life: Lifetime
+  readonly lifetime: Lifetime
   readonly #options: ConnectionsOptions
-  #connections: Promise<Opened> | null = null
-  #turnBegan = 0
+  #connections: Promise<OpenConnections> | null = null
+  #blockingSince = 0
 
   constructor(options: ConnectionsOptions) {
     this.#options = options
     const { name } = options
     this.name = name
-    this.life = new Lifetime(
+    this.lifetime = new Lifetime(
       () => new HeadraceError('engine-unavailable', `SQLite '${name}' is closed in this process.`, { details: { database: name } }),
     )
   }
 
   /** Opens the file and makes its tables, once; what fails is tried again by the next call. */
-  async open(): Promise<Opened> {
-    this.life.check()
+  async open(): Promise<OpenConnections> {
+    this.lifetime.throwIfClosed()
     if (this.#connections === null) {
       const opening = this.#open()
       this.#connections = opening
@@ -91,81 +91,81 @@ export class Connections {
   /** Sets the tables up again, as a first opening does. */
   async migrate(): Promise<void> {
     const { writer } = await this.open()
-    await this.life.call(() => writer.inTurn(openWaitMs, () => this.#setUp(writer)))
+    await this.lifetime.call(() => writer.inTurn(openWaitMs, () => this.#setUp(writer)))
   }
 
   /** Takes the turn and the lock. Throws 'sql-busy' when either takes longer than `waitMs`, and what the signal says. */
-  async begin(options: TurnOptions): Promise<Writing> {
+  async begin(options: TurnOptions): Promise<WriteTransaction> {
     const opened = await this.open()
     try {
       await opened.writer.beginInTurn(options)
     } catch (error) {
-      throw options.signal?.aborted === true ? givenUp(`SQLite '${this.name}'`, options.signal) : error
+      throw options.signal?.aborted === true ? abortError(`SQLite '${this.name}'`, options.signal) : error
     }
     return opened
   }
 
   /** Throws what COMMIT threw; then nothing of it is true, unless that is 'transaction-unknown'. */
-  commit({ writer }: Writing, gid: string): void {
+  commit({ writer }: WriteTransaction, gid: string): void {
     try {
       writer.commit()
     } catch (error) {
-      const known = sqliteError(this.name, error)
-      if (known.code !== 'storage-failed') throw known
+      const mapped = sqliteError(this.name, error)
+      if (mapped.code !== 'storage-failed') throw mapped
       // The log may hold the commit, and the disk may keep it or not.
-      writer.stop('could not write a commit to disk', known)
+      writer.stop('could not write a commit to disk', mapped)
       throw new HeadraceError(
         'transaction-unknown',
         `The disk failed during the commit of '${gid}' on SQLite '${this.name}'. The result of the commit is unknown until the file is opened again.`,
-        { details: { database: this.name, gid }, cause: known },
+        { details: { database: this.name, gid }, cause: mapped },
       )
     }
   }
 
   /** Runs `write` in a transaction of its own, on disk when it resolves. */
-  async write<T>(gid: string, waitMs: number, write: (own: OwnTables) => T): Promise<T> {
-    const writing = await this.begin({ gid: null, waitMs })
+  async write<T>(gid: string, waitMs: number, write: (systemTables: SystemTables) => T): Promise<T> {
+    const transaction = await this.begin({ gid: null, waitMs })
     let result: T
     try {
-      this.life.check()
-      result = write(writing.own)
+      this.lifetime.throwIfClosed()
+      result = write(transaction.systemTables)
     } catch (error) {
-      writing.writer.rollback()
-      throw writing.writer.failed(error)
+      transaction.writer.rollback()
+      throw transaction.writer.handleError(error)
     }
-    this.commit(writing, gid)
-    await this.breathe()
+    this.commit(transaction, gid)
+    await this.yieldIfDue()
     return result
   }
 
   /** Runs `read` on committed data. */
-  async read<T>(read: (connections: Pick<Opened, 'reads' | 'seen'>) => T): Promise<T> {
+  async read<T>(read: (connections: Pick<OpenConnections, 'readMethods' | 'committedTables'>) => T): Promise<T> {
     const connections = await this.open()
     const { writer } = connections
     const result = await writer.whenFree(performance.now() + openWaitMs, () => {
       writer.check()
       return read(connections)
     })
-    await this.breathe()
+    await this.yieldIfDue()
     return result
   }
 
   /** Everything here is synchronous: lets the event loop turn when it has not for a while. */
-  async breathe(): Promise<void> {
+  async yieldIfDue(): Promise<void> {
     const now = performance.now()
-    if (this.#turnBegan === 0) {
-      this.#turnBegan = now
+    if (this.#blockingSince === 0) {
+      this.#blockingSince = now
       // Runs when the loop turns by itself.
       setImmediate(() => {
-        this.#turnBegan = 0
+        this.#blockingSince = 0
       })
-    } else if (now - this.#turnBegan > turnMsMax) await new Promise(setImmediate)
+    } else if (now - this.#blockingSince > blockingMsMax) await new Promise(setImmediate)
   }
 
   /** Undoes the transaction that is open. */
   close(): Promise<void> {
-    return this.life.close(async () => {
-      await this.life.settled()
+    return this.lifetime.close(async () => {
+      await this.lifetime.settled()
       const connections = await this.#connections?.catch(() => null)
       if (connections === null || connections === undefined) return
       connections.reader.close()
@@ -173,33 +173,33 @@ export class Connections {
     })
   }
 
-  async #open(): Promise<Opened> {
+  async #open(): Promise<OpenConnections> {
     const { name, path } = this.#options
     const deadline = performance.now() + openWaitMs
     try {
       makeFolder(dirname(path))
     } catch (error) {
-      const why = errorMessage(error)
-      throw new HeadraceError('data-unreadable', `The folder of SQLite '${name}' cannot be used: ${why}.`, { cause: error })
+      const reason = errorMessage(error)
+      throw new HeadraceError('data-unreadable', `The folder of SQLite '${name}' cannot be used: ${reason}.`, { cause: error })
     }
-    const settings = { synchronous: 'full', cacheKiB, busyTimeoutMs: busyMs } as const
+    const settings = { synchronous: 'full', cacheKiB, busyTimeoutMs } as const
     const whenFree = <T>(open: () => T): Promise<T> =>
       retryWhileBusy(name, deadline, () => {
-        this.life.check()
+        this.lifetime.throwIfClosed()
         return open()
       })
-    const writer = await whenFree(() => new SqliteWriter(name, path, { ...settings, life: this.life }))
+    const writer = await whenFree(() => new SqliteWriter(name, path, { ...settings, lifetime: this.lifetime }))
     try {
-      this.#mustBeWal(writer.database)
-      await this.#setUpNew(writer)
+      this.#assertWalMode(writer.database)
+      await this.#setUpOnOpen(writer)
       const reader = await whenFree(() => openDatabase(name, path, { ...settings, readOnly: true }))
       return {
         writer,
         reader,
-        writes: new Verbs(name, writer.database),
-        reads: new Verbs(name, reader, { readOnly: true }),
-        own: new OwnTables(name, writer.database),
-        seen: new OwnTables(name, reader),
+        writeMethods: new DatabaseMethods(name, writer.database),
+        readMethods: new DatabaseMethods(name, reader, { readOnly: true }),
+        systemTables: new SystemTables(name, writer.database),
+        committedTables: new SystemTables(name, reader),
       }
     } catch (error) {
       writer.close()
@@ -208,12 +208,12 @@ export class Connections {
   }
 
   /** A file that is up to date waits for no transaction: whoever opens it may be inside of one. */
-  async #setUpNew(writer: SqliteWriter): Promise<void> {
+  async #setUpOnOpen(writer: SqliteWriter): Promise<void> {
     try {
       writer.check()
       this.#setUp(writer)
     } catch (error) {
-      if (writer.failed(error).code !== 'sql-busy') throw error
+      if (writer.handleError(error).code !== 'sql-busy') throw error
       await writer.inTurn(openWaitMs, () => this.#setUp(writer))
     }
   }
@@ -221,20 +221,20 @@ export class Connections {
   #setUp(writer: SqliteWriter): void {
     const { name, path, schema } = this.#options
     const { database } = writer
-    const steps = stepsSetUp(ownTables, `SQLite '${name}'`)
+    const steps = stepsSetUp(systemTables, `SQLite '${name}'`)
     setUpFile(database, {
       ...steps,
       isDue() {
-        refuseApps(name, database.location() ?? path, database)
+        refuseAppFile(name, database.location() ?? path, database)
         return steps.isDue(database)
       },
     })
-    makeTables(name, database, schema)
+    applyUserSchema(name, database, schema)
     // While others use the file a part may be left: then what is in the log is theirs, and known to be on disk.
     writer.checkpoint('passive')
   }
 
-  #mustBeWal(writer: DatabaseSyncInstance): void {
+  #assertWalMode(writer: DatabaseSyncInstance): void {
     const { journal_mode: mode } = writer.prepare('pragma journal_mode').get() as { readonly journal_mode: string }
     if (mode === 'wal') return
     throw new HeadraceError(

@@ -1,9 +1,9 @@
 /** `sqlite(name, …)`: a SQLite file by name, for an app or a coordinator. It is opened when it is asked to. */
 import { resolve } from 'node:path'
-import { checkWhole } from '../../std/options/bounds.ts'
+import { checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ConnectOptions, Participant, ParticipantHandle } from '../participant-contract.ts'
-import { checkHandle } from '../sql/handle-options.ts'
+import { checkHandleOptions } from '../sql/handle-options.ts'
 import { SqliteParticipant } from './participant.ts'
 import { tableCatalog } from './catalog/declared-tables.ts'
 
@@ -27,7 +27,7 @@ export interface SqliteOptions {
  * 'option-unknown'.
  */
 export function sqlite<const Name extends string>(name: Name, options: SqliteOptions = {}): ParticipantHandle<Name> {
-  checkHandle('SQLite', name, options, ['file', 'schema'], true)
+  checkHandleOptions('SQLite', name, options, ['file', 'schema'], true)
   const { file, schema } = options
   if (file !== undefined && (typeof file !== 'string' || file === ''))
     throw new HeadraceError('option-invalid', `The option 'file' of SQLite '${name}' must be a string.`)
@@ -40,7 +40,7 @@ export function sqlite<const Name extends string>(name: Name, options: SqliteOpt
     tableCatalog,
     async connect({ branchesMax }: ConnectOptions = {}): Promise<Participant> {
       // One branch at a time, however many are allowed.
-      if (branchesMax !== undefined) checkWhole('branchesMax', branchesMax, 1, 10_000)
+      if (branchesMax !== undefined) checkInteger('branchesMax', branchesMax, 1, 10_000)
       if (file === undefined || file.startsWith(':memory:') || file.startsWith('file:') || file.includes('\0'))
         throw new HeadraceError(
           'option-invalid',

@@ -6,7 +6,7 @@ import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { openToWrite } from '../../connections/sqlite/file.ts'
 import { captureWarnings } from '../../../test/support/warnings.ts'
-import { within } from '../../std/async/timeout.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Database } from '../contract.ts'
@@ -49,8 +49,8 @@ function other(file = path()): DatabaseSyncInstance {
   return database
 }
 
-const begin = (participant: Participant, given: Partial<BranchStart> = {}): Promise<Branch> =>
-  participant.begin({ gid: newGid(), statementTimeoutMs: 20_000, ...given })
+const begin = (participant: Participant, overrides: Partial<BranchStart> = {}): Promise<Branch> =>
+  participant.begin({ gid: newGid(), statementTimeoutMs: 20_000, ...overrides })
 
 async function refusal(running: Promise<unknown>): Promise<HeadraceError> {
   try {
@@ -257,16 +257,16 @@ describe('a SQLite file of a coordinator has one writer at a time', () => {
     const one = await open()
     const holder = await begin(one)
     const late = codeOf(begin(one, { statementTimeoutMs: 30 }))
-    const given = new AbortController()
-    const leaving = codeOf(begin(one, { signal: given.signal }))
-    const patient = begin(one)
+    const controller = new AbortController()
+    const leaving = codeOf(begin(one, { signal: controller.signal }))
+    const queued = begin(one)
     // All of them stand in line by then.
     await new Promise(setImmediate)
-    given.abort()
+    controller.abort()
     expect(await leaving).toBe('wait-aborted')
     expect(await late).toBe('sql-busy')
     await holder.abort()
-    const branch = await patient
+    const branch = await queued
     await add(branch, 'a')
     await branch.commit()
     expect(await ids(one)).toEqual(['a'])
@@ -274,13 +274,13 @@ describe('a SQLite file of a coordinator has one writer at a time', () => {
 
   it('waits for another process without holding up this one, and not for ever', async () => {
     const one = await open()
-    const stranger = other()
-    stranger.exec('begin immediate')
+    const otherConnection = other()
+    otherConnection.exec('begin immediate')
     expect(await codeOf(begin(one, { statementTimeoutMs: 100 }))).toBe('sql-busy')
     const waiting = begin(one)
     // Held up by a busy_timeout, this process would not come to end the other's transaction.
     for (let turn = 0; turn < 20; turn++) await new Promise((resolve) => setTimeout(resolve, 1))
-    stranger.exec('commit')
+    otherConnection.exec('commit')
     await (await waiting).abort()
   })
 
@@ -288,8 +288,8 @@ describe('a SQLite file of a coordinator has one writer at a time', () => {
     const [one, two] = [await open(), await open()]
     const branch = await begin(one)
     await add(branch, 'a')
-    const asked = await refusal(two.settle(branch.gid))
-    expect([asked.code, asked.retryable]).toEqual(['sql-busy', true])
+    const settleError = await refusal(two.settle(branch.gid))
+    expect([settleError.code, settleError.retryable]).toEqual(['sql-busy', true])
     await branch.abort()
     expect(await two.settle(branch.gid)).toBe('aborted')
     const again = await begin(one, { gid: branch.gid })
@@ -448,11 +448,11 @@ describe('a SQLite file that cannot be used is refused in plain words', () => {
   })
 
   it('comes up later when somebody else holds it at the start', async () => {
-    const stranger = other()
-    stranger.exec('pragma journal_mode = wal; create table theirs (n integer primary key); begin immediate')
+    const otherConnection = other()
+    otherConnection.exec('pragma journal_mode = wal; create table theirs (n integer primary key); begin immediate')
     const participant = await open()
     expect((await refusal(participant.raiseEpochs([{ deployment: 'd', partition: 0, epoch: 1 }]))).retryable).toBe(true)
-    stranger.exec('commit')
+    otherConnection.exec('commit')
     await participant.raiseEpochs([{ deployment: 'd', partition: 0, epoch: 1 }])
     expect((await participant.check()).filter(({ level }) => level === 'error')).toEqual([])
   })
@@ -474,14 +474,14 @@ describe('transactions on a file of the user', () => {
     try {
       await store.transact((database) => database.insertMany('item', [{ id: 'first', n: 1 }]))
       for (const [place, fail] of undo.entries()) {
-        const told = refusal(
+        const result = refusal(
           store.transact(async (database) => {
             await database.insertMany('free', [{ n: 1 }])
             await fail(database).catch(() => undefined)
             await database.insertMany('free', [{ n: 2 }]).catch(() => undefined)
           }),
         )
-        expect((await told).code).toBe(place === 2 ? 'disk-full' : 'sql-failed')
+        expect((await result).code).toBe(place === 2 ? 'disk-full' : 'sql-failed')
         expect(await store.transact((database) => database.sql`select n from free`), String(fail)).toEqual([])
       }
     } finally {
@@ -491,11 +491,11 @@ describe('transactions on a file of the user', () => {
 
   it('refuse a statement by a code of Headrace when they are closed under it', async () => {
     const store = sqliteTransactions({ file: path(), schema })
-    const told = store.transact(async (database) => {
+    const result = store.transact(async (database) => {
       store.close()
       await database.insertMany('free', [{ n: 1 }])
     })
-    expect(await codeOf(told)).toBe('sql-failed')
+    expect(await codeOf(result)).toBe('sql-failed')
   })
 
   it('refuse one that is awaited inside another, and go on', async () => {
@@ -506,7 +506,7 @@ describe('transactions on a file of the user', () => {
       await store.transact((inner) => inner.insertMany('free', [{ n: 2 }]))
     })
     const later = store.transact((database) => database.sql`select n from free`)
-    expect(await within(codeOf(outer), 10_000)).toBe('transaction-nested')
+    expect(await withTimeout(codeOf(outer), 10_000)).toBe('transaction-nested')
     expect(await later).toEqual([])
     expect(await store.transact((database) => database.sql`select n from free`)).toEqual([])
   })
@@ -556,12 +556,12 @@ describe('transactions on a file of the user', () => {
   it('refuse those that wait behind one that hangs when they are closed, also twice', async () => {
     const store = sqliteTransactions({ file: path(), schema })
     const hanging = deferred<void>()
-    const told = [store.transact(() => hanging.promise), store.transact(async () => {})].map(codeOf)
+    const result = [store.transact(() => hanging.promise), store.transact(async () => {})].map(codeOf)
     store.close()
     store.close()
-    expect(await told[1]).toBe('sql-failed')
+    expect(await result[1]).toBe('sql-failed')
     hanging.resolve()
-    expect(await told[0]).toBe('sql-failed')
+    expect(await result[0]).toBe('sql-failed')
   })
 })
 

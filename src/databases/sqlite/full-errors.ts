@@ -4,7 +4,7 @@
  */
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { diskOf } from '../../std/os/machine.ts'
+import { diskUsage } from '../../std/os/machine.ts'
 
 /** A disk with less free space counts as full. */
 const freeBytesMin = 64 * 1024 ** 2
@@ -16,7 +16,7 @@ export function canGrow(database: DatabaseSyncInstance): boolean {
   try {
     const path = database.location()
     const { max_page_count: pagesMax } = database.prepare('pragma max_page_count').get() as { readonly max_page_count: number }
-    return pagesMax >= defaultPagesMax && (path === null || diskOf(path).freeBytes >= freeBytesMin)
+    return pagesMax >= defaultPagesMax && (path === null || diskUsage(path).freeBytes >= freeBytesMin)
   } catch {
     return false
   }

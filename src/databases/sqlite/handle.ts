@@ -1,22 +1,22 @@
 /** A SQLite database as an app sees it. Rows are packed on their way in, and made plain objects on their way out. */
 import type { Database, ReadDatabase, Row } from '../contract.ts'
-import { databaseOf, readerOf, type Verb as UnpackedVerb } from '../sql/method-calls.ts'
-import { type RowSet, rowSetOf, rowsIn } from './methods/packed-rows.ts'
-import type { Verb } from './methods/methods.ts'
+import { databaseOf, readerOf, type MethodCall as UnpackedCall } from '../sql/method-calls.ts'
+import { type PackedRows, packRows, unpackRows } from './methods/packed-rows.ts'
+import type { PackedCall } from './methods/methods.ts'
 
-type Run = (verb: Verb) => Promise<RowSet | number>
+type RunCall = (call: PackedCall) => Promise<PackedRows | number>
 
-export function readHandle(run: Run): ReadDatabase {
-  return readerOf(packing(run))
+export function readHandle(run: RunCall): ReadDatabase {
+  return readerOf(withPackedRows(run))
 }
 
-export function writeHandle(run: Run): Database {
-  return databaseOf(packing(run))
+export function writeHandle(run: RunCall): Database {
+  return databaseOf(withPackedRows(run))
 }
 
-const packing =
-  (run: Run) =>
-  async (verb: UnpackedVerb): Promise<Row[] | number> => {
-    const result = await run('rows' in verb ? { ...verb, rows: rowSetOf(verb.rows) } : verb)
-    return typeof result === 'number' ? result : rowsIn(result)
+const withPackedRows =
+  (run: RunCall) =>
+  async (call: UnpackedCall): Promise<Row[] | number> => {
+    const result = await run('rows' in call ? { ...call, rows: packRows(call.rows) } : call)
+    return typeof result === 'number' ? result : unpackRows(result)
   }

@@ -7,8 +7,8 @@ import type { Row } from '../contract.ts'
 import { ormConformance } from '../test-support/orm-conformance.ts'
 import { sqlite } from './database.ts'
 import { writeHandle } from './handle.ts'
-import { rowSetOf } from './methods/packed-rows.ts'
-import { Verbs } from './methods/methods.ts'
+import { packRows } from './methods/packed-rows.ts'
+import { DatabaseMethods } from './methods/methods.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'headrace-orm-'))
 afterAll(() => rmSync(folder, { recursive: true, force: true }))
@@ -38,8 +38,8 @@ function inMemory(tables = '') {
   const file = new DatabaseSync(':memory:')
   onTestFinished(() => file.close())
   file.exec(tables)
-  const verbs = new Verbs('shop', file)
-  return { file, verbs, database: writeHandle(async (verb) => verbs.run(verb)) }
+  const methods = new DatabaseMethods('shop', file)
+  return { file, verbs: methods, database: writeHandle(async (call) => methods.run(call)) }
 }
 
 it('names the constraint that a row with returning breaks', async () => {
@@ -65,9 +65,11 @@ it.each(['', 'without rowid'])('returns what triggers have written after the row
 })
 
 it('fails in the engine, where a branch sees it, for a row that a trigger has dropped', () => {
-  const { verbs } = inMemory('create table lossy (n int); create trigger lose before insert on lossy begin select raise(ignore); end')
-  const rows = rowSetOf([{ n: 1 }])
-  expect(() => verbs.run({ verb: 'insertMany', table: 'lossy', rows, options: { returning: ['n'] } })).toThrow('cannot be returned')
+  const { verbs: methods } = inMemory(
+    'create table lossy (n int); create trigger lose before insert on lossy begin select raise(ignore); end',
+  )
+  const rows = packRows([{ n: 1 }])
+  expect(() => methods.run({ method: 'insertMany', table: 'lossy', rows, options: { returning: ['n'] } })).toThrow('cannot be returned')
 })
 
 it('follows a table that gets an id of its own and a partial index while it runs', async () => {

@@ -38,7 +38,7 @@ participantConformance({ describe, it }, 'sqlite', {
   insertRaw: async (client, id, n) => {
     ;(client as DatabaseSyncInstance).prepare('insert into item (id, n) values (?, ?)').run(id, n)
   },
-  giveBack: (client) => (client as DatabaseSyncInstance).close(),
+  releaseClient: (client) => (client as DatabaseSyncInstance).close(),
   concurrent: false,
-  setsItselfUp: true,
+  migratesItself: true,
 })

@@ -9,7 +9,7 @@
  * is gone with its process. The marker tells others that it has.
  */
 import type { ReadDatabase } from '../contract.ts'
-import { checkWhole } from '../../std/options/bounds.ts'
+import { checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type {
   Branch,
@@ -23,12 +23,12 @@ import type {
 } from '../participant-contract.ts'
 import { SqliteBranch } from './branch.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
-import { givenUp } from '../sql/abort-error.ts'
+import { abortError } from '../sql/abort-error.ts'
 import { readHandle } from './handle.ts'
-import { ownTables } from './system-tables/tables.ts'
+import { systemTables } from './system-tables/tables.ts'
 import { sqliteScript } from '../../connections/sqlite/migration-steps.ts'
 import { lastVersion } from '../../connections/migration-steps.ts'
-import { checkGid, withSchema } from '../sql/system-tables.ts'
+import { checkGid, withAppSchema } from '../sql/system-tables.ts'
 import { Connections, type ConnectionsOptions } from './connections.ts'
 
 /** How long a call outside of a branch waits for a writer, in milliseconds; then it is 'sql-busy', and worth another call. */
@@ -36,7 +36,7 @@ const callWaitMs = 1_000
 /** How long epochs wait for the branches that hold the file, in milliseconds. */
 const raiseWaitMs = 1_000
 /** Markers and decisions dropped in one commit, at most. */
-const forgetMax = 1_000
+const deleteBatchMax = 1_000
 const timeoutMsMax = 3_600_000
 
 export class SqliteParticipant implements Participant {
@@ -52,7 +52,7 @@ export class SqliteParticipant implements Participant {
     this.name = options.name
     this.#options = options
     this.#file = new Connections(options)
-    this.reader = readHandle((verb) => this.#file.read(({ reads }) => reads.run(verb)))
+    this.reader = readHandle((call) => this.#file.read(({ readMethods }) => readMethods.run(call)))
   }
 
   /** Opens the file. Throws what no second try mends: a file that belongs to an app, that cannot be read, or is none of SQLite. */
@@ -69,30 +69,30 @@ export class SqliteParticipant implements Participant {
   async begin({ epochs = [], ...start }: BranchStart): Promise<Branch> {
     const { gid, statementTimeoutMs, signal } = start
     checkGid(gid)
-    checkWhole('statementTimeoutMs', statementTimeoutMs, 1, timeoutMsMax)
-    if (signal?.aborted === true) throw givenUp(`SQLite '${this.name}'`, signal)
+    checkInteger('statementTimeoutMs', statementTimeoutMs, 1, timeoutMsMax)
+    if (signal?.aborted === true) throw abortError(`SQLite '${this.name}'`, signal)
     checkEpochNumbers(epochs)
-    const writing = await this.#file.begin({ gid, waitMs: statementTimeoutMs, signal })
+    const transaction = await this.#file.begin({ gid, waitMs: statementTimeoutMs, signal })
     try {
-      this.#file.life.check()
-      writing.own.raiseEpochs(epochs)
+      this.#file.lifetime.throwIfClosed()
+      transaction.systemTables.raiseEpochs(epochs)
     } catch (error) {
-      writing.writer.rollback()
-      throw writing.writer.failed(error)
+      transaction.writer.rollback()
+      throw transaction.writer.handleError(error)
     }
-    const branch = new SqliteBranch(this.#file, writing, start)
-    await this.#file.breathe()
+    const branch = new SqliteBranch(this.#file, transaction, start)
+    await this.#file.yieldIfDue()
     return branch
   }
 
   async commitPrepared(gid: string): Promise<void> {
     if ((await this.marker(gid)) === 'committed') return
-    throw this.#heuristic(gid, 'was supposed to be committed, but never committed. SQLite cannot prepare a branch')
+    throw this.#heuristicError(gid, 'was supposed to be committed, but never committed. SQLite cannot prepare a branch')
   }
 
   async rollbackPrepared(gid: string): Promise<void> {
     if ((await this.settle(gid)) === 'aborted') return
-    throw this.#heuristic(gid, 'was supposed to be rolled back, but is marked as committed')
+    throw this.#heuristicError(gid, 'was supposed to be rolled back, but is marked as committed')
   }
 
   /** None, ever. */
@@ -103,44 +103,44 @@ export class SqliteParticipant implements Participant {
 
   async marker(gid: string): Promise<BranchEnd | null> {
     checkGid(gid)
-    return this.#file.read(({ seen }) => seen.marker(gid))
+    return this.#file.read(({ committedTables }) => committedTables.marker(gid))
   }
 
   async settle(gid: string): Promise<BranchEnd> {
     const end = await this.marker(gid)
     if (end !== null) return end
-    return this.#file.write(gid, callWaitMs, (own) => {
-      const found = own.marker(gid)
-      if (found === null) own.mark(gid, 'aborted')
+    return this.#file.write(gid, callWaitMs, (systemTables) => {
+      const found = systemTables.marker(gid)
+      if (found === null) systemTables.mark(gid, 'aborted')
       return found ?? 'aborted'
     })
   }
 
   async decision(gid: string): Promise<Decision | null> {
     checkGid(gid)
-    return this.#file.read(({ seen }) => seen.decision(gid))
+    return this.#file.read(({ committedTables }) => committedTables.decision(gid))
   }
 
   async decideAbort(gid: string, participants: readonly string[]): Promise<Decision> {
     const decision = await this.decision(gid)
     if (decision !== null) return decision
-    return this.#file.write(gid, callWaitMs, (own) => {
-      const found = own.decision(gid)
+    return this.#file.write(gid, callWaitMs, (systemTables) => {
+      const found = systemTables.decision(gid)
       if (found !== null) return found
       const abort: Decision = { gid, verdict: 'abort', participants: [...participants], decidedAt: Date.now() }
-      own.decide(abort)
+      systemTables.decide(abort)
       return abort
     })
   }
 
   decisions(prefix: string, limit: number): Promise<Decision[]> {
-    return this.#file.read(({ seen }) => seen.decisions(prefix, limit))
+    return this.#file.read(({ committedTables }) => committedTables.decisions(prefix, limit))
   }
 
   async forget(gids: readonly string[]): Promise<void> {
-    for (let from = 0; from < gids.length; from += forgetMax) {
-      const some = gids.slice(from, from + forgetMax)
-      await this.#file.write(some[0] as string, callWaitMs, (own) => own.forget(some))
+    for (let from = 0; from < gids.length; from += deleteBatchMax) {
+      const chunk = gids.slice(from, from + deleteBatchMax)
+      await this.#file.write(chunk[0] as string, callWaitMs, (systemTables) => systemTables.forget(chunk))
     }
   }
 
@@ -148,13 +148,13 @@ export class SqliteParticipant implements Participant {
     checkEpochNumbers(epochs)
     const [first] = epochs
     if (first === undefined) return
-    await this.#file.write(`the epochs of ${first.deployment}`, raiseWaitMs, (own) => own.raiseEpochs(epochs))
+    await this.#file.write(`the epochs of ${first.deployment}`, raiseWaitMs, (systemTables) => systemTables.raiseEpochs(epochs))
   }
 
   migration(): string {
     const { schema } = this.#options
     // Steps are applied when the file is opened, each with its number.
-    return withSchema(sqliteScript(ownTables), typeof schema === 'string' ? schema : null)
+    return withAppSchema(sqliteScript(systemTables), typeof schema === 'string' ? schema : null)
   }
 
   migrate(): Promise<void> {
@@ -162,22 +162,24 @@ export class SqliteParticipant implements Participant {
   }
 
   async check(): Promise<Finding[]> {
-    const about = `SQLite '${this.name}'`
+    const label = `SQLite '${this.name}'`
     try {
-      const version = await this.#file.read(({ reads }) => reads.run({ verb: 'sql', parts: ['select sqlite_version()'], values: [] }))
+      const version = await this.#file.read(({ readMethods }) =>
+        readMethods.run({ method: 'sql', parts: ['select sqlite_version()'], values: [] }),
+      )
       const [number] = typeof version === 'number' ? [] : version.values
       return [
         {
           name: 'version',
           level: 'ok',
-          message: `${about} responds: version ${String(number)}, file ${this.#options.path}, every commit on disk (WAL, synchronous=FULL).`,
+          message: `${label} responds: version ${String(number)}, file ${this.#options.path}, every commit on disk (WAL, synchronous=FULL).`,
         },
         {
           name: 'prepare',
           level: 'ok',
-          message: `${about} cannot prepare, so it is the home of every transaction that writes to it. A transaction can write to only one such file.`,
+          message: `${label} cannot prepare, so it is the home of every transaction that writes to it. A transaction can write to only one such file.`,
         },
-        { name: 'tables', level: 'ok', message: `${about} has Headrace's tables, version ${lastVersion(ownTables)}.` },
+        { name: 'tables', level: 'ok', message: `${label} has Headrace's tables, version ${lastVersion(systemTables)}.` },
       ]
     } catch (error) {
       const { message } = sqliteError(this.name, error)
@@ -189,7 +191,7 @@ export class SqliteParticipant implements Participant {
     return this.#file.close()
   }
 
-  #heuristic(gid: string, what: string): HeadraceError {
+  #heuristicError(gid: string, what: string): HeadraceError {
     return new HeadraceError('transaction-heuristic', `The branch '${gid}' of SQLite '${this.name}' ${what}.`, {
       details: { database: this.name, gid },
     })
@@ -198,7 +200,7 @@ export class SqliteParticipant implements Participant {
 
 function checkEpochNumbers(epochs: readonly PartitionEpoch[]): void {
   for (const { partition, epoch } of epochs) {
-    checkWhole('partition', partition, 0, 2_147_483_647)
-    checkWhole('epoch', epoch, 0, Number.MAX_SAFE_INTEGER)
+    checkInteger('partition', partition, 0, 2_147_483_647)
+    checkInteger('epoch', epoch, 0, Number.MAX_SAFE_INTEGER)
   }
 }

@@ -6,18 +6,18 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
-import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import type { Database } from '../contract.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { Permits } from '../../std/async/semaphore.ts'
-import { within } from '../../std/async/timeout.ts'
+import { Semaphore } from '../../std/async/semaphore.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
 import { SqliteWriter } from '../../connections/sqlite/writer.ts'
 import { writeHandle } from './handle.ts'
-import { Verbs } from './methods/methods.ts'
-import { upgradeScriptedTables } from './system-tables/user-created-tables.ts'
+import { DatabaseMethods } from './methods/methods.ts'
+import { upgradeUserCreatedTables } from './system-tables/user-created-tables.ts'
 
 export interface SqliteTransactionsOptions {
   /** Path of the file; it is made when it is missing, its folder is not. */
@@ -41,25 +41,25 @@ export interface SqliteTransactions {
 }
 
 /** The longest wait behind the transactions of the same object. `timeoutMs` does not apply there, because handlers may take long. */
-const turnMsMax = 600_000
+const queueWaitMsMax = 600_000
 
 /** Opens a file for transactions. Throws 'data-unreadable' and 'sql-failed'. */
 export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTransactions {
   checkNames('sqliteTransactions', options, ['file', 'schema', 'timeoutMs'])
   const { file, schema, timeoutMs = 5_000 } = options
-  checkWhole('timeoutMs', timeoutMs, 10, 600_000)
-  const life = new Lifetime(() => new HeadraceError('sql-failed', `SQLite '${file}' is closed: do not use it after close().`))
+  checkInteger('timeoutMs', timeoutMs, 10, 600_000)
+  const lifetime = new Lifetime(() => new HeadraceError('sql-failed', `SQLite '${file}' is closed: do not use it after close().`))
   const define = (database: DatabaseSyncInstance): void => {
     database.exec(schema ?? '')
-    upgradeScriptedTables(file, database)
+    upgradeUserCreatedTables(file, database)
   }
-  const writer = new SqliteWriter(file, file, { synchronous: 'full', define, life })
-  const verbs = new Verbs(file, writer.database)
-  const own = new Permits(1)
+  const writer = new SqliteWriter(file, file, { synchronous: 'full', define, lifetime })
+  const methods = new DatabaseMethods(file, writer.database)
+  const mutex = new Semaphore(1)
   /** The end of the transaction that the running code is inside of. It slows every promise, so it is disabled between transactions. */
   const enclosing = new AsyncLocalStorage<Promise<void>>()
   const wait = { gid: null, waitMs: timeoutMs }
-  life.atClose(() => writer.close())
+  lifetime.onClose(() => writer.close())
 
   const refuseNested = (): never => {
     throw new HeadraceError(
@@ -67,55 +67,58 @@ export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTr
       `transact() was called inside another transaction on SQLite '${file}', which did not end within ${timeoutMs} ms. Use the database of the outer transaction.`,
     )
   }
-  const refuseLate = (): never => {
-    throw new HeadraceError('sql-busy', `Earlier transactions on SQLite '${file}' did not end within ${turnMsMax} ms. A handler may hang.`)
+  const throwQueueTimeout = (): never => {
+    throw new HeadraceError(
+      'sql-busy',
+      `Earlier transactions on SQLite '${file}' did not end within ${queueWaitMsMax} ms. A handler may hang.`,
+    )
   }
-  const waitForTurn = async (): Promise<void> => {
+  const acquireMutex = async (): Promise<void> => {
     const outerEnd = enclosing.getStore()
-    const turn = own.take()
+    const acquired = mutex.acquire()
     try {
       // A nested call is not refused at once, because it succeeds if the outer transaction ends in time.
-      if (outerEnd !== undefined) await within(life.during(outerEnd), timeoutMs, refuseNested)
-      await within(life.during(turn), turnMsMax, refuseLate)
+      if (outerEnd !== undefined) await withTimeout(lifetime.untilClosed(outerEnd), timeoutMs, refuseNested)
+      await withTimeout(lifetime.untilClosed(acquired), queueWaitMsMax, throwQueueTimeout)
     } catch (error) {
-      detach(turn.then(() => own.give()))
+      detach(acquired.then(() => mutex.release()))
       throw error
     }
   }
 
   return {
     async transact(run) {
-      await waitForTurn()
+      await acquireMutex()
       const end = deferred<void>()
-      let over = false
-      let failed: unknown = null
+      let hasEnded = false
+      let failure: unknown = null
       try {
         await writer.beginInTurn(wait)
-        const handle = writeHandle(async (verb) => {
-          if (over) throw new HeadraceError('transaction-closed')
+        const handle = writeHandle(async (call) => {
+          if (hasEnded) throw new HeadraceError('transaction-closed')
           writer.check()
           // SQLite undoes the whole transaction on some errors: a statement after that would be true at once, and alone.
-          if (!writer.database.isTransaction) throw failed
+          if (!writer.database.isTransaction) throw failure
           try {
-            return verbs.run(verb)
+            return methods.run(call)
           } catch (error) {
-            failed ??= error
-            throw HeadraceError.is(error) ? writer.failed(error) : error
+            failure ??= error
+            throw HeadraceError.is(error) ? writer.handleError(error) : error
           }
         })
         const result = await enclosing.run(end.promise, run, handle)
-        if (failed !== null) throw failed as Error
-        life.check()
+        if (failure !== null) throw failure as Error
+        lifetime.throwIfClosed()
         writer.commit()
         return result
       } finally {
-        over = true
+        hasEnded = true
         enclosing.disable()
         end.resolve()
         writer.rollback()
-        own.give()
+        mutex.release()
       }
     },
-    close: () => life.end(),
+    close: () => lifetime.end(),
   }
 }

@@ -3,7 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { commitOf } from '../../home/test-support/harness.ts'
-import { bytesIn, killed, newFolder, openOn, put, rowsIn, tamper } from '../../home/sqlite/test-support/homes.ts'
+import { bytesIn, copyAsIfKilled, newFolder, openOn, put, rowsIn, tamper } from '../../home/sqlite/test-support/homes.ts'
 import type { Home } from '../../home/contract.ts'
 import { sqlite } from './database.ts'
 
@@ -47,7 +47,7 @@ describe('the steps of a schema', () => {
     await put(home, ['left', 'right'], 1)
     const log = readFileSync(join(dataDir, 'right.sqlite-wal'))
     await put(home, ['left', 'right'], 2)
-    const crashed = killed(dataDir)
+    const crashed = copyAsIfKilled(dataDir)
     writeFileSync(join(crashed, 'right.sqlite-wal'), log)
     expect((await open(crashed, [first, second, 'alter table item drop column note'])).redone).toBe(1)
     expect(rowsIn(crashed, 'right')).toEqual(['id-1', 'id-2'])
@@ -57,11 +57,11 @@ describe('the steps of a schema', () => {
     ['that fails', 'insert into item (id, n) values (1, 1); select missing', /no such column/],
     ['that commits in its middle', 'create table more (id text primary key); commit; begin', /leave BEGIN and COMMIT out/],
     ['that leaves rows which refer to nothing', "insert into part values ('x', 'nowhere')", /Step 2 .*'part'/],
-  ] as const)('leave nothing of a step %s, and go on there when it is corrected', async ([, bad, says]) => {
+  ] as const)('leave nothing of a step %s, and go on there when it is corrected', async ([, bad, expectedMessage]) => {
     const dataDir = newFolder()
     await expect(open(dataDir, [first, bad], ['left'])).rejects.toMatchObject({
       code: 'sql-failed',
-      message: expect.stringMatching(says),
+      message: expect.stringMatching(expectedMessage),
     })
     expect(stepsIn(dataDir, 'left')).toEqual([1])
     expect(rowsIn(dataDir, 'left', "select name from sqlite_master where name = 'more'")).toEqual([])
@@ -83,13 +83,13 @@ describe('the steps of a schema', () => {
   test.for([
     ['one was changed after it was applied', [first, `${second} check (price > 0)`], /Step 2 .* was changed/],
     ['the file has more: a newer version of the app has used it', [first], /2 migration steps .* defines 1/],
-  ] as const)('are refused when %s, and no file is changed', async ([, steps, says]) => {
+  ] as const)('are refused when %s, and no file is changed', async ([, steps, expectedMessage]) => {
     const dataDir = newFolder()
     const home = await open(dataDir, [first, second])
     await commitOf(home, { position: 1 })
     await home.close()
     const before = bytesIn(dataDir)
-    await expect(open(dataDir, steps)).rejects.toMatchObject({ code: 'schema-differs', message: expect.stringMatching(says) })
+    await expect(open(dataDir, steps)).rejects.toMatchObject({ code: 'schema-differs', message: expect.stringMatching(expectedMessage) })
     expect(bytesIn(dataDir)).toEqual(before)
     // A formatter may have been at work.
     await open(dataDir, [first.replaceAll(/\s+/g, '\n  '), second])

@@ -7,14 +7,14 @@ import { type SetUp, setUpFile } from '../../connections/sqlite/file.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { digestOf } from '../../std/hash.ts'
-import { upgradeScriptedTables } from './system-tables/user-created-tables.ts'
+import { upgradeUserCreatedTables } from './system-tables/user-created-tables.ts'
 
 export type Schema = string | readonly string[]
 
 const stepTable = 'create table if not exists headrace_schema (step integer primary key, digest text not null)'
 
 /** Leaves no transaction open, whatever happens. Throws 'sql-busy' while others write, 'sql-failed', 'schema-differs', 'tables-outdated'. */
-export function makeTables(name: string, database: DatabaseSyncInstance, schema: Schema | null): void {
+export function applyUserSchema(name: string, database: DatabaseSyncInstance, schema: Schema | null): void {
   let text: string | undefined
   try {
     if (typeof schema === 'string') {
@@ -24,7 +24,7 @@ export function makeTables(name: string, database: DatabaseSyncInstance, schema:
         throw new HeadraceError('sql-failed', `The schema of SQLite '${name}' leaves a transaction open: end it with commit.`)
     } else if (schema !== null) applySteps(name, database, schema, (step) => (text = step))
     text = undefined
-    upgradeScriptedTables(name, database)
+    upgradeUserCreatedTables(name, database)
   } catch (error) {
     throw sqliteError(name, error, text)
   } finally {
@@ -32,15 +32,15 @@ export function makeTables(name: string, database: DatabaseSyncInstance, schema:
   }
 }
 
-function applySteps(name: string, database: DatabaseSyncInstance, steps: readonly string[], begins: (step: string) => void): void {
+function applySteps(name: string, database: DatabaseSyncInstance, steps: readonly string[], onStep: (step: string) => void): void {
   const nextStep: SetUp = {
     isDue: () => checkSteps(name, database, steps) <= steps.length,
     run() {
       const number = checkSteps(name, database, steps)
       const step = steps[number - 1] as string
-      begins(step)
-      runAlone(name, database, step)
-      refuseBroken(name, database, number)
+      onStep(step)
+      execWithoutTransactionControl(name, database, step)
+      checkForeignKeys(name, database, number)
       database.exec(stepTable)
       database.prepare('insert into headrace_schema values (?, ?)').run(number, digestOfStep(step))
     },
@@ -56,20 +56,20 @@ function applySteps(name: string, database: DatabaseSyncInstance, steps: readonl
   }
 }
 
-function refuseBroken(name: string, database: DatabaseSyncInstance, number: number): void {
-  const broken = database.prepare('pragma foreign_key_check').get() as { readonly table: string } | undefined
-  if (broken === undefined) return
+function checkForeignKeys(name: string, database: DatabaseSyncInstance, number: number): void {
+  const violation = database.prepare('pragma foreign_key_check').get() as { readonly table: string } | undefined
+  if (violation === undefined) return
   throw new HeadraceError(
     'sql-failed',
-    `Step ${number} of the schema of SQLite '${name}' leaves rows in '${broken.table}' that refer to missing rows. The step was rolled back.`,
+    `Step ${number} of the schema of SQLite '${name}' leaves rows in '${violation.table}' that refer to missing rows. The step was rolled back.`,
     { details: { database: name, step: number } },
   )
 }
 
 /** Returns the number of the first step that the file lacks, and changes nothing. Throws 'schema-differs' when it has others than these. */
 export function checkSteps(name: string, database: DatabaseSyncInstance, steps: readonly string[]): number {
-  const known = database.prepare("select 1 from sqlite_master where name = 'headrace_schema'").get() !== undefined
-  const applied = known ? (database.prepare('select step, digest from headrace_schema order by step').all() as AppliedStep[]) : []
+  const hasStepTable = database.prepare("select 1 from sqlite_master where name = 'headrace_schema'").get() !== undefined
+  const applied = hasStepTable ? (database.prepare('select step, digest from headrace_schema order by step').all() as AppliedStep[]) : []
   if (applied.length > steps.length)
     throw new HeadraceError(
       'schema-differs',
@@ -91,7 +91,7 @@ interface AppliedStep {
 }
 
 /** A commit inside of a step would make a part of it true alone. */
-function runAlone(name: string, database: DatabaseSyncInstance, step: string): void {
+function execWithoutTransactionControl(name: string, database: DatabaseSyncInstance, step: string): void {
   let refused = false
   database.setAuthorizer((action) => {
     refused ||= action === constants.SQLITE_TRANSACTION

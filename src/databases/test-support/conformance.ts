@@ -5,7 +5,7 @@ import { codeOf } from '../../testing/assertions.ts'
 import type { TestRunner } from '../../testing/lock-conformance.ts'
 
 /** A database with the tables `item` and `pair` (home/test-support/harness.ts), both empty. */
-export interface VerbsUnderTest {
+export interface DatabaseUnderTest {
   /** Begins a transaction. */
   begin(): Promise<{ readonly database: Database; commit(): Promise<unknown>; abort(): Promise<void> }>
   /** Reads what is committed. */
@@ -13,7 +13,7 @@ export interface VerbsUnderTest {
 }
 
 /** Runs a case on a database of its own. */
-export type OnDatabase = (name: string, run: (verbs: VerbsUnderTest) => Promise<void>) => void
+export type OnDatabase = (name: string, run: (subject: DatabaseUnderTest) => Promise<void>) => void
 
 const item = (id: string, n: number | bigint, note: string | null = null) => ({ id, n, note })
 
@@ -21,7 +21,7 @@ export function databaseConformance({ describe }: Pick<TestRunner, 'describe'>, 
   /** Runs the case in a transaction, commits it, and then reads. */
   const inTransaction = (
     name: string,
-    write: (left: Database) => Promise<void>,
+    write: (database: Database) => Promise<void>,
     read: (reader: ReadDatabase) => Promise<void> = async () => undefined,
   ): void =>
     onDatabase(name, async ({ begin, reader }) => {
@@ -36,11 +36,11 @@ export function databaseConformance({ describe }: Pick<TestRunner, 'describe'>, 
   describe(`the verbs of a database (${engine})`, () => {
     inTransaction(
       'insert, update, add, upsert and delete sets of rows, and count them',
-      async (left) => {
-        assert.equal(await left.insertMany('item', [item('a', 1), item('b', 2, 'two'), item('c', 3)]), 3)
-        assert.equal(await left.insertMany('item', [item('a', 9), item('d', 4)], { onConflict: 'ignore' }), 1)
+      async (database) => {
+        assert.equal(await database.insertMany('item', [item('a', 1), item('b', 2, 'two'), item('c', 3)]), 3)
+        assert.equal(await database.insertMany('item', [item('a', 9), item('d', 4)], { onConflict: 'ignore' }), 1)
         assert.equal(
-          await left.updateMany('item', 'id', [
+          await database.updateMany('item', 'id', [
             { id: 'a', note: 'first' },
             { id: 'a', note: 'one' },
             { note: null, id: 'b' },
@@ -49,16 +49,16 @@ export function databaseConformance({ describe }: Pick<TestRunner, 'describe'>, 
           3,
         )
         assert.equal(
-          await left.addMany('item', 'id', [
+          await database.addMany('item', 'id', [
             { id: 'a', n: 10 },
             { id: 'a', n: -3 },
             { id: 'none', n: 1 },
           ]),
           2,
         )
-        assert.equal(await left.upsertMany('item', 'id', [item('c', 30, 'thirty'), item('e', 5)]), 2)
-        assert.equal(await left.upsertMany('item', 'id', [item('e', 7, 'added')], { add: ['n'] }), 1)
-        assert.equal(await left.deleteIn('item', 'id', ['b', 'none', 'b']), 1)
+        assert.equal(await database.upsertMany('item', 'id', [item('c', 30, 'thirty'), item('e', 5)]), 2)
+        assert.equal(await database.upsertMany('item', 'id', [item('e', 7, 'added')], { add: ['n'] }), 1)
+        assert.equal(await database.deleteIn('item', 'id', ['b', 'none', 'b']), 1)
       },
       async (reader) =>
         assert.deepEqual(await rows(reader), [
@@ -69,18 +69,18 @@ export function databaseConformance({ describe }: Pick<TestRunner, 'describe'>, 
         ]),
     )
 
-    inTransaction('find rows by sets of values, each value once', async (left) => {
-      await left.insertMany('item', [item('a', 1), item('b', 2), item('c', 1)])
-      assert.deepEqual((await left.selectIn('item', 'n', [1, 1, 7], { columns: ['id'] })).map(({ id }) => id).sort(), ['a', 'c'])
+    inTransaction('find rows by sets of values, each value once', async (database) => {
+      await database.insertMany('item', [item('a', 1), item('b', 2), item('c', 1)])
+      assert.deepEqual((await database.selectIn('item', 'n', [1, 1, 7], { columns: ['id'] })).map(({ id }) => id).sort(), ['a', 'c'])
       assert.deepEqual(
-        (await left.selectIn('item', 'id', ['b'])).map((row) => ({ ...row })),
+        (await database.selectIn('item', 'id', ['b'])).map((row) => ({ ...row })),
         [item('b', 2)],
       )
-      assert.deepEqual(await left.selectIn('item', 'note', [null]), [])
+      assert.deepEqual(await database.selectIn('item', 'note', [null]), [])
     })
 
-    inTransaction('take keys of several columns', async (left) => {
-      await left.upsertMany(
+    inTransaction('take keys of several columns', async (database) => {
+      await database.upsertMany(
         'pair',
         ['a', 'b'],
         [
@@ -88,11 +88,11 @@ export function databaseConformance({ describe }: Pick<TestRunner, 'describe'>, 
           { a: 'x', b: 2, n: 2 },
         ],
       )
-      await left.upsertMany('pair', ['a', 'b'], [{ a: 'x', b: 2, n: 5 }], { add: ['n'] })
-      assert.equal(await left.updateMany('pair', ['a', 'b'], [{ b: 1, a: 'x', n: 9 }]), 1)
+      await database.upsertMany('pair', ['a', 'b'], [{ a: 'x', b: 2, n: 5 }], { add: ['n'] })
+      assert.equal(await database.updateMany('pair', ['a', 'b'], [{ b: 1, a: 'x', n: 9 }]), 1)
       const found = async (...keys: [string, number][]): Promise<unknown[]> =>
         (
-          await left.selectIn(
+          await database.selectIn(
             'pair',
             ['b', 'a'],
             keys.map(([a, b]) => [b, a]),
@@ -103,7 +103,7 @@ export function databaseConformance({ describe }: Pick<TestRunner, 'describe'>, 
           .sort()
       assert.deepEqual([await found(['x', 2]), await found(['x', 1], ['y', 2], ['x', 1], ['x', 2])], [[7], [7, 9]])
       assert.deepEqual(
-        (await left.sql`select a, b, n from pair order by b`).map(({ a, b, n }) => [a, b, n]),
+        (await database.sql`select a, b, n from pair order by b`).map(({ a, b, n }) => [a, b, n]),
         [
           ['x', 1, 9],
           ['x', 2, 7],
@@ -111,72 +111,72 @@ export function databaseConformance({ describe }: Pick<TestRunner, 'describe'>, 
       )
     })
 
-    inTransaction('do nothing for no rows', async (left) => {
+    inTransaction('do nothing for no rows', async (database) => {
       assert.deepEqual(
         await Promise.all([
-          left.insertMany('item', []),
-          left.updateMany('item', 'id', []),
-          left.addMany('item', 'id', []),
-          left.upsertMany('item', 'id', []),
-          left.deleteIn('item', 'id', []),
-          left.selectIn('item', 'id', []),
+          database.insertMany('item', []),
+          database.updateMany('item', 'id', []),
+          database.addMany('item', 'id', []),
+          database.upsertMany('item', 'id', []),
+          database.deleteIn('item', 'id', []),
+          database.selectIn('item', 'id', []),
         ]),
         [0, 0, 0, 0, 0, []],
       )
     })
 
-    inTransaction('keep integers beyond 2^53 to the last unit', async (left) => {
+    inTransaction('keep integers beyond 2^53 to the last unit', async (database) => {
       const big = 2n ** 60n + 1n
-      await left.sql`insert into item (id, n) values ('a', ${big})`
+      await database.sql`insert into item (id, n) values ('a', ${big})`
       assert.deepEqual(
-        (await left.sql`select n from item`).map(({ n }) => n),
+        (await database.sql`select n from item`).map(({ n }) => n),
         [big],
       )
-      await left.addMany('item', 'id', [{ id: 'a', n: 2 }])
+      await database.addMany('item', 'id', [{ id: 'a', n: 2 }])
       assert.deepEqual(
-        (await left.selectIn('item', 'id', ['a'], { columns: ['n'] })).map(({ n }) => n),
+        (await database.selectIn('item', 'id', ['a'], { columns: ['n'] })).map(({ n }) => n),
         [big + 2n],
       )
       assert.deepEqual(
-        (await left.sql`select n from item where n = ${big + 2n}`).map(({ n }) => n),
+        (await database.sql`select n from item where n = ${big + 2n}`).map(({ n }) => n),
         [big + 2n],
       )
     })
 
-    inTransaction('run what a query builder has made, with its values in their places', async (left) => {
-      await left.insertMany('item', [item('a', 1, '$1 ?'), item('b', 2), item('c', 3)])
-      const ids = async (query: Parameters<Database['run']>[0]): Promise<unknown[]> => (await left.run(query)).map(({ id }) => id)
+    inTransaction('run what a query builder has made, with its values in their places', async (database) => {
+      await database.insertMany('item', [item('a', 1, '$1 ?'), item('b', 2), item('c', 3)])
+      const ids = async (query: Parameters<Database['run']>[0]): Promise<unknown[]> => (await database.run(query)).map(({ id }) => id)
       assert.deepEqual(await ids({ sql: `select id from item where note = '$1 ?' and n < $2 and n >= $1`, parameters: [1, 2] }), ['a'])
       assert.deepEqual(await ids({ sql: 'select id from item where n > ? /* ? */ and n < ?', params: [1, 3] }), ['b'])
       assert.deepEqual(await ids({ sql: 'select id from item where n = 3', params: [] }), ['c'])
-      assert.equal(await codeOf(left.run({ sql: 'select id from item where n = ?', params: [1, 2] })), 'statement-refused')
+      assert.equal(await codeOf(database.run({ sql: 'select id from item where n = ?', params: [1, 2] })), 'statement-refused')
     })
 
-    inTransaction('bind values and never paste them', async (left) => {
+    inTransaction('bind values and never paste them', async (database) => {
       const hostile = "'); drop table item; -- 日本 🦜"
-      await left.insertMany('item', [item('a', 1, hostile)])
+      await database.insertMany('item', [item('a', 1, hostile)])
       assert.deepEqual(
-        (await left.sql`select note from item where note = ${hostile}`).map(({ note }) => note),
+        (await database.sql`select note from item where note = ${hostile}`).map(({ note }) => note),
         [hostile],
       )
     })
 
     onDatabase('refuse what they cannot do as it is asked, and nothing of it happens', async ({ begin, reader }) => {
-      const cases: ((left: Database) => Promise<unknown>)[] = [
-        (left) => left.insertMany('item', [item('a', 1), { id: 'b', n: 1 }]),
-        (left) => left.insertMany('item', [{ id: 'a', n: undefined as never, note: null }]),
-        (left) => left.updateMany('item', 'id', [{ n: 1 }]),
-        (left) => left.insertMany('item; drop table item', [item('a', 1)]),
-        (left) => left.insertMany('item', [{ 'id" ': 'a' }]),
-        (left) => left.selectIn('item', 'id; --', ['a']),
-        (left) => left.selectIn('item', 'nosuch', ['nosuch']),
-        (left) => left.deleteIn('item', 'nosuch', ['nosuch']),
-        (left) => left.insertMany('headrace_fence', [{ scope: 'x' }]),
-        (left) => left.sql`delete from headrace_fence`,
-        (left) => left.sql`commit`,
-        (left) => left.sql`/* harmless */ rollback`,
-        (left) => left.sql`drop table item`,
-        (left) => left.sql`selec 1`,
+      const cases: ((database: Database) => Promise<unknown>)[] = [
+        (database) => database.insertMany('item', [item('a', 1), { id: 'b', n: 1 }]),
+        (database) => database.insertMany('item', [{ id: 'a', n: undefined as never, note: null }]),
+        (database) => database.updateMany('item', 'id', [{ n: 1 }]),
+        (database) => database.insertMany('item; drop table item', [item('a', 1)]),
+        (database) => database.insertMany('item', [{ 'id" ': 'a' }]),
+        (database) => database.selectIn('item', 'id; --', ['a']),
+        (database) => database.selectIn('item', 'nosuch', ['nosuch']),
+        (database) => database.deleteIn('item', 'nosuch', ['nosuch']),
+        (database) => database.insertMany('headrace_fence', [{ scope: 'x' }]),
+        (database) => database.sql`delete from headrace_fence`,
+        (database) => database.sql`commit`,
+        (database) => database.sql`/* harmless */ rollback`,
+        (database) => database.sql`drop table item`,
+        (database) => database.sql`selec 1`,
       ]
       for (const [index, run] of cases.entries()) {
         const transaction = await begin()

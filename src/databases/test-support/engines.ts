@@ -13,36 +13,36 @@ import type { ConnectOptions, Participant } from '../participant-contract.ts'
 import { postgres } from '../postgres/database.ts'
 import { sqlite } from '../sqlite/database.ts'
 
-export interface Opening extends ConnectOptions {
+export interface OpenOptions extends ConnectOptions {
   /** Where the server is reached. Default: directly. */
   readonly port?: number
   /** For connecting, and for calls outside of a branch. */
   readonly limitMs?: number
   /** SQL that follows the schema. */
-  readonly change?: string
+  readonly extraSchema?: string
 }
 
 /** A migrated database with the table `item (id)`. What is opened is closed with the test. */
-export interface Place {
+export interface TestDatabase {
   /** None without a server. */
   readonly port?: number
-  open(opening?: Opening): Promise<Participant>
+  open(openOptions?: OpenOptions): Promise<Participant>
 }
 
 export interface Engine {
   readonly name: string
   /** Why it cannot be tested here; null when it can. */
-  readonly missing: string | null
+  readonly skipReason: string | null
   readonly hasServer: boolean
-  place(): Promise<Place>
+  createDatabase(): Promise<TestDatabase>
 }
 
 const schema = 'create table if not exists item (id varchar(60) primary key)'
-const schemaOf = ({ change }: Opening): string => (change === undefined ? schema : `${schema}; ${change}`)
+const schemaOf = ({ extraSchema }: OpenOptions): string => (extraSchema === undefined ? schema : `${schema}; ${extraSchema}`)
 
-let names = 0
+let gidCounter = 0
 /** Also among all tests that share a server. */
-export const newGid = (): string => `e_${process.pid}_${Date.now().toString(36)}_${names++}`
+export const newGid = (): string => `e_${process.pid}_${Date.now().toString(36)}_${gidCounter++}`
 
 interface Settings {
   readonly schema: string
@@ -53,26 +53,28 @@ interface Settings {
 type Connect = (url: string, settings: Settings, options: ConnectOptions) => Promise<Participant>
 
 function onServer(name: string, kind: 'postgres' | 'mariadb', connect: Connect): Engine {
-  const place = async (): Promise<Place> => {
+  const createDatabase = async (): Promise<TestDatabase> => {
     const direct = new URL(await newDatabase(kind))
-    const open = async (opening: Opening = {}): Promise<Participant> => {
-      const { port = direct.port, limitMs = 20_000 } = opening
+    const open = async (openOptions: OpenOptions = {}): Promise<Participant> => {
+      const { port = direct.port, limitMs = 20_000 } = openOptions
       const { href } = Object.assign(new URL(direct), { port })
       return closedWithTest(
-        await connect(href, { schema: schemaOf(opening), connectTimeoutMs: limitMs, statementTimeoutMs: limitMs }, opening),
+        await connect(href, { schema: schemaOf(openOptions), connectTimeoutMs: limitMs, statementTimeoutMs: limitMs }, openOptions),
       )
     }
     await (await open()).migrate()
     return { port: Number(direct.port), open }
   }
-  return { name, missing: serverMissing(kind), hasServer: true, place }
+  return { name, skipReason: serverMissing(kind), hasServer: true, createDatabase }
 }
 
-async function inFile(): Promise<Place> {
+async function inFile(): Promise<TestDatabase> {
   const folder = mkdtempSync(join(tmpdir(), 'headrace-engines-'))
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
   const file = join(folder, 'shop.sqlite')
-  return { open: async (opening = {}) => closedWithTest(await sqlite('shop', { file, schema: schemaOf(opening) }).connect(opening)) }
+  return {
+    open: async (openOptions = {}) => closedWithTest(await sqlite('shop', { file, schema: schemaOf(openOptions) }).connect(openOptions)),
+  }
 }
 
 function closedWithTest(participant: Participant): Participant {
@@ -91,13 +93,13 @@ function withPool(participant: Participant, pool: { end(): Promise<void> }): Par
   })
 }
 
-export const ownPools: readonly Engine[] = [
+export const managedPoolEngines: readonly Engine[] = [
   onServer('PostgreSQL', 'postgres', (url, settings, options) => postgres('shop', { url, ...settings }).connect(options)),
   onServer('MariaDB', 'mariadb', (url, settings, options) => mysql('shop', { url, ...settings }).connect(options)),
 ]
 
 export const engines: readonly Engine[] = [
-  ...ownPools,
+  ...managedPoolEngines,
   onServer('PostgreSQL on a pool of the user', 'postgres', async (connectionString, settings, options) => {
     const pool = new pg.Pool({ connectionString, max: options.branchesMax ?? 10 }).on('error', () => {})
     return withPool(await postgres('shop', { pool, ...settings }).connect(options), pool)
@@ -106,9 +108,9 @@ export const engines: readonly Engine[] = [
     const pool = mysql2.createPool({ uri })
     return withPool(await mysql('shop', { pool, ...settings }).connect(options), pool)
   }),
-  { name: 'SQLite', missing: null, hasServer: false, place: inFile },
+  { name: 'SQLite', skipReason: null, hasServer: false, createDatabase: inFile },
 ]
 
 /** The name of a test or a group on an engine, with the reason when it is skipped. */
-export const titleOf = ({ name, missing }: Engine, what: string): string =>
-  `${name}: ${what}${missing === null ? '' : ` (skipped: ${missing})`}`
+export const titleOf = ({ name, skipReason }: Engine, what: string): string =>
+  `${name}: ${what}${skipReason === null ? '' : ` (skipped: ${skipReason})`}`

@@ -7,7 +7,7 @@
  */
 import fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { rounds } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/sample.ts'
 import { testSeed as seed } from '../../testing/seed.ts'
 import type { Database, Row, SqlValue } from '../contract.ts'
 import type { Participant } from '../participant-contract.ts'
@@ -18,7 +18,7 @@ export interface ColumnUnderTest {
   /** Values that the column takes; those that may be one key stand side by side. None: it cannot be a key. */
   readonly keys?: readonly SqlValue[]
   /** Values that the column cannot hold: they find nothing. */
-  readonly strangers?: readonly SqlValue[]
+  readonly invalidKeys?: readonly SqlValue[]
   /** How plain SQL gives a value, where the engine would else convert the column to the type of the value. */
   readonly plain?: (value: SqlValue) => SqlValue
   /** What is written, and what must be read. */
@@ -41,14 +41,14 @@ export interface KeysUnderTest {
   readonly nullKeys?: boolean
 }
 
-const again = `The same again: HEADRACE_SEED=${seed}`
+const reproductionHint = `The same again: HEADRACE_SEED=${seed}`
 
 export function keyConformance(engine: string, { columns, open, nullKeys = true }: KeysUnderTest): void {
   describe(`keys and values (${engine})`, () => {
     let participant: Opened
     let branches = 0
     /** Nothing is kept, so the tables are empty again afterwards. */
-    const undone = async <T>(run: (database: Database) => Promise<T>): Promise<T> => {
+    const withRollback = async <T>(run: (database: Database) => Promise<T>): Promise<T> => {
       const gid = `keys_${process.pid}_${Date.now().toString(36)}_${branches++}`
       const branch = await participant.begin({ gid, statementTimeoutMs: 20_000 })
       try {
@@ -63,35 +63,42 @@ export function keyConformance(engine: string, { columns, open, nullKeys = true 
     }, 120_000)
     afterAll(() => participant?.close())
 
-    for (const [place, column] of columns.entries()) {
-      const { type, keys, strangers = [], values } = column
+    for (const [columnIndex, column] of columns.entries()) {
+      const { type, keys, invalidKeys = [], values } = column
       if (keys !== undefined)
         it(`${type}: two values are one key when the column says so, for every verb`, async () => {
-          const held = await undone((database) => askEngine(database, `plain_${place}`, column, nullKeys ? [...keys, null] : keys))
-          const all = [...held, ...[...strangers, null].map((value) => ({ value, stored: null, same: null, finds: [] }))]
-          const follows = fc.asyncProperty(fc.boolean(), callsOf(held, all), (paired, calls) =>
-            undone((database) => compare(database, `${paired ? 'pair' : 'one'}_${place}`, paired, calls)),
+          const storable = await withRollback((database) =>
+            classifyKeys(database, `plain_${columnIndex}`, column, nullKeys ? [...keys, null] : keys),
           )
-          const examples = [false, true].map((paired): [boolean, Call[]] => [paired, everyVerb(held, all)])
-          await fc.assert(follows, { seed, examples, endOnFailure: true, numRuns: examples.length + rounds({ some: 4, all: 60 }) })
+          const all = [...storable, ...[...invalidKeys, null].map((value) => ({ value, stored: null, same: null, finds: [] }))]
+          const matchesModel = fc.asyncProperty(fc.boolean(), callsOf(storable, all), (paired, calls) =>
+            withRollback((database) => compare(database, `${paired ? 'pair' : 'one'}_${columnIndex}`, paired, calls)),
+          )
+          const examples = [false, true].map((paired): [boolean, Call[]] => [paired, everyMethod(storable, all)])
+          await fc.assert(matchesModel, {
+            seed,
+            examples,
+            endOnFailure: true,
+            numRuns: examples.length + repeatCount({ some: 4, all: 60 }),
+          })
         })
       if (values !== undefined)
         it(`${type}: values come back as they were written, by every verb`, async () => {
-          const comesBack = fc.asyncProperty(
+          const roundTrips = fc.asyncProperty(
             fc.array(fc.option(values, { freq: 12 }), { minLength: 1, maxLength: 40, size: 'max' }),
-            (pairs) => undone((database) => writeAndRead(database, `plain_${place}`, pairs)),
+            (pairs) => withRollback((database) => writeAndRead(database, `plain_${columnIndex}`, pairs)),
           )
-          await fc.assert(comesBack, { seed, endOnFailure: true, numRuns: rounds({ some: 2, all: 30 }) })
+          await fc.assert(roundTrips, { seed, endOnFailure: true, numRuns: repeatCount({ some: 2, all: 30 }) })
         })
     }
   })
 }
 
-function tablesOf({ type, keys }: ColumnUnderTest, place: number): TableUnderTest[] {
+function tablesOf({ type, keys }: ColumnUnderTest, columnIndex: number): TableUnderTest[] {
   const table = (name: string, key: readonly string[]): TableUnderTest => ({
-    name: `${name}_${place}`,
+    name: `${name}_${columnIndex}`,
     key,
-    create: `create table if not exists ${name}_${place} (tag int default 0, g int default 0, k ${type}, n int default 0, unique (${key.join(', ')}))`,
+    create: `create table if not exists ${name}_${columnIndex} (tag int default 0, g int default 0, k ${type}, n int default 0, unique (${key.join(', ')}))`,
   })
   return [table('plain', ['tag']), ...(keys === undefined ? [] : [table('one', ['k']), table('pair', ['g', 'k'])])]
 }
@@ -110,59 +117,63 @@ interface Key {
 const plainSql = (database: Database, text: string, ...values: SqlValue[]): Promise<Row[]> =>
   database.sql(text.split('?') as unknown as TemplateStringsArray, ...values)
 
-async function askEngine(database: Database, table: string, column: ColumnUnderTest, values: readonly SqlValue[]): Promise<Key[]> {
-  const given = values.map((value) => (value === null || column.plain === undefined ? value : column.plain(value)))
-  for (const [tag, value] of given.entries()) await plainSql(database, `insert into ${table} (tag, k) values (?, ?)`, tag, value)
+async function classifyKeys(database: Database, table: string, column: ColumnUnderTest, values: readonly SqlValue[]): Promise<Key[]> {
+  const plainValues = values.map((value) => (value === null || column.plain === undefined ? value : column.plain(value)))
+  for (const [tag, value] of plainValues.entries()) await plainSql(database, `insert into ${table} (tag, k) values (?, ?)`, tag, value)
   const rows = await plainSql(
     database,
     `select a.k, (select min(b.tag) from ${table} b where b.k = a.k) as same from ${table} a order by a.tag`,
   )
   const keys: Key[] = []
   for (const [tag, { k = null, same }] of rows.entries()) {
-    const found = await plainSql(database, `select tag from ${table} where k = ?`, given[tag] ?? null)
+    const found = await plainSql(database, `select tag from ${table} where k = ?`, plainValues[tag] ?? null)
     keys.push({ value: values[tag] ?? null, stored: k, same: same as number | null, finds: found.map((row) => Number(row['tag'])) })
   }
   return keys
 }
 
-const writing = ['insert', 'insert or ignore', 'upsert', 'upsert and add', 'upsert keys'] as const
-const finding = ['select', 'update', 'add', 'delete'] as const
+const writeMethods = ['insert', 'insert or ignore', 'upsert', 'upsert and add', 'upsert keys'] as const
+const lookupMethods = ['select', 'update', 'add', 'delete'] as const
 
 interface Call {
-  readonly verb: (typeof writing)[number] | (typeof finding)[number]
+  readonly method: (typeof writeMethods)[number] | (typeof lookupMethods)[number]
   /** `g` is the other column of a key of two. */
   readonly rows: readonly { readonly key: Key; readonly g: number }[]
   /** It finds rows by `k` alone, also where that is a part of the key. */
-  readonly partly: boolean
+  readonly byPartialKey: boolean
 }
 
-function callsOf(held: readonly Key[], all: readonly Key[]): fc.Arbitrary<Call[]> {
+function callsOf(storable: readonly Key[], all: readonly Key[]): fc.Arbitrary<Call[]> {
   // Neighbours, so that they meet often.
   return fc.nat(all.length - 1).chain((first) => {
-    const call = (verbs: readonly Call['verb'][], keys: readonly Key[]): fc.Arbitrary<Call> => {
+    const call = (methods: readonly Call['method'][], keys: readonly Key[]): fc.Arbitrary<Call> => {
       const key = fc.nat(4).map((step) => keys[(first + step) % keys.length] as Key)
       const rows = fc.array(fc.record({ key, g: fc.nat(1) }), { minLength: 1, maxLength: 5 })
-      return fc.record({ verb: fc.constantFrom(...verbs), rows, partly: fc.boolean() })
+      return fc.record({ method: fc.constantFrom(...methods), rows, byPartialKey: fc.boolean() })
     }
-    return fc.array(fc.oneof(call(writing, held), call(finding, all)), { minLength: 4, maxLength: 8 })
+    return fc.array(fc.oneof(call(writeMethods, storable), call(lookupMethods, all)), { minLength: 4, maxLength: 8 })
   })
 }
 
 /** Each verb with all keys at once. */
-function everyVerb(held: readonly Key[], all: readonly Key[]): Call[] {
-  const call = (verb: Call['verb'], keys: readonly Key[]): Call => ({ verb, rows: keys.map((key) => ({ key, g: 0 })), partly: false })
+function everyMethod(storable: readonly Key[], all: readonly Key[]): Call[] {
+  const call = (method: Call['method'], keys: readonly Key[]): Call => ({
+    method,
+    rows: keys.map((key) => ({ key, g: 0 })),
+    byPartialKey: false,
+  })
   return [
-    call('upsert and add', held),
+    call('upsert and add', storable),
     // For a few keys a server may choose another plan.
     ...all.flatMap((_, first) => (first % 3 === 0 ? [call('select', all.slice(first, first + 5))] : [])),
-    ...finding.map((verb) => call(verb, all)),
-    call('insert or ignore', held.toReversed()),
-    call('upsert', held),
-    call('insert', held),
+    ...lookupMethods.map((method) => call(method, all)),
+    call('insert or ignore', storable.toReversed()),
+    call('upsert', storable),
+    call('insert', storable),
   ]
 }
 
-interface Kept {
+interface ModelRow {
   readonly key: Key
   readonly g: number
   tag: number
@@ -171,7 +182,7 @@ interface Kept {
 
 /** A table that takes rows one by one. */
 class Model {
-  rows: Kept[] = []
+  rows: ModelRow[] = []
   readonly #paired: boolean
 
   constructor(paired: boolean) {
@@ -179,100 +190,106 @@ class Model {
   }
 
   /** What the verb resolves with; null: it fails. */
-  take(verb: Call['verb'], given: readonly Kept[], byBoth: boolean): Kept[] | number | null {
-    const finds = (row: Kept, old: Kept): boolean => row.key.finds.includes(old.key.same ?? -1) && (!byBoth || old.g === row.g)
-    const found = this.rows.filter((old) => given.some((row) => finds(row, old)))
-    if (verb === 'select') return found
-    if (verb === 'delete') {
+  apply(method: Call['method'], inputRows: readonly ModelRow[], byBoth: boolean): ModelRow[] | number | null {
+    const finds = (row: ModelRow, old: ModelRow): boolean => row.key.finds.includes(old.key.same ?? -1) && (!byBoth || old.g === row.g)
+    const found = this.rows.filter((old) => inputRows.some((row) => finds(row, old)))
+    if (method === 'select') return found
+    if (method === 'delete') {
       this.rows = this.rows.filter((old) => !found.includes(old))
       return found.length
     }
     let changed = 0
-    for (const row of given) {
-      const isLookup = verb === 'update' || verb === 'add'
-      const met = this.rows.filter((old) => (isLookup ? finds(row, old) : this.#isSame(row, old)))
-      if (met.length === 0 && !isLookup) changed += this.#insert(row)
-      else if (verb === 'insert') return null
-      else if (verb !== 'insert or ignore' && verb !== 'upsert keys') changed += change(verb, met, row)
+    for (const row of inputRows) {
+      const isLookup = method === 'update' || method === 'add'
+      const matching = this.rows.filter((old) => (isLookup ? finds(row, old) : this.#isSame(row, old)))
+      if (matching.length === 0 && !isLookup) changed += this.#insert(row)
+      else if (method === 'insert') return null
+      else if (method !== 'insert or ignore' && method !== 'upsert keys') changed += change(method, matching, row)
     }
     return changed
   }
 
-  #isSame(row: Kept, old: Kept): boolean {
+  #isSame(row: ModelRow, old: ModelRow): boolean {
     return row.key.same !== null && row.key.same === old.key.same && (!this.#paired || row.g === old.g)
   }
 
-  #insert(row: Kept): number {
+  #insert(row: ModelRow): number {
     this.rows.push({ ...row })
     return 1
   }
 }
 
-function change(verb: Call['verb'], met: readonly Kept[], row: Kept): number {
-  for (const old of met) {
-    old.n = verb === 'add' || verb === 'upsert and add' ? old.n + row.n : row.n
-    if (verb !== 'add') old.tag = row.tag
+function change(method: Call['method'], matching: readonly ModelRow[], row: ModelRow): number {
+  for (const old of matching) {
+    old.n = method === 'add' || method === 'upsert and add' ? old.n + row.n : row.n
+    if (method !== 'add') old.tag = row.tag
   }
-  return met.length
+  return matching.length
 }
 
-function send(database: Database, table: string, verb: Call['verb'], given: readonly Kept[], byBoth: boolean): Promise<Row[] | number> {
+function send(
+  database: Database,
+  table: string,
+  method: Call['method'],
+  inputRows: readonly ModelRow[],
+  byBoth: boolean,
+): Promise<Row[] | number> {
   const by = byBoth ? ['g', 'k'] : 'k'
-  const values = given.map(({ key }) => key.value)
-  const keyed = ({ key, g }: Kept): Row => (byBoth ? { g, k: key.value } : { k: key.value })
-  const whole = given.map(({ key, g, tag, n }) => ({ tag, g, k: key.value, n }))
-  switch (verb) {
+  const values = inputRows.map(({ key }) => key.value)
+  const keyed = ({ key, g }: ModelRow): Row => (byBoth ? { g, k: key.value } : { k: key.value })
+  const fullRows = inputRows.map(({ key, g, tag, n }) => ({ tag, g, k: key.value, n }))
+  switch (method) {
     case 'select':
-      return database.selectIn(table, by, byBoth ? given.map(({ key, g }) => [g, key.value]) : values)
+      return database.selectIn(table, by, byBoth ? inputRows.map(({ key, g }) => [g, key.value]) : values)
     case 'delete':
       return database.deleteIn(table, 'k', values)
     case 'update':
       return database.updateMany(
         table,
         by,
-        given.map((row) => ({ ...keyed(row), tag: row.tag, n: row.n })),
+        inputRows.map((row) => ({ ...keyed(row), tag: row.tag, n: row.n })),
       )
     case 'add':
       return database.addMany(
         table,
         by,
-        given.map((row) => ({ ...keyed(row), n: row.n })),
+        inputRows.map((row) => ({ ...keyed(row), n: row.n })),
       )
     case 'insert':
-      return database.insertMany(table, whole)
+      return database.insertMany(table, fullRows)
     case 'insert or ignore':
-      return database.insertMany(table, whole, { onConflict: 'ignore' })
+      return database.insertMany(table, fullRows, { onConflict: 'ignore' })
     case 'upsert keys':
-      return database.upsertMany(table, by, given.map(keyed))
+      return database.upsertMany(table, by, inputRows.map(keyed))
     default:
-      return database.upsertMany(table, by, whole, { add: verb === 'upsert' ? [] : ['n'] })
+      return database.upsertMany(table, by, fullRows, { add: method === 'upsert' ? [] : ['n'] })
   }
 }
 
 const inOrder = (rows: readonly Row[]): string[] => rows.map(({ tag = 0, g = 0, k, n = 0 }) => fc.stringify({ tag, g, k, n })).sort()
-const rowsOf = (kept: readonly Kept[]): Row[] => kept.map(({ key, ...others }) => ({ ...others, k: key.stored }))
+const rowsOf = (modelRows: readonly ModelRow[]): Row[] => modelRows.map(({ key, ...others }) => ({ ...others, k: key.stored }))
 
 async function compare(database: Database, table: string, paired: boolean, calls: readonly Call[]): Promise<void> {
   const model = new Model(paired)
   let tags = 0
-  for (const { verb, rows, partly } of calls) {
-    const byBoth = paired && verb !== 'delete' && !(partly && finding.some((each) => each === verb))
-    const given = rows.map(({ key, g }): Kept => {
+  for (const { method, rows, byPartialKey } of calls) {
+    const byBoth = paired && method !== 'delete' && !(byPartialKey && lookupMethods.some((each) => each === method))
+    const inputRows = rows.map(({ key, g }): ModelRow => {
       tags += 1
-      return verb === 'upsert keys' ? { key, g: paired ? g : 0, tag: 0, n: 0 } : { key, g: paired ? g : 0, tag: tags, n: tags }
+      return method === 'upsert keys' ? { key, g: paired ? g : 0, tag: 0, n: 0 } : { key, g: paired ? g : 0, tag: tags, n: tags }
     })
-    const what = `${verb} of ${fc.stringify(rows.map(({ key }) => key.value))} in ${table}. ${again}`
-    const expected = model.take(verb, given, byBoth)
-    const sent = send(database, table, verb, given, byBoth)
+    const what = `${method} of ${fc.stringify(rows.map(({ key }) => key.value))} in ${table}. ${reproductionHint}`
+    const expected = model.apply(method, inputRows, byBoth)
+    const sent = send(database, table, method, inputRows, byBoth)
     if (expected === null) {
       await expect(sent, what).rejects.toMatchObject({ code: 'sql-failed' })
       return
     }
-    const answer = await sent
-    if (typeof expected !== 'number') expect(inOrder(answer as Row[]), what).toEqual(inOrder(rowsOf(expected)))
+    const result = await sent
+    if (typeof expected !== 'number') expect(inOrder(result as Row[]), what).toEqual(inOrder(rowsOf(expected)))
     else {
       const all = await plainSql(database, `select * from ${table}`)
-      expect([inOrder(all), answer], what).toEqual([inOrder(rowsOf(model.rows)), expected])
+      expect([inOrder(all), result], what).toEqual([inOrder(rowsOf(model.rows)), expected])
     }
   }
 }
@@ -283,11 +300,11 @@ async function writeAndRead(database: Database, table: string, pairs: readonly (
   const tags = [...pairs.keys()]
   const rows = written.map((k, tag) => ({ tag, k }))
   const blank = tags.map((tag) => ({ tag, k: null }))
-  const check = async (verb: string): Promise<void> => {
+  const check = async (method: string): Promise<void> => {
     const found = (await database.selectIn(table, 'tag', tags)).sort((left, right) => Number(left['tag']) - Number(right['tag']))
     expect(
       found.map(({ k }) => k),
-      `${verb} of ${fc.stringify(written)}. ${again}`,
+      `${method} of ${fc.stringify(written)}. ${reproductionHint}`,
     ).toEqual(read)
   }
   // A row alone may travel in another form than rows together.

@@ -37,7 +37,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
     afterAll(() => participant?.close())
 
     /** Nothing is kept, so the tables are empty again afterwards. */
-    const undone = async <T>(run: (database: Database) => Promise<T>): Promise<T> => {
+    const withRollback = async <T>(run: (database: Database) => Promise<T>): Promise<T> => {
       const branch = await participant.begin({
         gid: `orm_${process.pid}_${Date.now().toString(36)}_${branches++}`,
         statementTimeoutMs: 20_000,
@@ -50,7 +50,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
     }
     const test = (name: string, run: (database: Database) => Promise<void>, needs?: (typeof lacks)[number]): void => {
       if (needs !== undefined && lacks.includes(needs)) it.skip(`${name} (not applicable: it has no ${needs})`, () => {})
-      else it(name, () => undone(run))
+      else it(name, () => withRollback(run))
     }
 
     test('an upsert by a natural key leaves a row its primary key', async (database) => {
@@ -78,7 +78,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
     })
 
     it('refuses an insertOnly that the rows lack or that is added, and a column to return that the table lacks', async () => {
-      const upsert = (options: object) => undone((database) => database.upsertMany('stat', 'name', [stat('1', 'a', 1)], options))
+      const upsert = (options: object) => withRollback((database) => database.upsertMany('stat', 'name', [stat('1', 'a', 1)], options))
       await expect(upsert({ insertOnly: ['createdAt'] })).rejects.toThrow("insertOnly names 'createdAt'")
       await expect(upsert({ insertOnly: ['calls'], add: ['calls'] })).rejects.toThrow('Both add and insertOnly')
       if (!lacks.includes('SQL')) await expect(upsert({ returning: ['nosuch'] })).rejects.toMatchObject({ code: 'sql-failed' })
@@ -89,7 +89,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
       ['with none', { insertOnly: ['calls', 'created'] }],
     ])('an upsert fails for a row that meets another unique key than its own: %s', async (_, options) => {
       const rows = ['a', 'b', 'c', 'd', 'e'].map((name) => stat(name === 'd' ? 'old' : name, name, 2))
-      const upsert = undone(async (database) => {
+      const upsert = withRollback(async (database) => {
         await database.insertMany('stat', [stat('old', 'other', 1)])
         await database.upsertMany('stat', 'name', rows, options)
       })

@@ -40,7 +40,7 @@ export interface ParticipantHarness {
   /** Adds a row to `item` through the client of a branch. */
   insertRaw(client: unknown, id: string, n: number): Promise<void>
   /** Gives the client of a branch back, or closes it, as one does with a client of one's own. Left out: there is no way to. */
-  giveBack?(client: unknown): void
+  releaseClient?(client: unknown): void
   /** Ends a prepared branch as a person would, at the prompt of the engine. Left out: the engine cannot prepare. */
   byHand?(end: BranchEnd, gid: string, participant: string): Promise<void>
   /** Ends the server and starts it again on the same data. Left out: there is no server. */
@@ -50,7 +50,7 @@ export interface ParticipantHarness {
   /** Whether several branches write side by side. Default: true. */
   readonly concurrent?: boolean
   /** Whether it makes Headrace's tables by itself, so that they are never missing. Default: false. */
-  readonly setsItselfUp?: boolean
+  readonly migratesItself?: boolean
 }
 
 export interface ParticipantRunner {
@@ -61,26 +61,26 @@ export interface ParticipantRunner {
 /** For what must not run out, however long the machine stands still. */
 const statementTimeoutMs = 20_000
 /** How long a call that asks for another call is repeated, in milliseconds. */
-const patienceMs = 30_000
+const maxElapsedMs = 30_000
 
-let names = 0
+let nameCounter = 0
 const run = `${process.pid.toString(36)}${Date.now().toString(36)}`
-const newGid = (): string => `t_${run}_${names++}`
-const newId = (): string => `i-${run}-${names++}`
+const newGid = (): string => `t_${run}_${nameCounter++}`
+const newId = (): string => `i-${run}-${nameCounter++}`
 
 export function participantConformance(runner: ParticipantRunner, engine: string, harness: ParticipantHarness): void {
   const { describe } = runner
-  const { concurrent = true, setsItselfUp = false } = harness
+  const { concurrent = true, migratesItself = false } = harness
 
   type Open = (options?: OpenParticipantOptions) => Promise<Participant>
   /** A case with participants of its own, closed afterwards; skipped where the harness lacks what it needs. */
-  const promise = (
+  const guarantee = (
     name: string,
     needs: readonly (keyof ParticipantHarness | 'concurrency' | 'missing tables')[],
     test: (open: Open) => Promise<void>,
   ): void => {
     const lacking = needs.filter((need) =>
-      need === 'concurrency' ? !concurrent : need === 'missing tables' ? setsItselfUp : harness[need] === undefined,
+      need === 'concurrency' ? !concurrent : need === 'missing tables' ? migratesItself : harness[need] === undefined,
     )
     const body = async (): Promise<void> => {
       const opened: Participant[] = []
@@ -100,7 +100,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
   }
 
   describe(`the participant ${engine}: a branch`, () => {
-    promise('is true at once and with its marker when it commits', [], async (open) => {
+    guarantee('is true at once and with its marker when it commits', [], async (open) => {
       const [one, other] = [await open(), await open()]
       const [gid, id] = [newGid(), newId()]
       const branch = await begin(one, gid)
@@ -125,7 +125,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.deepEqual(await state(), [null, null])
     })
 
-    promise('is forgotten beside a branch that another has prepared', ['concurrency'], async (open) => {
+    guarantee('is forgotten beside a branch that another has prepared', ['concurrency'], async (open) => {
       const [one, other] = [await open(), await open()]
       const gids = Array.from({ length: 24 }, () => newGid())
       for (const gid of gids) await one.settle(gid)
@@ -140,7 +140,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       for (const gid of gids) assert.equal(await one.marker(gid), null)
     })
 
-    promise('leaves nothing when it is aborted, and refuses calls afterwards', [], async (open) => {
+    guarantee('leaves nothing when it is aborted, and refuses calls afterwards', [], async (open) => {
       const one = await open()
       const [gid, id] = [newGid(), newId()]
       const branch = await begin(one, gid)
@@ -155,17 +155,17 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.throws(() => branch.client, { code: 'transaction-closed' })
     })
 
-    promise('leaves nothing when it is given up while a call is on its way, whatever the call', [], async (open) => {
+    guarantee('leaves nothing when it is given up while a call is on its way, whatever the call', [], async (open) => {
       const one = await open()
-      const [kept, added] = [newId(), newId()]
-      await commitOne(one, newGid(), kept)
+      const [existing, added] = [newId(), newId()]
+      await commitOne(one, newGid(), existing)
       const calls: ((branch: Branch) => Promise<unknown>)[] = [
         ({ database }) => database.insertMany('item', [item(added, 1)]),
-        ({ database }) => database.upsertMany('item', 'id', [item(added, 1), item(kept, 9)]),
-        ({ database }) => database.addMany('item', 'id', [{ id: kept, n: 1 }]),
-        ({ database }) => database.updateMany('item', 'id', [{ id: kept, n: 9 }]),
-        ({ database }) => database.deleteIn('item', 'id', [kept]),
-        ({ database }) => database.sql`update item set n = 9 where id = ${kept}`,
+        ({ database }) => database.upsertMany('item', 'id', [item(added, 1), item(existing, 9)]),
+        ({ database }) => database.addMany('item', 'id', [{ id: existing, n: 1 }]),
+        ({ database }) => database.updateMany('item', 'id', [{ id: existing, n: 9 }]),
+        ({ database }) => database.deleteIn('item', 'id', [existing]),
+        ({ database }) => database.sql`update item set n = 9 where id = ${existing}`,
         (branch) => Promise.all([branch.savepoint(), branch.database.insertMany('item', [item(added, 1)])]),
       ]
       for (const call of calls) {
@@ -174,16 +174,16 @@ export function participantConformance(runner: ParticipantRunner, engine: string
         const branch = await begin(other, newGid())
         await branch.savepoint()
         const called = codeOf(call(branch))
-        await turns(1)
+        await yieldTurns(1)
         await branch.abort()
         await called
         assert.equal(await codeOf(call(branch)), 'transaction-closed')
         await other.close()
-        assert.deepEqual([await amountOf(one, kept), await amountOf(one, added)], [1, null], String(call))
+        assert.deepEqual([await amountOf(one, existing), await amountOf(one, added)], [1, null], String(call))
       }
     })
 
-    promise('lends its client for as long as it is open', [], async (open) => {
+    guarantee('lends its client for as long as it is open', [], async (open) => {
       const one = await open()
       for (const end of ['abort', 'commit'] as const) {
         const [first, late] = [newId(), newId()]
@@ -194,39 +194,39 @@ export function participantConformance(runner: ParticipantRunner, engine: string
         // As a handler does that goes on after its time limit.
         await harness.insertRaw(client, late, 1).catch(() => undefined)
         // Code that goes on may await the first of several calls: what is refused must not end the process, and is told once.
-        const told: unknown[] = []
-        const hear = (error: unknown): unknown => told.push(HeadraceError.is(error) ? error.code : error)
+        const reported: unknown[] = []
+        const record = (error: unknown): unknown => reported.push(HeadraceError.is(error) ? error.code : error)
         const { emitWarning } = process
-        process.emitWarning = hear
-        process.on('unhandledRejection', hear)
-        const sent = [sendUnheard(client), sendUnheard(client)].filter(Boolean)
-        await turns(3)
-        process.off('unhandledRejection', hear)
+        process.emitWarning = record
+        process.on('unhandledRejection', record)
+        const sent = [sendUnawaited(client), sendUnawaited(client)].filter(Boolean)
+        await yieldTurns(3)
+        process.off('unhandledRejection', record)
         process.emitWarning = emitWarning
-        assert.deepEqual(told, sent.length > 0 ? ['transaction-closed'] : [])
+        assert.deepEqual(reported, sent.length > 0 ? ['transaction-closed'] : [])
         assert.deepEqual([await amountOf(one, first), await amountOf(one, late)], [end === 'commit' ? 1 : null, null])
       }
     })
 
-    promise('keeps its client when the app gives it back, and shares it with nobody', ['giveBack'], async (open) => {
+    guarantee('keeps its client when the app gives it back, and shares it with nobody', ['releaseClient'], async (open) => {
       const one = await open()
       for (const end of ['abort', 'commit'] as const) {
         const [first, second, other] = [newId(), newId(), newId()]
         const branch = await begin(one, newGid())
         const { client } = branch
         await harness.insertRaw(client, first, 1)
-        harness.giveBack?.(client)
+        harness.releaseClient?.(client)
         if (concurrent) await commitOne(one, newGid(), other)
         await harness.insertRaw(client, second, 1)
         await branch[end]()
-        harness.giveBack?.(client)
-        const kept = end === 'commit' ? 1 : null
-        assert.deepEqual([await amountOf(one, first), await amountOf(one, second)], [kept, kept])
+        harness.releaseClient?.(client)
+        const expectedAmount = end === 'commit' ? 1 : null
+        assert.deepEqual([await amountOf(one, first), await amountOf(one, second)], [expectedAmount, expectedAmount])
         if (concurrent) assert.equal(await amountOf(one, other), 1)
       }
     })
 
-    promise('takes nothing through its client once its commit is on its way', ['proxy'], async (open) => {
+    guarantee('takes nothing through its client once its commit is on its way', ['proxy'], async (open) => {
       const [one, other] = [await open({ proxied: true }), await open()]
       const [first, late] = [newId(), newId()]
       const branch = await begin(one, newGid())
@@ -234,16 +234,16 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       await harness.insertRaw(client, first, 1)
       harness.proxy?.().hold('up')
       const committing = branch.commit()
-      await turns(5)
+      await yieldTurns(5)
       // As a handler does that left a call unawaited.
-      const told = codeOf(harness.insertRaw(client, late, 1))
+      const errorCode = codeOf(harness.insertRaw(client, late, 1))
       harness.proxy?.().heal()
       await committing
-      assert.equal(await told, 'transaction-closed')
+      assert.equal(await errorCode, 'transaction-closed')
       assert.deepEqual([await amountOf(other, first), await amountOf(other, late)], [1, null])
     })
 
-    promise('is rescued by no savepoint from after a failure', [], async (open) => {
+    guarantee('is rescued by no savepoint from after a failure', [], async (open) => {
       const one = await open()
       const [id, next] = [newId(), newId()]
       const branch = await begin(one, newGid())
@@ -257,7 +257,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.deepEqual([await amountOf(one, id), await amountOf(one, next)], [null, null])
     })
 
-    promise('undoes what came after its savepoint, and only that', [], async (open) => {
+    guarantee('undoes what came after its savepoint, and only that', [], async (open) => {
       const one = await open()
       const [a, b, c] = [newId(), newId(), newId()]
       const branch = await begin(one, newGid())
@@ -272,7 +272,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.deepEqual([await amountOf(one, a), await amountOf(one, b), await amountOf(one, c)], [1, null, 1])
     })
 
-    promise('goes back to its savepoint more than once', [], async (open) => {
+    guarantee('goes back to its savepoint more than once', [], async (open) => {
       const one = await open()
       const [a, b, c] = [newId(), newId(), newId()]
       const branch = await begin(one, newGid())
@@ -287,7 +287,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.deepEqual([await amountOf(one, a), await amountOf(one, b), await amountOf(one, c)], [null, null, 1])
     })
 
-    promise('does not go back to a savepoint that was rolled back and released', [], async (open) => {
+    guarantee('does not go back to a savepoint that was rolled back and released', [], async (open) => {
       const branch = await begin(await open(), newGid())
       await branch.savepoint()
       await branch.rollbackToSavepoint()
@@ -297,7 +297,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.notEqual(code, 'nothing')
     })
 
-    promise('takes the error of a statement as a vote to abort', [], async (open) => {
+    guarantee('takes the error of a statement as a vote to abort', [], async (open) => {
       for (const end of ['commit', 'prepare'] as const) {
         const one = await open()
         if (end === 'prepare' && !one.canPrepare) continue
@@ -313,7 +313,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       }
     })
 
-    promise('is held to the failure of a call that nobody awaited', [], async (open) => {
+    guarantee('is held to the failure of a call that nobody awaited', [], async (open) => {
       const one = await open()
       const [gid, id] = [newGid(), newId()]
       const branch = await begin(one, gid)
@@ -324,7 +324,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await amountOf(one, id), null)
     })
 
-    promise('goes on after the error of a statement when the savepoint before it is rolled back', [], async (open) => {
+    guarantee('goes on after the error of a statement when the savepoint before it is rolled back', [], async (open) => {
       const one = await open()
       const [id, next] = [newId(), newId()]
       const branch = await begin(one, newGid())
@@ -337,10 +337,10 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.deepEqual([await amountOf(one, id), await amountOf(one, next)], [1, 3])
     })
 
-    promise('writes rows back as they were read, also with a column that was added meanwhile', ['alter'], async (open) => {
+    guarantee('writes rows back as they were read, also with a column that was added meanwhile', ['alter'], async (open) => {
       const one = await open()
-      const [id, added] = [newId(), `added_${names++}`]
-      const write = (run: (branch: Branch) => Promise<unknown>): Promise<void> => insistOn(one, run)
+      const [id, added] = [newId(), `added_${nameCounter++}`]
+      const write = (run: (branch: Branch) => Promise<unknown>): Promise<void> => commitWithRetry(one, run)
       const save = () =>
         write(async ({ database }) => {
           const rows = await database.selectIn('item', 'id', [id])
@@ -361,12 +361,12 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       }
     })
 
-    promise('takes columns as they are now, whatever type they had before', ['alter'], async (open) => {
+    guarantee('takes columns as they are now, whatever type they had before', ['alter'], async (open) => {
       const one = await open()
-      const table = `moved_${names++}`
+      const table = `moved_${nameCounter++}`
       const codes = async (): Promise<unknown[]> =>
         (await one.reader.sql([`select code from ${table} order by id`] as never)).map(({ code }) => code)
-      const write = (run: (branch: Branch) => Promise<unknown>): Promise<void> => insistOn(one, run)
+      const write = (run: (branch: Branch) => Promise<unknown>): Promise<void> => commitWithRetry(one, run)
       const uses: [use: () => Promise<unknown>, left: unknown[]][] = [
         [() => write(({ database }) => database.insertMany(table, [{ id: 3, code: '00123' }])), ['123', '123 b', '00123']],
         [() => write(({ database }) => database.updateMany(table, 'id', [{ id: 1, code: '007' }])), ['007', '123 b']],
@@ -390,7 +390,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       }
     })
 
-    promise('knows whether it wrote', [], async (open) => {
+    guarantee('knows whether it wrote', [], async (open) => {
       const one = await open()
       const reading = await begin(one, newGid())
       assert.equal(reading.wrote, false)
@@ -408,7 +408,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await amountOf(one, id), 5)
     })
 
-    promise('cannot take a gid that is taken, and changes nothing then', [], async (open) => {
+    guarantee('cannot take a gid that is taken, and changes nothing then', [], async (open) => {
       const one = await open()
       const [gid, id] = [newGid(), newId()]
       await commitOne(one, gid, newId())
@@ -422,7 +422,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       }
     })
 
-    promise('refuses a gid that is not of the alphabet', [], async (open) => {
+    guarantee('refuses a gid that is not of the alphabet', [], async (open) => {
       const one = await open()
       for (const gid of ['', 'A', "a'; drop table item; --", 'é', 'a'.repeat(61)]) {
         const code = await codeOf(begin(one, gid).then((branch) => branch.abort()))
@@ -430,13 +430,13 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       }
     })
 
-    promise('ends a statement that takes too long, and takes that as a vote to abort', ['concurrency'], async (open) => {
+    guarantee('ends a statement that takes too long, and takes that as a vote to abort', ['concurrency'], async (open) => {
       const one = await open()
       const id = newId()
       await commitOne(one, newGid(), id)
       const holder = await begin(one, newGid())
       await holder.database.addMany('item', 'id', [{ id, n: 1 }])
-      const waiter = await insist(() => begin(one, newGid(), { statementTimeoutMs: 200 }))
+      const waiter = await retry(() => begin(one, newGid(), { statementTimeoutMs: 200 }))
       assert.equal(await codeOf(waiter.database.addMany('item', 'id', [{ id, n: 1 }])), 'engine-timeout')
       assert.notEqual(await codeOf(waiter.commit()), 'nothing')
       await waiter.abort()
@@ -444,7 +444,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await amountOf(one, id), 2)
     })
 
-    promise('waits for a row that another transaction holds no longer than it is told to', ['concurrency'], async (open) => {
+    guarantee('waits for a row that another transaction holds no longer than it is told to', ['concurrency'], async (open) => {
       const one = await open()
       const id = newId()
       await commitOne(one, newGid(), id)
@@ -458,17 +458,17 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await amountOf(one, id), 2)
     })
 
-    promise('ends the statement under way when its signal says so', ['concurrency'], async (open) => {
+    guarantee('ends the statement under way when its signal says so', ['concurrency'], async (open) => {
       const one = await open()
       const id = newId()
       await commitOne(one, newGid(), id)
       const holder = await begin(one, newGid())
       await holder.database.addMany('item', 'id', [{ id, n: 1 }])
-      const given = new AbortController()
-      const waiter = await begin(one, newGid(), { signal: given.signal })
+      const controller = new AbortController()
+      const waiter = await begin(one, newGid(), { signal: controller.signal })
       const waiting = codeOf(waiter.database.addMany('item', 'id', [{ id, n: 1 }]))
       const started = performance.now()
-      given.abort()
+      controller.abort()
       assert.equal(await waiting, 'wait-aborted')
       assert.ok(performance.now() - started < statementTimeoutMs / 2, 'the signal did not end the statement')
       assert.notEqual(await codeOf(waiter.commit()), 'nothing')
@@ -477,20 +477,20 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await amountOf(one, id), 2)
     })
 
-    promise('can be given up while its commit waits for a call that nobody awaited', ['concurrency'], async (open) => {
+    guarantee('can be given up while its commit waits for a call that nobody awaited', ['concurrency'], async (open) => {
       const one = await open()
       const id = newId()
       await commitOne(one, newGid(), id)
       const holder = await begin(one, newGid())
       await holder.database.addMany('item', 'id', [{ id, n: 1 }])
       for (const by of ['signal', 'abort'] as const) {
-        const given = new AbortController()
-        const waiter = await begin(one, newGid(), { signal: given.signal })
+        const controller = new AbortController()
+        const waiter = await begin(one, newGid(), { signal: controller.signal })
         void waiter.database.addMany('item', 'id', [{ id, n: 1 }])
         const committing = codeOf(waiter.commit())
-        await turns(2)
+        await yieldTurns(2)
         const started = performance.now()
-        if (by === 'signal') given.abort()
+        if (by === 'signal') controller.abort()
         else await waiter.abort()
         assert.notEqual(await committing, 'nothing')
         assert.ok(performance.now() - started < statementTimeoutMs / 2, `the commit did not hear of it (${by})`)
@@ -500,12 +500,12 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await amountOf(one, id), 2)
     })
 
-    promise('begins no more when its signal has been given', [], async (open) => {
+    guarantee('begins no more when its signal has been given', [], async (open) => {
       const one = await open()
       assert.equal(await codeOf(begin(one, newGid(), { signal: AbortSignal.abort() })), 'wait-aborted')
     })
 
-    promise('is refused by a participant that is closed', [], async (open) => {
+    guarantee('is refused by a participant that is closed', [], async (open) => {
       const one = await open()
       await one.close()
       await one.close()
@@ -514,18 +514,18 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await codeOf(one.reader.selectIn('item', 'id', ['x'])), 'engine-unavailable')
     })
 
-    promise('ends with its participant, also when that is closed while it begins', [], async (open) => {
+    guarantee('ends with its participant, also when that is closed while it begins', [], async (open) => {
       const other = await open()
       const id = newId()
       for (let passed = 0; passed < 5; passed++) {
         const one = await open()
         await (await begin(one, newGid())).commit()
         const beginning = begin(one, newGid(), { epochs: [{ deployment: newGid(), partition: 0, epoch: 1 }] })
-        const told = codeOf(beginning)
-        await turns(passed)
+        const errorCode = codeOf(beginning)
+        await yieldTurns(passed)
         const closed = performance.now()
         await one.close()
-        const code = await told
+        const code = await errorCode
         assert.ok(performance.now() - closed < statementTimeoutMs / 2, 'it was not told that its participant is closed')
         if (code !== 'nothing') continue
         const branch = await beginning
@@ -536,7 +536,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await amountOf(other, id), null)
     })
 
-    promise('says which tables are missing, and how to make them', ['missing tables'], async (open) => {
+    guarantee('says which tables are missing, and how to make them', ['missing tables'], async (open) => {
       const bare = await open({ tables: 'missing' })
       const code = await codeOf(
         (async () => {
@@ -557,7 +557,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       )
     })
 
-    promise('finds nothing wrong with a database that is set up, and can be set up twice', [], async (open) => {
+    guarantee('finds nothing wrong with a database that is set up, and can be set up twice', [], async (open) => {
       const one = await open()
       await one.migrate()
       const findings = await one.check()
@@ -571,7 +571,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
   })
 
   describe(`the participant ${engine}: prepare`, () => {
-    promise('changes nothing that others see, until anybody commits it', ['byHand'], async (open) => {
+    guarantee('changes nothing that others see, until anybody commits it', ['byHand'], async (open) => {
       const [one, other] = [await open(), await open()]
       const [gid, id] = [newGid(), newId()]
       await prepareOne(one, gid, id)
@@ -580,28 +580,28 @@ export function participantConformance(runner: ParticipantRunner, engine: string
         (await other.prepared(gid)).map((branch) => branch.gid),
         [gid],
       )
-      await insist(() => other.commitPrepared(gid))
+      await retry(() => other.commitPrepared(gid))
       assert.equal(await amountOf(one, id), 1)
       assert.equal(await one.marker(gid), 'committed')
       assert.deepEqual(await other.prepared(gid), [])
-      await insist(() => other.commitPrepared(gid))
-      await insist(() => one.commitPrepared(gid))
+      await retry(() => other.commitPrepared(gid))
+      await retry(() => one.commitPrepared(gid))
       assert.equal(await amountOf(one, id), 1)
     })
 
-    promise('is undone by anybody, again and again', ['byHand'], async (open) => {
+    guarantee('is undone by anybody, again and again', ['byHand'], async (open) => {
       const [one, other] = [await open(), await open()]
       const [gid, id] = [newGid(), newId()]
       await prepareOne(one, gid, id)
-      await insist(() => other.rollbackPrepared(gid))
-      await insist(() => one.rollbackPrepared(gid))
+      await retry(() => other.rollbackPrepared(gid))
+      await retry(() => one.rollbackPrepared(gid))
       assert.equal(await amountOf(one, id), null)
       assert.equal(await one.marker(gid), 'aborted')
       assert.deepEqual(await one.prepared(gid), [])
       await commitOne(one, newGid(), id)
     })
 
-    promise('refuses calls on the branch afterwards', ['byHand'], async (open) => {
+    guarantee('refuses calls on the branch afterwards', ['byHand'], async (open) => {
       const one = await open()
       const gid = newGid()
       const branch = await prepareOne(one, gid, newId())
@@ -609,41 +609,41 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await codeOf(branch.commit()), 'transaction-closed')
       await branch.abort()
       assert.equal((await one.prepared(gid)).length, 1, 'abort undid a prepared branch')
-      await insist(() => one.rollbackPrepared(gid))
+      await retry(() => one.rollbackPrepared(gid))
     })
 
     for (const how of ['gently', 'kill -9'] as const) {
-      promise(`survives a restart of the server (${how}) between prepare and commit`, ['byHand', 'restart'], async (open) => {
+      guarantee(`survives a restart of the server (${how}) between prepare and commit`, ['byHand', 'restart'], async (open) => {
         const one = await open()
-        const [kept, undone] = [newGid(), newGid()]
-        const [keptId, undoneId] = [newId(), newId()]
-        await prepareOne(one, kept, keptId)
-        await prepareOne(one, undone, undoneId)
+        const [committed, rolledBack] = [newGid(), newGid()]
+        const [committedId, rolledBackId] = [newId(), newId()]
+        await prepareOne(one, committed, committedId)
+        await prepareOne(one, rolledBack, rolledBackId)
         await harness.restart?.(how)
         const other = await open()
-        assert.deepEqual((await insist(() => other.prepared('t_'))).map(({ gid }) => gid).sort(), [kept, undone].sort())
-        await insist(() => one.commitPrepared(kept))
-        await insist(() => other.rollbackPrepared(undone))
-        assert.deepEqual([await amountOf(other, keptId), await amountOf(other, undoneId)], [1, null])
+        assert.deepEqual((await retry(() => other.prepared('t_'))).map(({ gid }) => gid).sort(), [committed, rolledBack].sort())
+        await retry(() => one.commitPrepared(committed))
+        await retry(() => other.rollbackPrepared(rolledBack))
+        assert.deepEqual([await amountOf(other, committedId), await amountOf(other, rolledBackId)], [1, null])
         assert.deepEqual(await other.prepared('t_'), [])
       })
     }
 
-    promise('keeps a commit over kill -9 of the server', ['restart'], async (open) => {
+    guarantee('keeps a commit over kill -9 of the server', ['restart'], async (open) => {
       const one = await open()
       const [gid, id] = [newGid(), newId()]
       await commitOne(one, gid, id)
       await harness.restart?.('kill -9')
-      assert.equal(await insist(() => amountOf(one, id)), 1)
+      assert.equal(await retry(() => amountOf(one, id)), 1)
       assert.equal(await one.marker(gid), 'committed')
     })
 
-    promise('finds its marker taken when it comes after the rollback', ['byHand', 'concurrency'], async (open) => {
+    guarantee('finds its marker taken when it comes after the rollback', ['byHand', 'concurrency'], async (open) => {
       const [one, other] = [await open(), await open()]
       const [gid, id] = [newGid(), newId()]
       const late = await begin(one, gid)
       await late.database.insertMany('item', [item(id, 1)])
-      await insist(() => other.rollbackPrepared(gid))
+      await retry(() => other.rollbackPrepared(gid))
       assert.equal(await codeOf(late.prepare()), 'gid-taken')
       await late.abort()
       assert.deepEqual(await one.prepared(gid), [])
@@ -651,19 +651,19 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await other.marker(gid), 'aborted')
     })
 
-    promise('is ended one way, however many end it at once', ['byHand'], async (open) => {
+    guarantee('is ended one way, however many end it at once', ['byHand'], async (open) => {
       const participants = [await open(), await open(), await open()]
       const [first] = participants as [Participant]
       for (const end of ['commitPrepared', 'rollbackPrepared'] as const) {
         const [gid, id] = [newGid(), newId()]
         await prepareOne(first, gid, id)
-        await Promise.all(participants.flatMap((one) => [insist(() => one[end](gid)), insist(() => one[end](gid))]))
+        await Promise.all(participants.flatMap((one) => [retry(() => one[end](gid)), retry(() => one[end](gid))]))
         assert.equal(await amountOf(first, id), end === 'commitPrepared' ? 1 : null)
         assert.equal(await first.marker(gid), end === 'commitPrepared' ? 'committed' : 'aborted')
       }
     })
 
-    promise('is listed under its prefix, and not under that of another', ['byHand'], async (open) => {
+    guarantee('is listed under its prefix, and not under that of another', ['byHand'], async (open) => {
       const one = await open()
       const [mine, others] = [newGid(), `other_${newGid()}`]
       await prepareOne(one, mine, newId())
@@ -680,19 +680,19 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       const [listed] = await one.prepared(mine)
       if (listed?.preparedAt !== null && listed?.preparedAt !== undefined)
         assert.ok(Math.abs(listed.preparedAt - Date.now()) < 600_000, String(listed.preparedAt))
-      for (const gid of [mine, others]) await insist(() => one.rollbackPrepared(gid))
+      for (const gid of [mine, others]) await retry(() => one.rollbackPrepared(gid))
     })
 
-    promise('keeps the branches of two participants of one database apart', ['byHand', 'concurrency'], async (open) => {
+    guarantee('keeps the branches of two participants of one database apart', ['byHand', 'concurrency'], async (open) => {
       const [left, right] = [await open({ name: 'left' }), await open({ name: 'right' })]
       const [gid, leftId, rightId] = [newGid(), newId(), newId()]
       await prepareOne(left, gid, leftId)
       await prepareOne(right, gid, rightId)
       assert.equal((await left.prepared(gid)).length, 1)
       assert.equal((await right.prepared(gid)).length, 1)
-      await insist(() => left.commitPrepared(gid))
+      await retry(() => left.commitPrepared(gid))
       assert.equal(await right.marker(gid), null)
-      await insist(() => right.commitPrepared(gid))
+      await retry(() => right.commitPrepared(gid))
       assert.deepEqual([await amountOf(left, leftId), await amountOf(left, rightId)], [1, 1])
       await left.forget([gid])
       assert.deepEqual([await left.marker(gid), await right.marker(gid)], [null, 'committed'])
@@ -701,40 +701,40 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       await prepareOne(right, half, newId())
       assert.equal(await codeOf(left.rollbackPrepared(half)), 'nothing')
       assert.equal((await right.prepared(half)).length, 1)
-      await insist(() => right.rollbackPrepared(half))
+      await retry(() => right.rollbackPrepared(half))
     })
 
-    promise('reports a branch that a person undid although it was to be committed', ['byHand'], async (open) => {
+    guarantee('reports a branch that a person undid although it was to be committed', ['byHand'], async (open) => {
       const one = await open()
       const [gid, id] = [newGid(), newId()]
       await prepareOne(one, gid, id)
       await harness.byHand?.('aborted', gid, one.name)
-      assert.equal(await codeOf(insist(() => one.commitPrepared(gid))), 'transaction-heuristic')
+      assert.equal(await codeOf(retry(() => one.commitPrepared(gid))), 'transaction-heuristic')
       assert.equal(await amountOf(one, id), null)
     })
 
-    promise('reports a branch that a person committed although it was to be undone', ['byHand'], async (open) => {
+    guarantee('reports a branch that a person committed although it was to be undone', ['byHand'], async (open) => {
       const one = await open()
       const [gid, id] = [newGid(), newId()]
       await prepareOne(one, gid, id)
       await harness.byHand?.('committed', gid, one.name)
-      assert.equal(await codeOf(insist(() => one.rollbackPrepared(gid))), 'transaction-heuristic')
+      assert.equal(await codeOf(retry(() => one.rollbackPrepared(gid))), 'transaction-heuristic')
       assert.equal(await amountOf(one, id), 1)
       assert.equal(await one.marker(gid), 'committed')
     })
 
-    promise('is at ease with a person who ended it as decided', ['byHand'], async (open) => {
+    guarantee('is at ease with a person who ended it as decided', ['byHand'], async (open) => {
       const one = await open()
       for (const end of ['committed', 'aborted'] as const) {
         const gid = newGid()
         await prepareOne(one, gid, newId())
         await harness.byHand?.(end, gid, one.name)
-        await insist(() => (end === 'committed' ? one.commitPrepared(gid) : one.rollbackPrepared(gid)))
+        await retry(() => (end === 'committed' ? one.commitPrepared(gid) : one.rollbackPrepared(gid)))
         assert.equal(await one.marker(gid), end)
       }
     })
 
-    promise('says in good time that the server is away, and ends the branch when it is back', ['byHand', 'proxy'], async (open) => {
+    guarantee('says in good time that the server is away, and ends the branch when it is back', ['byHand', 'proxy'], async (open) => {
       const one = await open({ proxied: true })
       const [gid, id] = [newGid(), newId()]
       await prepareOne(one, gid, id)
@@ -742,13 +742,13 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       const error = await errorOf(one.commitPrepared(gid))
       assert.equal(error.retryable, true, error.message)
       harness.proxy?.().heal()
-      await insist(() => one.commitPrepared(gid))
+      await retry(() => one.commitPrepared(gid))
       assert.equal(await amountOf(one, id), 1)
     })
   })
 
   describe(`the participant ${engine}: a commit that is lost`, () => {
-    promise('is found committed when only its answer was lost', ['proxy'], async (open) => {
+    guarantee('is found committed when only its answer was lost', ['proxy'], async (open) => {
       const [one, other] = [await open({ proxied: true }), await open()]
       const [gid, id] = [newGid(), newId()]
       const branch = await begin(one, gid)
@@ -759,48 +759,48 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       harness.proxy?.().drop()
       assert.equal(await lost, 'transaction-unknown')
       harness.proxy?.().heal()
-      assert.equal(await insist(() => one.settle(gid)), 'committed')
+      assert.equal(await retry(() => one.settle(gid)), 'committed')
       assert.equal(await amountOf(other, id), 1)
     })
 
-    promise('is found aborted when it never arrived, and stays so', ['proxy'], async (open) => {
+    guarantee('is found aborted when it never arrived, and stays so', ['proxy'], async (open) => {
       const [one, other] = [await open({ proxied: true }), await open()]
       const [gid, id] = [newGid(), newId()]
       const branch = await begin(one, gid)
       await branch.database.insertMany('item', [item(id, 1)])
       harness.proxy?.().hold('up')
       const lost = codeOf(branch.commit())
-      await turns(5)
+      await yieldTurns(5)
       harness.proxy?.().drop()
       assert.equal(await lost, 'transaction-unknown')
       harness.proxy?.().heal()
-      assert.equal(await insist(() => one.settle(gid)), 'aborted')
-      assert.equal(await insist(() => other.settle(gid)), 'aborted')
+      assert.equal(await retry(() => one.settle(gid)), 'aborted')
+      assert.equal(await retry(() => other.settle(gid)), 'aborted')
       assert.equal(await amountOf(other, id), null)
       assert.equal(await other.marker(gid), 'aborted')
     })
 
-    promise('ends in a bounded time when the network swallows it', ['proxy'], async (open) => {
+    guarantee('ends in a bounded time when the network swallows it', ['proxy'], async (open) => {
       const one = await open({ proxied: true })
-      const branch = await hasty(one, ({ database }) => database.insertMany('item', [item(newId(), 1)]))
+      const branch = await beginWithShortTimeout(one, ({ database }) => database.insertMany('item', [item(newId(), 1)]))
       harness.proxy?.().hold()
       assert.equal(await codeOf(branch.commit()), 'transaction-unknown')
       harness.proxy?.().heal()
     })
 
-    promise('is settled by whoever asks first: a late commit is refused', ['concurrency'], async (open) => {
+    guarantee('is settled by whoever asks first: a late commit is refused', ['concurrency'], async (open) => {
       const [one, other] = [await open(), await open()]
       const [gid, id] = [newGid(), newId()]
       const late = await begin(one, gid)
       await late.database.insertMany('item', [item(id, 1)])
-      assert.equal(await insist(() => other.settle(gid)), 'aborted')
+      assert.equal(await retry(() => other.settle(gid)), 'aborted')
       assert.equal(await codeOf(late.commit()), 'gid-taken')
       await late.abort()
       assert.equal(await amountOf(one, id), null)
       assert.equal(await other.marker(gid), 'aborted')
     })
 
-    promise('is told committed, again and again, once it is', [], async (open) => {
+    guarantee('is told committed, again and again, once it is', [], async (open) => {
       const one = await open()
       const gid = newGid()
       await commitOne(one, gid, newId())
@@ -809,7 +809,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await one.marker(newGid()), null)
     })
 
-    promise('of a branch whose connection broke before is no riddle: nothing of it is true', ['proxy'], async (open) => {
+    guarantee('of a branch whose connection broke before is no riddle: nothing of it is true', ['proxy'], async (open) => {
       const one = await open({ proxied: true })
       const [gid, id] = [newGid(), newId()]
       const branch = await begin(one, gid)
@@ -818,12 +818,12 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await codeOf(branch.database.selectIn('item', 'id', [id])), 'engine-unavailable')
       assert.notEqual(await codeOf(branch.commit()), 'nothing')
       await branch.abort()
-      assert.equal(await insist(() => one.settle(gid)), 'aborted')
+      assert.equal(await retry(() => one.settle(gid)), 'aborted')
     })
 
-    promise('comes through a black hole in a statement in bounded time', ['proxy'], async (open) => {
+    guarantee('comes through a black hole in a statement in bounded time', ['proxy'], async (open) => {
       const one = await open({ proxied: true })
-      const branch = await hasty(one, ({ database }) => database.selectIn('item', 'id', ['x']))
+      const branch = await beginWithShortTimeout(one, ({ database }) => database.selectIn('item', 'id', ['x']))
       harness.proxy?.().hold()
       assert.equal(await codeOf(branch.database.selectIn('item', 'id', ['x'])), 'engine-timeout')
       await branch.abort()
@@ -832,15 +832,15 @@ export function participantConformance(runner: ParticipantRunner, engine: string
   })
 
   describe(`the participant ${engine}: decisions`, () => {
-    const decided = (gid: string, given: Partial<Decision> = {}): Decision => ({
+    const decided = (gid: string, overrides: Partial<Decision> = {}): Decision => ({
       gid,
       verdict: 'commit',
       participants: ['left', 'right'],
       decidedAt: 1_700_000_000_000,
-      ...given,
+      ...overrides,
     })
 
-    promise('are made in the commit of home, and not without it', [], async (open) => {
+    guarantee('are made in the commit of home, and not without it', [], async (open) => {
       const one = await open()
       if (!one.canDecide) return
       const [gid, id, none] = [newGid(), newId(), newGid()]
@@ -855,7 +855,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       await one.forget([gid])
     })
 
-    promise('are made once: whoever comes later follows', [], async (open) => {
+    guarantee('are made once: whoever comes later follows', [], async (open) => {
       const [one, other] = [await open(), await open()]
       if (!one.canDecide) return
       const [gid, id] = [newGid(), newId()]
@@ -876,7 +876,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       await one.forget([gid, second])
     })
 
-    promise('have one winner when commit and abort race', [], async (open) => {
+    guarantee('have one winner when commit and abort race', [], async (open) => {
       const [one, other] = [await open(), await open()]
       if (!one.canDecide) return
       for (let round = 0; round < 20; round++) {
@@ -885,8 +885,8 @@ export function participantConformance(runner: ParticipantRunner, engine: string
         await branch.database.insertMany('item', [item(id, 1)])
         const [commit, abort, again] = await Promise.all([
           codeOf(branch.commit(decided(gid))),
-          insist(() => other.decideAbort(gid, ['left'])),
-          insist(() => one.decideAbort(gid, ['left'])),
+          retry(() => other.decideAbort(gid, ['left'])),
+          retry(() => one.decideAbort(gid, ['left'])),
         ])
         await branch.abort()
         const { verdict } = (await one.decision(gid)) ?? { verdict: null }
@@ -898,7 +898,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       }
     })
 
-    promise('are listed by prefix, the oldest first, up to a number, and forgotten with their markers', [], async (open) => {
+    guarantee('are listed by prefix, the oldest first, up to a number, and forgotten with their markers', [], async (open) => {
       const one = await open()
       if (!one.canDecide) return
       const prefix = `${newGid()}_`
@@ -924,7 +924,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.deepEqual(await listed(10), [])
     })
 
-    promise('survive kill -9 of the server', ['restart'], async (open) => {
+    guarantee('survive kill -9 of the server', ['restart'], async (open) => {
       const one = await open()
       if (!one.canDecide) return
       const [gid, abort] = [newGid(), newGid()]
@@ -932,16 +932,16 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       await branch.commit(decided(gid))
       await one.decideAbort(abort, ['left'])
       await harness.restart?.('kill -9')
-      assert.equal((await insist(() => one.decision(gid)))?.verdict, 'commit')
+      assert.equal((await retry(() => one.decision(gid)))?.verdict, 'commit')
       assert.equal((await one.decision(abort))?.verdict, 'abort')
       await one.forget([gid, abort])
     })
   })
 
   describe(`the participant ${engine}: epochs`, () => {
-    const owned = (epoch: number, partition = 0, deployment = `d${run}${names}`): PartitionEpoch => ({ deployment, partition, epoch })
+    const owned = (epoch: number, partition = 0, deployment = `d${run}${nameCounter}`): PartitionEpoch => ({ deployment, partition, epoch })
 
-    promise('let the owner write, and everybody above; never one below', [], async (open) => {
+    guarantee('let the owner write, and everybody above; never one below', [], async (open) => {
       const one = await open()
       const deployment = newGid()
       for (const epoch of [5, 5, 7]) {
@@ -953,7 +953,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       await elsewhere.commit()
     })
 
-    promise('refuse a branch when one of many is too low, and then change none', [], async (open) => {
+    guarantee('refuse a branch when one of many is too low, and then change none', [], async (open) => {
       const one = await open()
       const deployment = newGid()
       await one.raiseEpochs([owned(9, 2, deployment)])
@@ -965,7 +965,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       await below.commit()
     })
 
-    promise('are raised once and for all, by anybody', [], async (open) => {
+    guarantee('are raised once and for all, by anybody', [], async (open) => {
       const [one, other] = [await open(), await open()]
       const deployment = newGid()
       await one.raiseEpochs([owned(4, 0, deployment), owned(4, 1, deployment)])
@@ -977,36 +977,40 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       await one.raiseEpochs([])
     })
 
-    promise('refuse an older owner that takes all others for dead, and leave the living one its branch', ['concurrency'], async (open) => {
-      const [living, copy] = [await open(), await open()]
-      const deployment = newGid()
-      const id = newId()
-      await living.raiseEpochs([owned(7, 0, deployment)], true)
-      const branch = await begin(living, newGid(), { epochs: [owned(7, 0, deployment)] })
-      await branch.database.insertMany('item', [item(id, 1)])
-      assert.equal(await codeOf(copy.raiseEpochs([owned(3, 0, deployment)], true)), 'epoch-outdated')
-      await branch.commit()
-      assert.equal(await amountOf(copy, id), 1)
-    })
+    guarantee(
+      'refuse an older owner that takes all others for dead, and leave the living one its branch',
+      ['concurrency'],
+      async (open) => {
+        const [living, copy] = [await open(), await open()]
+        const deployment = newGid()
+        const id = newId()
+        await living.raiseEpochs([owned(7, 0, deployment)], true)
+        const branch = await begin(living, newGid(), { epochs: [owned(7, 0, deployment)] })
+        await branch.database.insertMany('item', [item(id, 1)])
+        assert.equal(await codeOf(copy.raiseEpochs([owned(3, 0, deployment)], true)), 'epoch-outdated')
+        await branch.commit()
+        assert.equal(await amountOf(copy, id), 1)
+      },
+    )
 
-    promise('wait, when raised, for a branch that holds them', [], async (open) => {
+    guarantee('wait, when raised, for a branch that holds them', [], async (open) => {
       const [one, other] = [await open(), await open()]
       const deployment = newGid()
       const id = newId()
       await one.raiseEpochs([owned(1, 0, deployment)])
       const branch = await begin(one, newGid(), { epochs: [owned(1, 0, deployment)] })
       await branch.database.insertMany('item', [item(id, 1)])
-      const raising = insist(() => other.raiseEpochs([owned(2, 0, deployment)]))
+      const raising = retry(() => other.raiseEpochs([owned(2, 0, deployment)]))
       // The owner goes on writing while the newer one waits for it.
       for (let n = 0; n < 5; n++) await branch.database.addMany('item', 'id', [{ id, n: 1 }])
-      assert.equal(await waits(raising), true)
+      assert.equal(await isStillPending(raising), true)
       await branch.commit()
       await raising
       assert.equal(await amountOf(other, id), 6)
       assert.equal(await codeOf(begin(one, newGid(), { epochs: [owned(1, 0, deployment)] })), 'epoch-outdated')
     })
 
-    promise('of two participants of one database do not make their branches wait for each other', ['concurrency'], async (open) => {
+    guarantee('of two participants of one database do not make their branches wait for each other', ['concurrency'], async (open) => {
       const epochs = [owned(1, 0, newGid())]
       const participants = [await open({ name: 'left' }), await open({ name: 'right' })]
       for (const one of participants) await one.raiseEpochs(epochs)
@@ -1015,22 +1019,22 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       for (const branch of branches) await branch.commit()
     })
 
-    promise('are held by a prepared branch until it ends', ['byHand', 'concurrency'], async (open) => {
+    guarantee('are held by a prepared branch until it ends', ['byHand', 'concurrency'], async (open) => {
       const [one, other] = [await open(), await open()]
       const deployment = newGid()
       const gid = newGid()
       const branch = await begin(one, gid, { epochs: [owned(1, 0, deployment)] })
       await branch.database.insertMany('item', [item(newId(), 1)])
       await branch.prepare()
-      const raising = insist(() => other.raiseEpochs([owned(2, 0, deployment)]))
-      assert.equal(await waits(raising), true)
-      await insist(() => other.commitPrepared(gid))
+      const raising = retry(() => other.raiseEpochs([owned(2, 0, deployment)]))
+      assert.equal(await isStillPending(raising), true)
+      await retry(() => other.commitPrepared(gid))
       await raising
     })
   })
 
   databaseConformance(runner, engine, (name, test) =>
-    promise(name, [], async (open) => {
+    guarantee(name, [], async (open) => {
       await harness.empty()
       const participant = await open()
       await test({ reader: participant.reader, begin: () => begin(participant, newGid()) })
@@ -1040,13 +1044,13 @@ export function participantConformance(runner: ParticipantRunner, engine: string
 
 const item = (id: string, n: number) => ({ id, n, note: null })
 
-function begin(participant: Participant, gid: string, given: Partial<BranchStart> = {}): Promise<Branch> {
-  return participant.begin({ gid, statementTimeoutMs, ...given })
+function begin(participant: Participant, gid: string, overrides: Partial<BranchStart> = {}): Promise<Branch> {
+  return participant.begin({ gid, statementTimeoutMs, ...overrides })
 }
 
 /** A branch with a short time limit, of which `run` has kept it. */
-function hasty(participant: Participant, run: (branch: Branch) => Promise<unknown>): Promise<Branch> {
-  return insist(async () => {
+function beginWithShortTimeout(participant: Participant, run: (branch: Branch) => Promise<unknown>): Promise<Branch> {
+  return retry(async () => {
     const branch = await begin(participant, newGid(), { statementTimeoutMs: 300 })
     try {
       await run(branch)
@@ -1089,7 +1093,7 @@ async function errorOf(running: Promise<unknown>): Promise<HeadraceError> {
 }
 
 /** Calls again while the error says that another call is worth it, as recovery does. */
-export async function insist<T>(call: () => Promise<T>, forMs = patienceMs): Promise<T> {
+export async function retry<T>(call: () => Promise<T>, forMs = maxElapsedMs): Promise<T> {
   const started = performance.now()
   for (;;) {
     try {
@@ -1102,8 +1106,8 @@ export async function insist<T>(call: () => Promise<T>, forMs = patienceMs): Pro
 }
 
 /** Commits what `run` does, in another transaction when a table was changed under it. */
-function insistOn(participant: Participant, run: (branch: Branch) => Promise<unknown>): Promise<void> {
-  return insist(async () => {
+function commitWithRetry(participant: Participant, run: (branch: Branch) => Promise<unknown>): Promise<void> {
+  return retry(async () => {
     const branch = await begin(participant, newGid())
     try {
       await run(branch)
@@ -1117,25 +1121,25 @@ function insistOn(participant: Participant, run: (branch: Branch) => Promise<unk
 async function eventually(holds: () => Promise<boolean>): Promise<void> {
   const started = performance.now()
   while (!(await holds())) {
-    if (performance.now() - started > patienceMs) throw new Error(`It did not become true within ${patienceMs} ms.`)
+    if (performance.now() - started > maxElapsedMs) throw new Error(`It did not become true within ${maxElapsedMs} ms.`)
     await new Promise((resolve) => setTimeout(resolve, 5))
   }
 }
 
 /** Whether it is still under way after a time in which it would long have ended, were it not held up. */
-async function waits(running: Promise<unknown>): Promise<boolean> {
+async function isStillPending(running: Promise<unknown>): Promise<boolean> {
   const waiting = Symbol('waiting')
   const timer = new Promise((resolve) => setTimeout(() => resolve(waiting), 400))
   return (await Promise.race([running, timer])) === waiting
 }
 
 /** Lets the event loop turn: what is ready to be sent is handed to the socket. */
-async function turns(count: number): Promise<void> {
+async function yieldTurns(count: number): Promise<void> {
   for (let turn = 0; turn < count; turn++) await new Promise((resolve) => setImmediate(resolve))
 }
 
 /** As code of the app that forgets a call. False where there is none to forget: those of SQLite throw at once. */
-function sendUnheard(client: unknown): boolean {
+function sendUnawaited(client: unknown): boolean {
   const { query } = client as { query?: (text: string) => unknown }
   query?.('select 1')
   return query !== undefined

@@ -32,7 +32,7 @@ export const oldLimits = {
 } as const satisfies OldOptions & Record<keyof OldLimits, unknown>
 
 /** The same options as environment variables or as flags. */
-export function spelled(old: OldOptions, spell: (name: string) => string): OldOptions {
+export function respellOptions(old: OldOptions, spell: (name: string) => string): OldOptions {
   return Object.fromEntries(
     Object.entries(old).map(([name, option]) => {
       if (option.now === undefined) return [spell(name), option]

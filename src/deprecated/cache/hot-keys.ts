@@ -14,7 +14,7 @@ export async function saveHotKeys(tiers: Tiers, hotKeys: readonly HotKey[]): Pro
   if ((await store.call((driver) => driver.fill(request))) === null) throw store.unavailable()
 }
 
-export async function savedHotKeys(tiers: Tiers): Promise<HotKey[]> {
+export async function loadHotKeys(tiers: Tiers): Promise<HotKey[]> {
   const store = tiers.storeOf(key)
   if (store === null) return []
   const read = await store.call((driver) => driver.read(key))

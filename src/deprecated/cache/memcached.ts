@@ -1,12 +1,12 @@
 /** The old way to name a Memcached server. */
-import { renamedWithWarning } from '../../std/options/deprecation.ts'
+import { renameOldOptionsWithWarning } from '../../std/options/deprecation.ts'
 
 export interface OldMemcachedOptions {
   /** @deprecated Use `url`: `memcached://host:port`. */
   readonly server?: string | undefined
 }
 
-export function withoutServer<Options extends OldMemcachedOptions>(given: Options): Options {
-  const asUrl = given.server === undefined ? given : { ...given, server: `memcached://${given.server}` }
-  return renamedWithWarning('of memcachedCache', asUrl, { server: { now: 'url' } })
+export function withoutServer<Options extends OldMemcachedOptions>(options: Options): Options {
+  const asUrl = options.server === undefined ? options : { ...options, server: `memcached://${options.server}` }
+  return renameOldOptionsWithWarning('of memcachedCache', asUrl, { server: { now: 'url' } })
 }

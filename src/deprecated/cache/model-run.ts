@@ -1,6 +1,6 @@
 /** Today's model of a run, with the old arguments, and with the room that the policy of the plan gives. */
 import * as models from '../../models/cache.ts'
-import { type CachePlan, checkRange, presenceOf, type Rank } from './model.ts'
+import { type CachePlan, checkRange, residencyOf, type Rank } from './model.ts'
 
 /** @deprecated As the function that uses it. */
 export type DrawnKey = models.DrawnKey
@@ -32,11 +32,11 @@ export function predictCacheRun(run: CacheRun, plan: CachePlan): CacheRunPredict
   checkRange('warmShare', warmShare, 0, 1)
   checkRange('capacity', plan.capacity, 1, 2 ** 40)
   checkRange('ttlMs', plan.ttlMs, 1, 2 ** 53)
-  return models.predictCache({ ...run, ...plan, loadMs, warmShare }, (asked) => presenceByReads(asked, plan))
+  return models.predictCache({ ...run, ...plan, loadMs, warmShare }, (requested) => residencyByReads(requested, plan))
 }
 
 /** How much of the time a key has room, by how often it was read. */
-function presenceByReads(keys: readonly DrawnKey[], plan: CachePlan): (reads: number) => number {
+function residencyByReads(keys: readonly DrawnKey[], plan: CachePlan): (reads: number) => number {
   if (plan.capacity >= keys.length) return () => 1
   const groupOf = (reads: number): number => Math.round(Math.log(reads) / Math.log(groupGrowth))
   const groups = new Map<number, { keys: number; reads: number }>()
@@ -47,7 +47,7 @@ function presenceByReads(keys: readonly DrawnKey[], plan: CachePlan): (reads: nu
     total += reads
   }
   const ranks: Rank[] = [...groups.values()].map((group) => ({ probability: group.reads / group.keys / total, keys: group.keys }))
-  const shares = presenceOf(ranks, keys.length, plan)
-  const byGroup = new Map([...groups.keys()].map((group, place) => [group, shares[place] as number]))
+  const shares = residencyOf(ranks, keys.length, plan)
+  const byGroup = new Map([...groups.keys()].map((group, index) => [group, shares[index] as number]))
   return (reads) => byGroup.get(groupOf(reads)) as number
 }

@@ -80,44 +80,45 @@ export function predictCache(workload: Workload, plan: CachePlan): CachePredicti
   checkRange('capacity', plan.capacity, 1, 2 ** 40)
   checkRange('ttlMs', plan.ttlMs, 1, 2 ** 53)
   const ranks = zipfRanks(keys, exponent)
-  const present = presenceOf(ranks, keys, plan)
-  let ofRoom = 0
-  let withTime = 0
-  for (const [place, rank] of ranks.entries()) {
+  const residentShares = residencyOf(ranks, keys, plan)
+  let capacityHitRatio = 0
+  let hitRatio = 0
+  for (const [index, rank] of ranks.entries()) {
     const weight = rank.probability * rank.keys
-    const there = present[place] as number
-    ofRoom += weight * there
-    withTime += weight * there * survival(rank.probability * requestsPerSecond, plan.ttlMs / 1_000, invalidationsPerSecond)
+    const residentShare = residentShares[index] as number
+    capacityHitRatio += weight * residentShare
+    hitRatio += weight * residentShare * survival(rank.probability * requestsPerSecond, plan.ttlMs / 1_000, invalidationsPerSecond)
   }
   return {
-    hitRatio: withTime,
-    hitRatioOfRoom: ofRoom,
-    loadsPerSecond: requestsPerSecond * (1 - withTime),
-    loadsAvoidedPerSecond: requestsPerSecond * withTime,
+    hitRatio,
+    hitRatioOfRoom: capacityHitRatio,
+    loadsPerSecond: requestsPerSecond * (1 - hitRatio),
+    loadsAvoidedPerSecond: requestsPerSecond * hitRatio,
   }
 }
 
 /** The share of time that a key of each rank has room, by room alone. */
-export function presenceOf(ranks: readonly Rank[], keys: number, { capacity, policy }: Pick<CachePlan, 'capacity' | 'policy'>): number[] {
+export function residencyOf(ranks: readonly Rank[], keys: number, { capacity, policy }: Pick<CachePlan, 'capacity' | 'policy'>): number[] {
   if (capacity >= keys) return ranks.map(() => 1)
-  return policy === 'lru' ? lruPresence(ranks, capacity) : s3FifoPresence(ranks, capacity)
+  return policy === 'lru' ? lruResidency(ranks, capacity) : s3FifoResidency(ranks, capacity)
 }
 
 /** Of the requests of a key that has room, the share that finds it neither over its time nor fallen. */
-function survival(perSecond: number, ttlSeconds: number, fallsPerSecond: number): number {
+function survival(perSecond: number, ttlSeconds: number, invalidationsPerSecond: number): number {
   if (perSecond === 0) return 0
   // One miss, then hits for the time to live; a fall ends that time early.
-  const lifeSeconds = fallsPerSecond === 0 ? ttlSeconds : -Math.expm1(-fallsPerSecond * ttlSeconds) / fallsPerSecond
-  const hits = perSecond * lifeSeconds
+  const validSeconds =
+    invalidationsPerSecond === 0 ? ttlSeconds : -Math.expm1(-invalidationsPerSecond * ttlSeconds) / invalidationsPerSecond
+  const hits = perSecond * validSeconds
   return hits / (1 + hits)
 }
 
-function lruPresence(ranks: readonly Rank[], capacity: number): number[] {
+function lruResidency(ranks: readonly Rank[], capacity: number): number[] {
   const at = (time: number): number[] => ranks.map(({ probability }) => -Math.expm1(-probability * time))
   return at(solve((time) => count(ranks, at(time)), capacity))
 }
 
-function s3FifoPresence(ranks: readonly Rank[], capacity: number): number[] {
+function s3FifoResidency(ranks: readonly Rank[], capacity: number): number[] {
   const small = capacity * smallShare
   const main = capacity - small
   let ghostTime = capacity
@@ -133,7 +134,7 @@ function s3FifoPresence(ranks: readonly Rank[], capacity: number): number[] {
     const ghostsPerRequest = count(ranks, flow.ghostRate)
     ghostTime = Math.min(main / Math.max(ghostsPerRequest, 1e-12), 1e15)
   }
-  return ranks.map((_, place) => (shares.small[place] as number) + (shares.main[place] as number))
+  return ranks.map((_, index) => (shares.small[index] as number) + (shares.main[index] as number))
 }
 
 /** Shares of time that a key of each rank spends in small and in main, and how often it becomes a ghost, per request of all. */
@@ -199,7 +200,7 @@ function solve(sum: (time: number) => number, target: number): number {
 
 function count(ranks: readonly Rank[], shares: readonly number[]): number {
   let sum = 0
-  for (const [place, { keys }] of ranks.entries()) sum += keys * (shares[place] as number)
+  for (const [index, { keys }] of ranks.entries()) sum += keys * (shares[index] as number)
   return sum
 }
 

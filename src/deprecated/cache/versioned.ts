@@ -1,13 +1,13 @@
 /** The old way for a load to say its version. */
 import { Cached } from '../../cache/loading/load-context.ts'
-import { checkAbout } from '../../cache/options.ts'
+import { checkLoadMetadata } from '../../cache/options.ts'
 
 /** @deprecated Use `Cached`. */
 export class Versioned<T> extends Cached<T> {
   readonly version: number
 
   constructor(value: T, version: number) {
-    super(value, checkAbout({ version }))
+    super(value, checkLoadMetadata({ version }))
     this.version = version
   }
 }

@@ -1,8 +1,8 @@
 /** The flags of `headrace start` that were made from old options. The help does not list them. */
 import { type Command, Option } from 'commander'
 import { environmentName, flagName } from '../../app/options.ts'
-import { renamed, renamedWithWarning } from '../../std/options/deprecation.ts'
-import { oldLimits, spelled } from '../app/options.ts'
+import { renameOldOptions, renameOldOptionsWithWarning } from '../../std/options/deprecation.ts'
+import { oldLimits, respellOptions } from '../app/options.ts'
 import { oldEdgeOptions } from '../edge/options.ts'
 
 const old = { ...oldLimits, ...oldEdgeOptions }
@@ -12,11 +12,11 @@ export function addOldFlags(command: Command, parse: (text: string) => number): 
 }
 
 /** The flags under today's names. A flag weighs more than the environment, so it takes the old variable of its limit away. Throws 'option-invalid'. */
-export function withoutOldFlags<Flags extends object>(given: Flags, environment: NodeJS.ProcessEnv): Flags {
-  const asTyped = Object.fromEntries(Object.entries(given).map(([name, value]) => [flagName(name), value]))
-  renamedWithWarning('of headrace start', asTyped, spelled(old, flagName))
-  const flags = renamed('of headrace start', given, old)
+export function withoutOldFlags<Flags extends object>(parsedFlags: Flags, environment: NodeJS.ProcessEnv): Flags {
+  const asTyped = Object.fromEntries(Object.entries(parsedFlags).map(([name, value]) => [flagName(name), value]))
+  renameOldOptionsWithWarning('of headrace start', asTyped, respellOptions(old, flagName))
+  const flags = renameOldOptions('of headrace start', parsedFlags, old)
   for (const [name, option] of Object.entries(oldLimits))
-    if (name in given || ('now' in option && option.now in flags)) delete environment[environmentName(name)]
+    if (name in parsedFlags || ('now' in option && option.now in flags)) delete environment[environmentName(name)]
   return flags
 }

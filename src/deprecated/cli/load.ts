@@ -8,7 +8,7 @@ export interface OldLoadFlags {
   readonly tenant?: string
 }
 
-interface Replaced extends OldLoadFlags {
+interface ReplacedFlags extends OldLoadFlags {
   input?: string
   queryInput?: string
   header?: Readonly<Record<string, string>>
@@ -19,16 +19,16 @@ export function addOldLoadFlags(command: Command): void {
 }
 
 /** The flags as they are written today. */
-export function withoutOldLoadFlags<Flags extends Replaced>(given: Flags): Flags {
-  const flags = { ...given }
-  if (given.prefer !== undefined) {
-    warnDeprecated(`--prefer of headrace load is now -H 'Prefer: ${given.prefer}'.`)
-    flags.header = { prefer: given.prefer, ...given.header }
+export function withoutOldLoadFlags<Flags extends ReplacedFlags>(parsedFlags: Flags): Flags {
+  const flags = { ...parsedFlags }
+  if (parsedFlags.prefer !== undefined) {
+    warnDeprecated(`--prefer of headrace load is now -H 'Prefer: ${parsedFlags.prefer}'.`)
+    flags.header = { prefer: parsedFlags.prefer, ...parsedFlags.header }
   }
   for (const name of ['input', 'queryInput'] as const) {
-    const expression = templateAsExpression(given[name] ?? '')
+    const expression = templateAsExpression(parsedFlags[name] ?? '')
     if (expression === null) continue
-    warnDeprecated(`The inputs of headrace load are JavaScript now: write ${expression} in place of ${given[name]}.`)
+    warnDeprecated(`The inputs of headrace load are JavaScript now: write ${expression} in place of ${parsedFlags[name]}.`)
     flags[name] = expression
   }
   return flags

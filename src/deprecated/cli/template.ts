@@ -9,16 +9,16 @@
 /** Null unless the text is JSON, all of its `{ … }` are expressions, and one of them varies: other JSON means itself. */
 export function templateAsExpression(template: string): string | null {
   const sources: string[] = []
-  const translated = (source: string): string => {
+  const translate = (source: string): string => {
     sources.push(source)
     return expressionOf(source)
   }
   const textOf = (text: string): string => {
     const alone = /^\{([^{}]*)\}$/.exec(text)?.[1]
-    if (alone !== undefined) return translated(alone)
+    if (alone !== undefined) return translate(alone)
     const pieces = text.split(/(\{\{|\}\}|\{[^{}]*\})/).map((piece, at) => {
       if (at % 2 === 0) return JSON.stringify(piece)
-      return piece === '{{' || piece === '}}' ? JSON.stringify(piece[0]) : translated(piece.slice(1, -1))
+      return piece === '{{' || piece === '}}' ? JSON.stringify(piece[0]) : translate(piece.slice(1, -1))
     })
     return pieces.join(' + ')
   }
@@ -47,22 +47,22 @@ const calls: Readonly<Record<string, (values: readonly string[]) => string>> = {
 /** Throws a SyntaxError for what is not arithmetic over `i`, numbers, 'texts' and `calls`. */
 function expressionOf(source: string): string {
   const tokens: string[] = source.match(/\d+(?:\.\d+)?|'[^']*'|[A-Za-z]+|\S/g) ?? []
-  const take = (...signs: string[]): string | undefined => (signs.includes(tokens[0] ?? '') ? tokens.shift() : undefined)
-  const chain = (signs: string[], part: () => string): string => {
+  const take = (...operators: string[]): string | undefined => (operators.includes(tokens[0] ?? '') ? tokens.shift() : undefined)
+  const chain = (operators: string[], part: () => string): string => {
     let left = part()
-    for (let sign = take(...signs); sign !== undefined; sign = take(...signs))
-      left = `${sign === '/' ? 'Math.floor' : ''}(${left} ${sign} ${part()})`
+    for (let operator = take(...operators); operator !== undefined; operator = take(...operators))
+      left = `${operator === '/' ? 'Math.floor' : ''}(${left} ${operator} ${part()})`
     return left
   }
   const sum = (): string => chain(['+', '-'], () => chain(['*', '/', '%'], factor))
-  const closed = (text: string): string => {
+  const expectClosingParenthesis = (text: string): string => {
     if (take(')') === undefined) throw new SyntaxError(`')' is missing in {${source}}`)
     return text
   }
   function factor(): string {
     const token = tokens.shift() ?? ''
     if (token === '-') return `(-${factor()})`
-    if (token === '(') return closed(sum())
+    if (token === '(') return expectClosingParenthesis(sum())
     if (token === 'i') return token
     if (/^\d/.test(token)) return String(Number(token))
     if (/^'.*'$/s.test(token)) return JSON.stringify(token.slice(1, -1))
@@ -70,7 +70,7 @@ function expressionOf(source: string): string {
     if (call === undefined || take('(') === undefined) throw new SyntaxError(`{${source}} has '${token}' where a value is expected`)
     const values = [sum()]
     while (take(',') !== undefined) values.push(sum())
-    return closed(call(values))
+    return expectClosingParenthesis(call(values))
   }
   const expression = sum()
   if (tokens.length > 0) throw new SyntaxError(`{${source}} has '${tokens[0]}' where it should end`)

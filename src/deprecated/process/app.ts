@@ -2,11 +2,11 @@
 import { randomUUID } from 'node:crypto'
 import type { Enqueued } from '../../app/contract.ts'
 import type { Definition } from '../../app/definition.ts'
-import { inputText } from '../../app/input-json.ts'
+import { serializeInput } from '../../app/input-json.ts'
 import { keyOf } from '../../app/command-key.ts'
 import type { ResolvedOptions } from '../../app/options.ts'
 import type { CommandMessage, Link, OwnerStatus, Settled } from '../../link/contract.ts'
-import { check, knownCommand } from '../../owner/admission/validate.ts'
+import { validateCommand, requireCommand } from '../../owner/admission/validate.ts'
 import { partitionOf } from '../../queue/partition.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { withOldFields } from '../../std/options/deprecation.ts'
@@ -37,7 +37,7 @@ export class EnqueuedReceipt<Result, Code extends string> {
 
   constructor({ id, outcome }: Enqueued<Result, Code>, settled: () => Promise<Settled>, message: CommandMessage, definition: Definition) {
     this.id = id
-    this.outcome = Object.assign((...given: Parameters<typeof outcome>) => outcome(...given), lazily(settled))
+    this.outcome = Object.assign((...args: Parameters<typeof outcome>) => outcome(...args), lazyOutcome(settled))
     this.#message = message
     this.#definition = definition
   }
@@ -45,11 +45,11 @@ export class EnqueuedReceipt<Result, Code extends string> {
   get key(): string {
     const { commands, options } = this.#definition
     const { command, input, tenant, caller } = this.#message
-    const checked = check(commands, options, this.#message)
+    const checked = validateCommand(commands, options, this.#message)
     if (!(checked instanceof Promise)) return checked.key
     // A getter cannot wait for a schema that takes time. The input has passed that schema, and stands in for its output.
     checked.catch(() => undefined)
-    return keyOf(knownCommand(commands, command), JSON.parse(input), { tenant, caller: caller === '' ? undefined : JSON.parse(caller) })
+    return keyOf(requireCommand(commands, command), JSON.parse(input), { tenant, caller: caller === '' ? undefined : JSON.parse(caller) })
   }
 
   get partition(): number {
@@ -60,12 +60,12 @@ export class EnqueuedReceipt<Result, Code extends string> {
 }
 
 /** An owner in this process answers with more than this. */
-const stored = ({ status, body }: Settled): Settled => ({ status, body })
+const toStoredOutcome = ({ status, body }: Settled): Settled => ({ status, body })
 
 /** The promise of an outcome that is asked for when it is first awaited. */
-function lazily(ask: () => Promise<Settled>): Promise<Settled> {
-  let asked: Promise<Settled> | undefined
-  const promise = (): Promise<Settled> => (asked ??= ask().then(stored))
+function lazyOutcome(load: () => Promise<Settled>): Promise<Settled> {
+  let loading: Promise<Settled> | undefined
+  const promise = (): Promise<Settled> => (loading ??= load().then(toStoredOutcome))
   return {
     // biome-ignore lint/suspicious/noThenProperty: it is a promise.
     then: (resolved, rejected) => promise().then(resolved, rejected),
@@ -77,7 +77,7 @@ function lazily(ask: () => Promise<Settled>): Promise<Settled> {
 
 export function gatewayOf(definition: Definition, link: Link): Gateway {
   const { commands, queries, options } = definition
-  const done = (settled: Settled): OutcomeState => ({ state: 'done', ...stored(settled) })
+  const done = (settled: Settled): OutcomeState => ({ state: 'done', ...toStoredOutcome(settled) })
   const outcomeState: Gateway['outcomeState'] = async (command, tenant, id) => {
     const known = await link.outcome({ command, tenant, id })
     return known.state === 'done' ? done(known) : known
@@ -86,7 +86,7 @@ export function gatewayOf(definition: Definition, link: Link): Gateway {
     commands,
     queries,
     take: async (command, input, { id = randomUUID(), tenant = 'default' }) => {
-      const text = inputText(`command '${command}'`, input, options)
+      const text = serializeInput(`command '${command}'`, input, options)
       const plain = { caller: '', patient: false, prompt: false, again: false, suspect: false }
       return receiptOf({ command, tenant, id, input: text, ...plain }, definition, link)
     },
@@ -96,30 +96,32 @@ export function gatewayOf(definition: Definition, link: Link): Gateway {
       return known.state === 'pending' ? done(await link.awaitOutcome({ command, tenant, id }, signal)) : known
     },
     ask: async (query, input, signal) =>
-      link.ask({ query, tenant: 'default', caller: '', input: inputText(`query '${query}'`, input, options) }, signal),
+      link.ask({ query, tenant: 'default', caller: '', input: serializeInput(`query '${query}'`, input, options) }, signal),
   }
 }
 
 /** Rejects with what the owner refuses at once. What it refuses later rejects `outcome` and `durable()`. */
 async function receiptOf(message: CommandMessage, definition: Definition, link: Link): Promise<Receipt> {
-  const { key } = await check(definition.commands, definition.options, message)
-  const answer = deferred<Settled | null>()
+  const { key } = await validateCommand(definition.commands, definition.options, message)
+  const result = deferred<Settled | null>()
   const refusals: HeadraceError[] = []
-  answer.promise.catch(() => undefined)
+  result.promise.catch(() => undefined)
   const taken = link.take(message, {
-    settled: answer.resolve,
-    kept: () => answer.resolve(null),
+    settled: result.resolve,
+    kept: () => result.resolve(null),
     refused: (error) => {
       refusals.push(error)
-      answer.reject(error)
+      result.reject(error)
     },
   })
   if (refusals[0] !== undefined) throw refusals[0]
   const { command, tenant, id } = message
-  const outcome = lazily(async () => (await answer.promise) ?? link.awaitOutcome({ command, tenant, id }, new AbortController().signal))
+  const outcome = lazyOutcome(
+    async () => (await result.promise) ?? link.awaitOutcome({ command, tenant, id }, new AbortController().signal),
+  )
   const durable = async (): Promise<void> => {
     taken.keep()
-    await answer.promise
+    await result.promise
   }
   return inPartition({ id, key, outcome, durable }, definition)
 }

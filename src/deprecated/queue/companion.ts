@@ -24,10 +24,10 @@ export class Companion {
 
   /** After the call before it, which may have looked before the topic was there. */
   async relay(topic: string): Promise<void> {
-    const before = this.#relays.get(topic)?.catch(() => false) ?? Promise.resolve(false)
-    const runs = before.then(async (isRunning) => isRunning || this.#start(topic))
-    this.#relays.set(topic, runs)
-    await runs
+    const previous = this.#relays.get(topic)?.catch(() => false) ?? Promise.resolve(false)
+    const started = previous.then(async (isRunning) => isRunning || this.#start(topic))
+    this.#relays.set(topic, started)
+    await started
   }
 
   /** False when the companion has no such topic. */

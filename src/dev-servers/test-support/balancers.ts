@@ -17,18 +17,18 @@ export function startBalancerProgram(
     name: program,
     stopSignal: 'SIGTERM',
     readyLine: null,
-    answers,
+    probe,
     command: (directory, port) => {
       const file = join(directory, 'balancer.conf')
       const text = configuration(directory, port)
-      writeFileSync(file, program === 'haproxy' ? text : whole(directory, text))
+      writeFileSync(file, program === 'haproxy' ? text : fullNginxConfig(directory, text))
       return { program: programPath(program), args: program === 'haproxy' ? ['-db', '-f', file] : ['-c', file] }
     },
     url: (port) => `http://127.0.0.1:${port}`,
   })
 }
 
-function whole(directory: string, http: string): string {
+function fullNginxConfig(directory: string, http: string): string {
   const temporary = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((kind) => `${kind}_temp_path ${directory}/${kind};`)
   return `daemon off;
 pid ${directory}/nginx.pid;
@@ -42,7 +42,7 @@ ${http}
 `
 }
 
-function answers(port: number): Promise<boolean> {
+function probe(port: number): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = connect(port, '127.0.0.1', () => {
       socket.destroy()

@@ -23,13 +23,13 @@ export interface EtcdCluster {
   /** Waits until there is one. */
   leader(): Promise<Server>
   /** The member reaches no other, and no other reaches it; clients still do. Returns what heals that. */
-  cutOff(member: Server): () => void
+  isolate(member: Server): () => void
   /** Takes the member out of the cluster for good. */
   remove(member: Server): Promise<void>
   stop(): Promise<void>
 }
 
-const patienceMs = 60_000
+const maxElapsedMs = 60_000
 const urlAt = (port: number): string => `http://127.0.0.1:${port}`
 
 /** Runs etcdctl on this member, and gives what it prints. */
@@ -52,8 +52,17 @@ function startMember(name: string, secure: boolean, args: readonly string[]): Pr
     readyLine: /serving (insecure )?client (requests|traffic)/,
     command: (directory, port) => {
       const url = `${secure ? 'https' : 'http'}://127.0.0.1:${port}`
-      const own = ['--name', name, '--data-dir', join(directory, 'data'), '--listen-client-urls', url, '--advertise-client-urls', url]
-      return { program: programPath('etcd'), args: [...own, '--bcrypt-cost', '4', ...args] }
+      const memberArgs = [
+        '--name',
+        name,
+        '--data-dir',
+        join(directory, 'data'),
+        '--listen-client-urls',
+        url,
+        '--advertise-client-urls',
+        url,
+      ]
+      return { program: programPath('etcd'), args: [...memberArgs, '--bcrypt-cost', '4', ...args] }
     },
     url: (port) => `etcd://127.0.0.1:${port}`,
   })
@@ -63,11 +72,11 @@ function startMember(name: string, secure: boolean, args: readonly string[]): Pr
 export async function startEtcdCluster(): Promise<EtcdCluster> {
   const network = new PeerNetwork()
   const peers = await Promise.all(['a', 'b', 'c'].map(async (name) => ({ name, ...(await network.add()) })))
-  const initial = peers.map(({ name, gate }) => `${name}=${urlAt(gate)}`).join(',')
+  const initial = peers.map(({ name, proxyPort }) => `${name}=${urlAt(proxyPort)}`).join(',')
   const starts = await Promise.allSettled(
-    peers.map(({ name, gate, port }) =>
+    peers.map(({ name, proxyPort, port }) =>
       startMember(name, false, [
-        ...['--listen-peer-urls', urlAt(port), '--initial-advertise-peer-urls', urlAt(gate)],
+        ...['--listen-peer-urls', urlAt(port), '--initial-advertise-peer-urls', urlAt(proxyPort)],
         ...['--initial-cluster', initial, '--pre-vote=true'],
       ]),
     ),
@@ -79,24 +88,24 @@ export async function startEtcdCluster(): Promise<EtcdCluster> {
     await network.close()
   }
   for (const start of starts) if (start.status === 'rejected') await stop().then(() => Promise.reject(start.reason))
-  const urlOf = (some: readonly Server[]): string => `etcd://${some.map(({ port }) => `127.0.0.1:${port}`).join(',')}`
+  const urlOf = (servers: readonly Server[]): string => `etcd://${servers.map(({ port }) => `127.0.0.1:${port}`).join(',')}`
   return {
     url: urlOf(members),
     members,
     urlFrom: (member) => urlOf([member, ...members.filter((other) => other !== member)]),
     leader: () =>
-      patiently(async () => {
+      retry(async () => {
         const statuses = await Promise.all(members.map((member) => statusOf(member).catch(() => null)))
-        const leader = members.find((_, place) => statuses[place]?.isLeader)
+        const leader = members.find((_, index) => statuses[index]?.isLeader)
         if (leader === undefined) throw new Error('etcd has no leader')
         return leader
       }),
-    cutOff: (member) => network.cutOff(peers[members.indexOf(member)]?.gate ?? 0),
+    isolate: (member) => network.isolate(peers[members.indexOf(member)]?.proxyPort ?? 0),
     async remove(member) {
       const { id } = await statusOf(member)
       const other = members.find((each) => each !== member) as Server
       // Refused until the members have been connected for five seconds.
-      await patiently(async () => (await etcdctl(other, 'member', 'list')).includes(id) && etcdctl(other, 'member', 'remove', id))
+      await retry(async () => (await etcdctl(other, 'member', 'list')).includes(id) && etcdctl(other, 'member', 'remove', id))
     },
     stop,
   }
@@ -108,46 +117,46 @@ async function statusOf({ port }: Server): Promise<{ readonly id: string; readon
   return { id: BigInt(header.member_id).toString(16), isLeader: header.member_id === leader }
 }
 
-async function patiently<T>(call: () => Promise<T>): Promise<T> {
-  for (const until = performance.now() + patienceMs; ; await new Promise((resolve) => setTimeout(resolve, 100))) {
+async function retry<T>(call: () => Promise<T>): Promise<T> {
+  for (const deadline = performance.now() + maxElapsedMs; ; await new Promise((resolve) => setTimeout(resolve, 100))) {
     try {
       return await call()
     } catch (error) {
-      if (performance.now() > until) throw error
+      if (performance.now() > deadline) throw error
     }
   }
 }
 
 /** Members reach each other through a gate in front of each. A request names the gate of its sender, so both ways can be cut. */
 class PeerNetwork {
-  readonly #gates: ReturnType<typeof createServer>[] = []
+  readonly #proxies: ReturnType<typeof createServer>[] = []
   readonly #links = new Map<Socket, number[]>()
-  readonly #cut = new Set<number>()
+  readonly #isolated = new Set<number>()
 
-  async add(): Promise<{ readonly gate: number; readonly port: number }> {
+  async add(): Promise<{ readonly proxyPort: number; readonly port: number }> {
     const server = createServer().listen(0, '127.0.0.1')
     await once(server, 'listening')
-    this.#gates.push(server)
-    const [gate, port] = [(server.address() as AddressInfo).port, await freePort()]
-    server.on('connection', (caller) => this.#pass(caller, gate, port))
-    return { gate, port }
+    this.#proxies.push(server)
+    const [proxyPort, port] = [(server.address() as AddressInfo).port, await freePort()]
+    server.on('connection', (caller) => this.#forward(caller, proxyPort, port))
+    return { proxyPort, port }
   }
 
-  cutOff(gate: number): () => void {
-    this.#cut.add(gate)
-    for (const [caller, gates] of this.#links) if (gates.includes(gate)) caller.destroy()
-    return () => this.#cut.delete(gate)
+  isolate(proxyPort: number): () => void {
+    this.#isolated.add(proxyPort)
+    for (const [caller, proxyPorts] of this.#links) if (proxyPorts.includes(proxyPort)) caller.destroy()
+    return () => this.#isolated.delete(proxyPort)
   }
 
   async close(): Promise<void> {
     for (const caller of this.#links.keys()) caller.destroy()
-    await Promise.all(this.#gates.map((server) => once(server.close(), 'close')))
+    await Promise.all(this.#proxies.map((server) => once(server.close(), 'close')))
   }
 
-  #pass(caller: Socket, gate: number, port: number): void {
-    const gates = [gate]
+  #forward(caller: Socket, proxyPort: number, port: number): void {
+    const proxyPorts = [proxyPort]
     const member = connect(port, '127.0.0.1')
-    this.#links.set(caller, gates)
+    this.#links.set(caller, proxyPorts)
     for (const socket of [caller, member]) {
       socket.setNoDelay(true).on('error', () => {})
       socket.on('close', () => {
@@ -156,11 +165,11 @@ class PeerNetwork {
         member.destroy()
       })
     }
-    caller.on('data', (piece) => {
-      const sender = gates.length > 1 ? undefined : /^x-peerurls: .*:(\d+)/im.exec(piece.toString('latin1'))?.[1]
-      if (sender !== undefined) gates.push(Number(sender))
-      if (gates.some((each) => this.#cut.has(each))) caller.destroy()
-      else member.write(piece)
+    caller.on('data', (chunk) => {
+      const sender = proxyPorts.length > 1 ? undefined : /^x-peerurls: .*:(\d+)/im.exec(chunk.toString('latin1'))?.[1]
+      if (sender !== undefined) proxyPorts.push(Number(sender))
+      if (proxyPorts.some((each) => this.#isolated.has(each))) caller.destroy()
+      else member.write(chunk)
     })
     member.pipe(caller)
   }

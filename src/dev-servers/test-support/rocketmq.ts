@@ -10,7 +10,7 @@ import { connect, createServer } from 'node:net'
 import { join } from 'node:path'
 import { pause } from '../../std/async/backoff.ts'
 import { programPath } from '../binaries.ts'
-import { classPath, javaMissing, quickStart } from '../maven.ts'
+import { classPath, javaMissing, quickStartJvmArgs } from '../maven.ts'
 import { freePort, type Server, startServer } from '../server-process.ts'
 
 export const rocketmqArtifacts: readonly string[] = [
@@ -24,7 +24,7 @@ const adminMsMax = 30_000
 const proxyReady = /rocketmq-proxy startup successfully/
 const accessKey = 'key-of-tests'
 /** Codes of RocketMQ's own protocol. */
-const requests = { updateTopic: 17, updateSettings: 25, route: 105, updateGroup: 200 }
+const requestCodes = { updateTopic: 17, updateSettings: 25, route: 105, updateGroup: 200 }
 
 export interface RocketmqServer extends Server {
   /** The port of the name server, and the secret of the url. */
@@ -39,17 +39,17 @@ export interface RocketmqServerOptions {
   /** Paths of PEM files. The proxy takes TLS and plain text at one port. */
   readonly tls?: { readonly certificate: string; readonly key: string } | undefined
   /** Joins the name server of that broker, as 127.0.0.2. */
-  readonly beside?: RocketmqServer | undefined
+  readonly clusterPeer?: RocketmqServer | undefined
 }
 
 /** Null when RocketMQ can run here; else what is missing. */
 export const rocketmqMissing = (): string | null => javaMissing(rocketmqArtifacts)
 
-export async function startRocketmq({ tls, beside }: RocketmqServerOptions = {}): Promise<RocketmqServer> {
+export async function startRocketmq({ tls, clusterPeer }: RocketmqServerOptions = {}): Promise<RocketmqServer> {
   const jars = await classPath(rocketmqArtifacts)
-  const names = beside === undefined ? await startNameServer(jars) : null
-  const cluster = beside?.cluster ?? { port: names?.port ?? 0, secret: randomBytes(12).toString('hex') }
-  const host = beside === undefined ? '127.0.0.1' : '127.0.0.2'
+  const nameServer = clusterPeer === undefined ? await startNameServer(jars) : null
+  const cluster = clusterPeer?.cluster ?? { port: nameServer?.port ?? 0, secret: randomBytes(12).toString('hex') }
+  const host = clusterPeer === undefined ? '127.0.0.1' : '127.0.0.2'
   let ports: Ports
   let broker: Server
   try {
@@ -60,26 +60,26 @@ export async function startRocketmq({ tls, beside }: RocketmqServerOptions = {})
       startTimeoutMs,
       stopTimeoutMs,
       async prepare() {
-        ports = { broker: await brokerPort(), replicas: await freePort(), remoting: await freePort() }
+        ports = { broker: await freeBrokerPort(), replicas: await freePort(), remoting: await freePort() }
       },
       command(directory, port) {
         writeSettings(join(directory, 'broker.conf'), brokerSettings(directory, host, ports, cluster.secret))
         writeFileSync(join(directory, 'proxy.json'), JSON.stringify(proxySettings(port, ports.remoting, tls)))
         const args = ['-pm', 'local', '-n', `127.0.0.1:${cluster.port}`, '-bc', 'broker.conf', '-pc', 'proxy.json']
-        return java(jars, directory, 'proxy', ['-Xmx768m', 'org.apache.rocketmq.proxy.ProxyStartup', ...args])
+        return javaCommand(jars, directory, 'proxy', ['-Xmx768m', 'org.apache.rocketmq.proxy.ProxyStartup', ...args])
       },
       url: (port) => `rocketmq://${accessKey}:${cluster.secret}@127.0.0.1:${port}`,
     })
   } catch (error) {
-    await names?.stop()
+    await nameServer?.stop()
     throw error
   }
   /** A broker that starts quickly misses its name server, and tries again only after 10 seconds, or when its permission is set. */
   const register = async (topic: string): Promise<void> => {
-    for (const until = performance.now() + adminMsMax; performance.now() < until; await pause(50)) {
-      const route = await ask('127.0.0.1', cluster.port, requests.route, { topic }).catch(() => '')
+    for (const deadline = performance.now() + adminMsMax; performance.now() < deadline; await pause(50)) {
+      const route = await sendAdminRequest('127.0.0.1', cluster.port, requestCodes.route, { topic }).catch(() => '')
       if (route.includes(`"${host}:${ports.broker}"`)) return
-      await ask(host, ports.broker, requests.updateSettings, {}, 'brokerPermission=6')
+      await sendAdminRequest(host, ports.broker, requestCodes.updateSettings, {}, 'brokerPermission=6')
     }
     throw new Error(`The RocketMQ name server still does not list '${topic}' after ${adminMsMax} ms`)
   }
@@ -87,19 +87,19 @@ export async function startRocketmq({ tls, beside }: RocketmqServerOptions = {})
   return Object.assign(broker, {
     cluster,
     async makeTopic(topic: string, { type = 'FIFO', queues = 4 } = {}) {
-      const fixed = { defaultTopic: 'TBW102', perm: '6', topicFilterType: 'SINGLE_TAG', order: 'false' }
-      const own = { topic, readQueueNums: `${queues}`, writeQueueNums: `${queues}`, attributes: `+message.type=${type}` }
-      await ask(host, ports.broker, requests.updateTopic, { ...fixed, ...own })
+      const defaultFields = { defaultTopic: 'TBW102', perm: '6', topicFilterType: 'SINGLE_TAG', order: 'false' }
+      const topicFields = { topic, readQueueNums: `${queues}`, writeQueueNums: `${queues}`, attributes: `+message.type=${type}` }
+      await sendAdminRequest(host, ports.broker, requestCodes.updateTopic, { ...defaultFields, ...topicFields })
       await register(topic)
     },
     async makeGroup(groupName: string, { isOrdered = true, retries = 1_000_000 } = {}) {
       const group = { groupName, consumeMessageOrderly: isOrdered, retryMaxTimes: retries }
-      await ask(host, ports.broker, requests.updateGroup, {}, JSON.stringify(group))
+      await sendAdminRequest(host, ports.broker, requestCodes.updateGroup, {}, JSON.stringify(group))
     },
     // A gentle end takes seconds, and its data is removed.
     async stop() {
-      await Promise.all([broker.kill(), names?.kill()])
-      await Promise.all([stopBroker(), names?.stop()])
+      await Promise.all([broker.kill(), nameServer?.kill()])
+      await Promise.all([stopBroker(), nameServer?.stop()])
     },
   })
 }
@@ -115,7 +115,7 @@ export async function startRocketmqProxy({ cluster }: RocketmqServer): Promise<S
     command(directory, port) {
       writeFileSync(join(directory, 'proxy.json'), JSON.stringify(proxySettings(port, remotingPort, undefined)))
       const args = ['-pm', 'cluster', '-n', `127.0.0.1:${cluster.port}`, '-pc', 'proxy.json']
-      return java(jars, directory, 'proxy', ['-Xmx256m', 'org.apache.rocketmq.proxy.ProxyStartup', ...args])
+      return javaCommand(jars, directory, 'proxy', ['-Xmx256m', 'org.apache.rocketmq.proxy.ProxyStartup', ...args])
     },
     url: (port) => `rocketmq://${accessKey}:${cluster.secret}@127.0.0.1:${port}`,
   })
@@ -135,18 +135,18 @@ function startNameServer(jars: string): Promise<Server> {
     startTimeoutMs,
     command(directory, port) {
       writeSettings(join(directory, 'names.conf'), { bindAddress: '127.0.0.1', listenPort: port })
-      return java(jars, directory, 'namesrv', ['-Xmx128m', 'org.apache.rocketmq.namesrv.NamesrvStartup', '-c', 'names.conf'])
+      return javaCommand(jars, directory, 'namesrv', ['-Xmx128m', 'org.apache.rocketmq.namesrv.NamesrvStartup', '-c', 'names.conf'])
     },
     url: (port) => `127.0.0.1:${port}`,
   })
 }
 
 /** Its logs are in `logs/rocketmqlogs` of the folder. */
-function java(jars: string, directory: string, part: string, args: readonly string[]): { program: string; args: string[] } {
+function javaCommand(jars: string, directory: string, component: string, args: readonly string[]): { program: string; args: string[] } {
   const homes = ['user.home', 'rocketmq.home.dir', 'java.io.tmpdir'].map((name) => `-D${name}=${directory}`)
   const opens = ['java.nio', 'sun.nio.ch', 'jdk.internal.ref'].map((name) => `--add-opens=java.base/${name}=ALL-UNNAMED`)
-  const logging = `-Drmq.logback.configurationFile=rmq.${part}.logback.xml`
-  return { program: programPath('java'), args: [...quickStart, ...homes, ...opens, logging, '-cp', jars, ...args] }
+  const logging = `-Drmq.logback.configurationFile=rmq.${component}.logback.xml`
+  return { program: programPath('java'), args: [...quickStartJvmArgs, ...homes, ...opens, logging, '-cp', jars, ...args] }
 }
 
 function writeSettings(file: string, settings: object): void {
@@ -193,34 +193,34 @@ function proxySettings(port: number, remotingPort: number, tls: RocketmqServerOp
 }
 
 /** A broker also listens two ports below its own. */
-async function brokerPort(triesLeft = 20): Promise<number> {
+async function freeBrokerPort(attemptsLeft = 20): Promise<number> {
   const port = await freePort()
   const probe = createServer().listen({ port: port - 2, host: '127.0.0.1' })
   try {
     await once(probe, 'listening')
   } catch (error) {
-    if (triesLeft === 0) throw error
-    return brokerPort(triesLeft - 1)
+    if (attemptsLeft === 0) throw error
+    return freeBrokerPort(attemptsLeft - 1)
   }
   await once(probe.close(), 'close')
   return port
 }
 
 /** One request as `mqadmin` sends it, which would take seconds to start: two lengths, a header of JSON, a body. */
-async function ask(host: string, port: number, code: number, extFields: object, body = ''): Promise<string> {
+async function sendAdminRequest(host: string, port: number, code: number, extFields: object, body = ''): Promise<string> {
   const header = Buffer.from(JSON.stringify({ code, language: 'JAVA', version: 0, opaque: 1, flag: 0, extFields }))
-  const rest = Buffer.from(body)
+  const bodyBytes = Buffer.from(body)
   const lengths = Buffer.alloc(8)
-  lengths.writeUInt32BE(4 + header.length + rest.length, 0)
+  lengths.writeUInt32BE(4 + header.length + bodyBytes.length, 0)
   lengths.writeUInt32BE(header.length, 4)
   const socket = connect({ port, host, signal: AbortSignal.timeout(adminMsMax) })
-  socket.write(Buffer.concat([lengths, header, rest]))
-  let answer = Buffer.alloc(0)
+  socket.write(Buffer.concat([lengths, header, bodyBytes]))
+  let response = Buffer.alloc(0)
   for await (const chunk of socket) {
-    answer = Buffer.concat([answer, chunk as Buffer])
-    if (answer.length >= 8 && answer.length >= 4 + answer.readUInt32BE(0)) break
+    response = Buffer.concat([response, chunk as Buffer])
+    if (response.length >= 8 && response.length >= 4 + response.readUInt32BE(0)) break
   }
-  const said = JSON.parse(answer.toString('utf8', 8, 8 + answer.readUInt32BE(4))) as { code: number; remark?: string }
-  if (said.code !== 0) throw new Error(`RocketMQ refuses request ${code}: ${said.remark}`)
-  return answer.toString('utf8', 8 + answer.readUInt32BE(4))
+  const responseHeader = JSON.parse(response.toString('utf8', 8, 8 + response.readUInt32BE(4))) as { code: number; remark?: string }
+  if (responseHeader.code !== 0) throw new Error(`RocketMQ refuses request ${code}: ${responseHeader.remark}`)
+  return response.toString('utf8', 8 + response.readUInt32BE(4))
 }

@@ -14,28 +14,28 @@ import { isName } from '../../app/command.ts'
 import type { Sender } from '../../link/contract.ts'
 import type { Edge } from '../edge.ts'
 import type { NamedRequest, Reply } from '../routes/exchange.ts'
-import { lineMediaType } from '../bulk/request-body.ts'
+import { ndjsonMediaType } from '../bulk/request-body.ts'
 
 type CommandRequest = FastifyRequest<{ Params: { name: string } }>
 type Send = (edge: Edge, request: NamedRequest, reply: Reply, sender: Sender) => void
 
-const senderOf = Symbol('headrace.sender')
-type Entered = CommandRequest & { [senderOf]: Sender | null }
+const senderKey = Symbol('headrace.sender')
+type AuthenticatedRequest = CommandRequest & { [senderKey]: Sender | null }
 
-/** Calls `send` once the door has let the request in; `known` where it has done so before. Throws what it does not wait for. */
-export function passDoor(edge: Edge, request: NamedRequest, reply: Reply, send: Send, known: Sender | null = null): void {
-  const sender = known ?? enter(edge, request)
+/** Calls `send` once the door has let the request in; `knownSender` where it has done so before. Throws what it does not wait for. */
+export function authenticate(edge: Edge, request: NamedRequest, reply: Reply, send: Send, knownSender: Sender | null = null): void {
+  const sender = knownSender ?? identifySender(edge, request)
   if (sender instanceof Promise) sender.then((found) => send(edge, request, reply, found)).catch((error: Error) => reply.send(error))
   else send(edge, request, reply, sender)
 }
 
 /** Adds a route whose requests pass the door on their way to `send`. */
-export function postBehindDoor(fastify: FastifyInstance, url: string, edge: Edge, send: Send): void {
+export function addAuthenticatedPost(fastify: FastifyInstance, url: string, edge: Edge, send: Send): void {
   const handler = (request: CommandRequest, reply: FastifyReply): void =>
-    passDoor(edge, request, reply, send, (request as Entered)[senderOf])
-  fastify.decorateRequest(senderOf, null)
+    authenticate(edge, request, reply, send, (request as AuthenticatedRequest)[senderKey])
+  fastify.decorateRequest(senderKey, null)
   let isWrapped = false
-  let isLate: boolean | undefined
+  let mustDefer: boolean | undefined
   // It runs after those of the server.
   fastify.addHook('onRoute', (route) => {
     if (route.method === 'POST') isWrapped = route.handler !== handler
@@ -44,37 +44,39 @@ export function postBehindDoor(fastify: FastifyInstance, url: string, edge: Edge
     method: 'POST',
     url,
     handler: handler as RouteHandlerMethod,
-    preParsing(given, _reply, _payload, done) {
-      const request = given as Entered
+    preParsing(rawRequest, _reply, _payload, done) {
+      const request = rawRequest as AuthenticatedRequest
       edge.requests += 1
-      isLate ??= isWrapped || hasLateHooks(request)
+      mustDefer ??= isWrapped || hasLateHooks(request)
       // A body that somebody reads already would flow away while the door waits.
-      if (isLate || request.raw.readableFlowing === true) return done()
-      const sender = enter(edge, request)
+      if (mustDefer || request.raw.readableFlowing === true) return done()
+      const sender = identifySender(edge, request)
       if (!(sender instanceof Promise)) {
-        request[senderOf] = sender
+        request[senderKey] = sender
         return done()
       }
-      sender.then((known) => {
-        request[senderOf] = known
-        done(null, leftBehind(request.raw))
+      sender.then((knownSender) => {
+        request[senderKey] = knownSender
+        done(null, recoverBufferedBody(request.raw))
       }, done)
     },
   })
 }
 
 /** The body of one command that came whole before its client went: Node.js has it still, but lets it flow no more. */
-function leftBehind(raw: IncomingMessage): Readable | undefined {
-  if (!raw.destroyed || !raw.complete || raw.headers['content-type']?.toLowerCase().includes(lineMediaType) === true) return undefined
+function recoverBufferedBody(raw: IncomingMessage): Readable | undefined {
+  if (!raw.destroyed || !raw.complete || raw.headers['content-type']?.toLowerCase().includes(ndjsonMediaType) === true) return undefined
   return Readable.from([(raw.read() as Buffer | null) ?? Buffer.alloc(0)], { objectMode: false })
 }
 
-/** Throws, or rejects with, 'command-unknown' and what `Senders` does. */
-function enter(edge: Edge, request: NamedRequest): Sender | Promise<Sender> {
+/** Throws, or rejects with, 'command-unknown' and what `IdentityCache` does. */
+function identifySender(edge: Edge, request: NamedRequest): Sender | Promise<Sender> {
   const { name } = request.params
-  const sender = edge.senders.of(request)
+  const sender = edge.identities.identify(request)
   // Of a well-formed name only the owner knows: it may have a newer version of the app.
-  return isName(name) ? sender : Promise.resolve(sender).then(async (known) => edge.checkCommand(name, known).then(() => known))
+  return isName(name)
+    ? sender
+    : Promise.resolve(sender).then(async (knownSender) => edge.checkCommand(name, knownSender).then(() => knownSender))
 }
 
 /** Fastify tells the hooks of a route only in its context. Where that is not found, there may be some. */

@@ -12,62 +12,62 @@ import { digestOf } from '../../std/hash.ts'
 import type { Request } from '../routes/exchange.ts'
 
 /** Answers that are kept at once, and calls that are under way; the oldest goes first. */
-const sendersMax = 20_000
+const entriesMax = 20_000
 
 /** Everybody, to an app that does not ask who is calling. */
-const anybody: Sender = Object.freeze({ tenant: 'default', caller: '' })
+const anonymous: Sender = Object.freeze({ tenant: 'default', caller: '' })
 
-interface Kept {
+interface CacheEntry {
   sender: Sender | Promise<Sender>
   /** On the monotonic clock. */
-  until: number
+  expiresAt: number
 }
 
-export class Senders {
+export class IdentityCache {
   readonly #link: Link
-  readonly #apart: boolean
+  readonly #isOutOfProcess: boolean
   /** By the digest of the header fields: a token is kept nowhere. */
-  readonly #kept = new Map<string, Kept>()
+  readonly #entries = new Map<string, CacheEntry>()
 
-  /** `apart` says that the app is in another process. */
-  constructor(link: Link, apart: boolean) {
+  /** `isOutOfProcess` says that the app is in another process. */
+  constructor(link: Link, isOutOfProcess: boolean) {
     this.#link = link
-    this.#apart = apart
+    this.#isOutOfProcess = isOutOfProcess
   }
 
   /** A promise only when the app has to be asked. Throws 'not-ready'; rejects with 'caller-unknown', 'caller-refused', 'identify-failed' and 'overloaded'. */
-  of(request: Request): Sender | Promise<Sender> {
+  identify(request: Request): Sender | Promise<Sender> {
     const rule = this.#link.identity
-    if (rule === null) return anybody
+    if (rule === null) return anonymous
     const { headers } = request.raw
-    if (!this.#apart) return this.#link.identify(fieldsOf(headers, rule), request)
+    if (!this.#isOutOfProcess) return this.#link.identify(pickHeaders(headers, rule), request)
     const key = digestOf(JSON.stringify(rule.headers.map((name) => headers[name])))
-    const known = this.#kept.get(key)
-    if (known !== undefined && performance.now() < known.until) return known.sender
-    return this.#ask(key, headers, rule)
+    const known = this.#entries.get(key)
+    if (known !== undefined && performance.now() < known.expiresAt) return known.sender
+    return this.#load(key, headers, rule)
   }
 
   /** Requests that come meanwhile with the same fields wait for the same answer. */
-  #ask(key: string, headers: IncomingHttpHeaders, rule: IdentityRule): Promise<Sender> {
-    const sender = this.#link.identify(fieldsOf(headers, rule))
-    const kept: Kept = { sender, until: performance.now() + rule.keepMs }
-    this.#kept.delete(key)
-    this.#kept.set(key, kept)
-    const [oldest = key] = this.#kept.keys()
-    if (this.#kept.size > sendersMax) this.#kept.delete(oldest)
+  #load(key: string, headers: IncomingHttpHeaders, rule: IdentityRule): Promise<Sender> {
+    const sender = this.#link.identify(pickHeaders(headers, rule))
+    const entry: CacheEntry = { sender, expiresAt: performance.now() + rule.keepMs }
+    this.#entries.delete(key)
+    this.#entries.set(key, entry)
+    const [oldest = key] = this.#entries.keys()
+    if (this.#entries.size > entriesMax) this.#entries.delete(oldest)
     sender.then(
       (known) => {
-        kept.sender = known
+        entry.sender = known
       },
       () => {
-        if (this.#kept.get(key) === kept) this.#kept.delete(key)
+        if (this.#entries.get(key) === entry) this.#entries.delete(key)
       },
     )
     return sender
   }
 }
 
-function fieldsOf(headers: IncomingHttpHeaders, { headers: names }: IdentityRule): Record<string, string> {
+function pickHeaders(headers: IncomingHttpHeaders, { headers: names }: IdentityRule): Record<string, string> {
   const fields: Record<string, string> = {}
   for (const name of names) if (headers[name] !== undefined) fields[name] = String(headers[name])
   return fields

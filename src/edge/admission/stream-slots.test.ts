@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { type Stream, Streams } from './stream-slots.ts'
+import { type Stream, StreamSlots } from './stream-slots.ts'
 
 interface Seen extends Stream {
   readonly tenant: string
@@ -12,22 +12,22 @@ const step = fc.oneof({ weight: 3, arbitrary: fc.constantFrom('a', 'a', 'b', 'c'
 it('refuses nobody who has less than a fair share, and holds at most twice its places, however slowly streams leave', () => {
   fc.assert(
     fc.property(fc.integer({ min: 1, max: 8 }), fc.array(step, { maxLength: 120, size: 'max' }), (max, steps) => {
-      const streams = new Streams(max)
+      const streams = new StreamSlots(max)
       const all: Seen[] = []
       const open = (tenant?: string): Seen[] => all.filter((each) => each.state === 'open' && (tenant ?? each.tenant) === each.tenant)
       const most = (): number => Math.max(0, ...open().map(({ tenant }) => open(tenant).length))
       const end = (stream: Seen): void => {
         stream.state = 'over'
-        streams.leave(stream)
+        streams.release(stream)
       }
-      for (const given of steps) {
-        if (typeof given === 'number') {
-          const stream = open()[given]
+      for (const action of steps) {
+        if (typeof action === 'number') {
+          const stream = open()[action]
           if (stream !== undefined) end(stream)
           continue
         }
         const stream: Seen = {
-          tenant: given,
+          tenant: action,
           state: 'open',
           drain() {
             expect([open().length, open(this.tenant).length]).toEqual([max, most()])
@@ -38,8 +38,8 @@ it('refuses nobody who has less than a fair share, and holds at most twice its p
             end(this)
           },
         }
-        if (open().length < max || open(given).length + 1 < most()) all.push(streams.take(given, () => stream))
-        else expect(() => streams.take(given, () => stream)).toThrow(expect.objectContaining({ code: 'streams-full' }))
+        if (open().length < max || open(action).length + 1 < most()) all.push(streams.acquire(action, () => stream))
+        else expect(() => streams.acquire(action, () => stream)).toThrow(expect.objectContaining({ code: 'streams-full' }))
         expect(open().length).toBeLessThanOrEqual(max)
         expect(streams.size).toBe(all.filter(({ state }) => state !== 'over').length)
         expect(streams.size).toBeLessThanOrEqual(2 * max)

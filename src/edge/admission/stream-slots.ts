@@ -17,12 +17,12 @@ export interface Stream {
   destroy(): void
 }
 
-export class Streams {
+export class StreamSlots {
   readonly #max: number
   /** In the order in which they came. */
   readonly #byTenant = new Map<string, Stream[]>()
   readonly #tenants = new Map<Stream, string>()
-  readonly #leaving = new Set<Stream>()
+  readonly #draining = new Set<Stream>()
 
   constructor(max: number) {
     this.#max = max
@@ -30,28 +30,28 @@ export class Streams {
 
   /** Streams that are open. */
   get size(): number {
-    return this.#tenants.size + this.#leaving.size
+    return this.#tenants.size + this.#draining.size
   }
 
-  /** Calls `open` when the tenant gets a place. Whoever ends gives it back by `leave`. Throws 'streams-full'. */
-  take<Opened extends Stream>(tenant: string, open: () => Opened): Opened {
-    if (this.#tenants.size >= this.#max) this.#makeRoom(this.#byTenant.get(tenant)?.length ?? 0)
+  /** Calls `open` when the tenant gets a place. Whoever ends gives it back by `release`. Throws 'streams-full'. */
+  acquire<Opened extends Stream>(tenant: string, open: () => Opened): Opened {
+    if (this.#tenants.size >= this.#max) this.#evictForFairShare(this.#byTenant.get(tenant)?.length ?? 0)
     const stream = open()
-    const own = this.#byTenant.get(tenant) ?? []
-    own.push(stream)
-    this.#byTenant.set(tenant, own)
+    const tenantStreams = this.#byTenant.get(tenant) ?? []
+    tenantStreams.push(stream)
+    this.#byTenant.set(tenant, tenantStreams)
     this.#tenants.set(stream, tenant)
     return stream
   }
 
-  leave(stream: Stream): void {
-    this.#leaving.delete(stream)
+  release(stream: Stream): void {
+    this.#draining.delete(stream)
     const tenant = this.#tenants.get(stream)
     if (tenant === undefined) return
     this.#tenants.delete(stream)
-    const own = this.#byTenant.get(tenant) as Stream[]
-    own.splice(own.indexOf(stream), 1)
-    if (own.length === 0) this.#byTenant.delete(tenant)
+    const tenantStreams = this.#byTenant.get(tenant) as Stream[]
+    tenantStreams.splice(tenantStreams.indexOf(stream), 1)
+    if (tenantStreams.length === 0) this.#byTenant.delete(tenant)
   }
 
   /** Brings all to their end. */
@@ -59,22 +59,22 @@ export class Streams {
     for (const stream of [...this.#tenants.keys()]) stream.drain(reason)
   }
 
-  #makeRoom(had: number): void {
-    let most: readonly Stream[] = []
-    for (const streams of this.#byTenant.values()) if (streams.length > most.length) most = streams
-    const newest = most.at(-1)
-    if (newest === undefined || most.length < had + 2) throw new HeadraceError('streams-full')
-    this.leave(newest)
-    this.#leaving.add(newest)
+  #evictForFairShare(heldCount: number): void {
+    let largest: readonly Stream[] = []
+    for (const streams of this.#byTenant.values()) if (streams.length > largest.length) largest = streams
+    const newest = largest.at(-1)
+    if (newest === undefined || largest.length < heldCount + 2) throw new HeadraceError('streams-full')
+    this.release(newest)
+    this.#draining.add(newest)
     newest.drain(
       new HeadraceError(
         'streams-full',
         'The stream limit is reached, so this stream was closed to make room for a tenant that has fewer streams. Send the rest after the retry delay.',
       ),
     )
-    if (this.#leaving.size <= this.#max) return
-    const [first = newest] = this.#leaving
-    this.#leaving.delete(first)
+    if (this.#draining.size <= this.#max) return
+    const [first = newest] = this.#draining
+    this.#draining.delete(first)
     first.destroy()
   }
 }

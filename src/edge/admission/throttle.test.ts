@@ -22,18 +22,18 @@ function edge() {
       const of = new Map<string, number>()
       for (const end = now + ms; now < end; now += 10) {
         for (const tenant of waiting.splice(0, takes)) {
-          throttle.heard('buy', tenant, null)
+          throttle.recordResult('buy', tenant, null)
           of.set(tenant, (of.get(tenant) ?? 0) + 1)
           taken += 1
         }
         for (const tenant of tenants(now / 10)) {
-          if (throttle.refusal('buy', tenant) !== null) continue
+          if (throttle.checkRefusal('buy', tenant) !== null) continue
           seen += 1
           waiting.push(tenant)
           if (waiting.length <= 100) continue
           // As the owner does: the greedy one gives way.
           const greedy = waiting.lastIndexOf('greedy')
-          for (const refused of waiting.splice(greedy, 1)) throttle.heard('buy', refused, slow)
+          for (const refused of waiting.splice(greedy, 1)) throttle.recordResult('buy', refused, slow)
         }
       }
       return { seen: seen - before.seen, taken: taken - before.taken, of }
@@ -57,9 +57,9 @@ describe('an edge before an owner that refuses', () => {
 
   test('does so when each command comes from another tenant', () => {
     const { offer } = edge()
-    const crowd = (step: number) => Array.from({ length: 500 }, (_, index) => `user-${step}-${index}`)
-    offer(crowd, 100, 500)
-    const { seen, taken } = offer(crowd, 100, 5_000)
+    const manyTenants = (step: number) => Array.from({ length: 500 }, (_, index) => `user-${step}-${index}`)
+    offer(manyTenants, 100, 500)
+    const { seen, taken } = offer(manyTenants, 100, 5_000)
     expect(taken).toBeGreaterThan(49_500)
     expect(seen / taken).toBeLessThan(1.25)
   })
@@ -95,21 +95,21 @@ describe('an edge before an owner that refuses', () => {
   test('holds back no other tenant or command for a rate, nor anybody for what one command met alone', () => {
     const { throttle } = edge()
     const refused = (error: HeadraceError, command = 'buy', tenant = 'a') => {
-      throttle.heard('buy', 'a', error)
-      throttle.refusal(command, tenant)
-      return throttle.refusal(command, tenant)?.problem.code
+      throttle.recordResult('buy', 'a', error)
+      throttle.checkRefusal(command, tenant)
+      return throttle.checkRefusal(command, tenant)?.problem.code
     }
     expect(refused(new HeadraceError('rate-limited', '', { details: { of: 'key' } }))).toBeUndefined()
     expect(refused(new HeadraceError('key-blocked'))).toBeUndefined()
     expect(refused(new HeadraceError('input-invalid'))).toBeUndefined()
     const rate = new HeadraceError('rate-limited', '', { details: { of: 'tenant' } })
-    for (let asked = 0; asked < 50; asked++) expect(refused(rate)).toBeUndefined()
+    for (let sent = 0; sent < 50; sent++) expect(refused(rate)).toBeUndefined()
     expect(refused(rate)).toBe('rate-limited')
-    for (let asked = 0; asked < 150; asked++) expect(refused(rate, 'buy', 'b')).toBeUndefined()
+    for (let sent = 0; sent < 150; sent++) expect(refused(rate, 'buy', 'b')).toBeUndefined()
     expect(refused(rate, 'look')).toBeUndefined()
     // One tenant is refused: the others have time to show that they are not the ones.
     expect(refused(slow, 'buy', 'b')).toBeUndefined()
-    for (let user = 0; user < 100; user++) throttle.refusal('buy', `user-${user}`)
+    for (let user = 0; user < 100; user++) throttle.checkRefusal('buy', `user-${user}`)
     expect(refused(slow, 'buy', 'b')).toBe('queue-slow')
   })
 

@@ -22,20 +22,20 @@ import type { HeadraceError } from '../../std/errors/errors.ts'
 import { type Problem, problemOf } from '../routes/problem-document.ts'
 
 /** What each that the owner has taken brings back. */
-const creditOfTaken = 1.2
+const creditPerAccepted = 1.2
 /** What comes back by itself in a millisecond: else an owner that takes nothing for a while would never be asked again. */
 const creditPerMs = 0.02
 /** What all tenants of a command have together when one of them is refused first: the others are not held back for a greedy one before it is itself. */
-const creditOfAll = 100
+const initialCommandCredit = 100
 /** The first credit of a tenant after a refusal that may last for hours. Only the owner can recognize a resent command, so only a flood is held back. */
 const creditBeforeFlood = 100
 /** Who has saved up as much is held back no more. */
 const creditMax = 1_000
 /** Credits that are kept at once; past it the first is forgotten. */
-const creditsMax = 10_000
+const entriesMax = 10_000
 
 /** Refusals that speak of more than one command. */
-const speakOfMore: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['overloaded', 'queue-full', 'queue-slow', 'rate-limited'])
+const overloadCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['overloaded', 'queue-full', 'queue-slow', 'rate-limited'])
 /** Values of `details.of` for limits that say nothing about other commands: that of one key, and that of the lookups for invalid commands. */
 const narrowLimits: ReadonlySet<unknown> = new Set(['key', 'lookups'])
 
@@ -48,9 +48,9 @@ export interface Refusal {
 
 interface Credit {
   refusal: Refusal
-  left: number
-  /** When `left` was right, on the monotonic clock. */
-  at: number
+  balance: number
+  /** When `balance` was right, on the monotonic clock. */
+  refilledAt: number
 }
 
 export class Throttle {
@@ -71,57 +71,57 @@ export class Throttle {
   }
 
   /** The answer to a command that is not to be sent on; null when it is. */
-  refusal(command: string, tenant: string): Refusal | null {
+  checkRefusal(command: string, tenant: string): Refusal | null {
     if (this.#credits.size === 0) return null
     const now = this.#now()
-    const credits = namesOf(command, tenant).map((name) => this.#growing(name, now))
-    const spent = credits.find((credit) => credit !== undefined && credit.left < 1)
-    if (spent !== undefined) {
-      this.#refusals.add(1, command, spent.refusal.problem.code)
-      return spent.refusal
+    const credits = creditKeys(command, tenant).map((name) => this.#refill(name, now))
+    const exhausted = credits.find((credit) => credit !== undefined && credit.balance < 1)
+    if (exhausted !== undefined) {
+      this.#refusals.add(1, command, exhausted.refusal.problem.code)
+      return exhausted.refusal
     }
-    for (const credit of credits) if (credit !== undefined) credit.left -= 1
+    for (const credit of credits) if (credit !== undefined) credit.balance -= 1
     return null
   }
 
   /** What the owner has answered to a command: null when it has taken it. */
-  heard(command: string, tenant: string, error: HeadraceError | null): void {
-    if (error === null || !speakOfMore.has(error.code) || narrowLimits.has(error.details?.['of'])) {
+  recordResult(command: string, tenant: string, error: HeadraceError | null): void {
+    if (error === null || !overloadCodes.has(error.code) || narrowLimits.has(error.details?.['of'])) {
       if (this.#credits.size === 0) return
-      for (const name of namesOf(command, tenant)) {
+      for (const name of creditKeys(command, tenant)) {
         const credit = this.#credits.get(name)
-        if (credit !== undefined) credit.left += creditOfTaken
+        if (credit !== undefined) credit.balance += creditPerAccepted
       }
       return
     }
     const problem = problemOf(error)
     const refusal = { problem, text: JSON.stringify(problem) }
-    const [all, ofTenant] = namesOf(command, tenant)
-    this.#refuse(ofTenant, refusal, error.code === 'rate-limited' || error.code === 'queue-full' ? creditBeforeFlood : 1)
-    if (error.code !== 'rate-limited') this.#refuse(all, refusal, creditOfAll)
+    const [commandKey, tenantKey] = creditKeys(command, tenant)
+    this.#startThrottling(tenantKey, refusal, error.code === 'rate-limited' || error.code === 'queue-full' ? creditBeforeFlood : 1)
+    if (error.code !== 'rate-limited') this.#startThrottling(commandKey, refusal, initialCommandCredit)
   }
 
-  #refuse(name: string, refusal: Refusal, left: number): void {
+  #startThrottling(name: string, refusal: Refusal, balance: number): void {
     const credit = this.#credits.get(name)
     if (credit !== undefined) {
       credit.refusal = refusal
       return
     }
-    this.#credits.set(name, { refusal, left, at: this.#now() })
+    this.#credits.set(name, { refusal, balance, refilledAt: this.#now() })
     const [first = ''] = this.#credits.keys()
-    if (this.#credits.size > creditsMax) this.#credits.delete(first)
+    if (this.#credits.size > entriesMax) this.#credits.delete(first)
   }
 
-  #growing(name: string, now: number): Credit | undefined {
+  #refill(name: string, now: number): Credit | undefined {
     const credit = this.#credits.get(name)
     if (credit === undefined) return undefined
-    credit.left += (now - credit.at) * creditPerMs
-    credit.at = now
-    if (credit.left < creditMax) return credit
+    credit.balance += (now - credit.refilledAt) * creditPerMs
+    credit.refilledAt = now
+    if (credit.balance < creditMax) return credit
     this.#credits.delete(name)
     return undefined
   }
 }
 
 /** Of the credit of a command, and of that of its tenant. Neither name has a slash: `authenticate.ts` has checked that of the command. */
-const namesOf = (command: string, tenant: string): [string, string] => [command, `${tenant}/${command}`]
+const creditKeys = (command: string, tenant: string): [string, string] => [command, `${tenant}/${command}`]

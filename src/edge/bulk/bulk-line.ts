@@ -19,6 +19,6 @@ export function readLine(text: Buffer, line: number, depthMax: number): { id: st
   return { id: checkId(id), input, tenant }
 }
 
-export function lineTooLong(bytesMax: number): HeadraceError {
+export function lineTooLongError(bytesMax: number): HeadraceError {
   return new HeadraceError('line-too-long', `A line may have at most ${bytesMax} bytes. Send shorter lines, or raise lineBytesMax.`)
 }

@@ -30,19 +30,19 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { jsonText } from '../../std/json/json-limits.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { logThrown } from '../../std/errors/thrown.ts'
-import { traceparentIn } from '../../std/net/traceparent.ts'
+import { parseTraceparent } from '../../std/net/traceparent.ts'
 import { Wakeup } from '../../std/async/wakeup.ts'
 import { pendingDocument } from '../routes/responses.ts'
 import type { Edge } from '../edge.ts'
-import { lineTooLong, readLine } from './bulk-line.ts'
+import { lineTooLongError, readLine } from './bulk-line.ts'
 import type { Reply } from '../routes/exchange.ts'
 import type { Preference } from '../routes/headers.ts'
-import { type LineBody, lineMediaType } from './request-body.ts'
-import { LineForm } from './format-detection.ts'
+import { type BulkBody, ndjsonMediaType } from './request-body.ts'
+import { FormatDetector } from './format-detection.ts'
 import { LineSplitter } from './line-splitter.ts'
-import { asHeadraceError, reported } from '../routes/problem-document.ts'
+import { asHeadraceError, reportProblem } from '../routes/problem-document.ts'
 
-export interface BulkOrder {
+export interface BulkRequest {
   readonly command: string
   /** Who sends the request, and so every line. */
   readonly sender: Sender
@@ -53,7 +53,7 @@ export interface BulkOrder {
 const writeBytes = 64 * 1024
 
 /** Starts a bulk answer, and resolves at its first line. Rejects with 'stopping', 'streams-full', 'overloaded', 'body-too-large' and 'body-not-json'. */
-export async function answerBulk(edge: Edge, body: LineBody, reply: Reply, order: BulkOrder): Promise<Readable> {
+export async function startBulkResponse(edge: Edge, body: BulkBody, reply: Reply, request: BulkRequest): Promise<Readable> {
   // Streams that are open were drained while this one waited for the app.
   edge.refuseWhenDraining()
   const { headers } = reply.request.raw
@@ -65,11 +65,11 @@ export async function answerBulk(edge: Edge, body: LineBody, reply: Reply, order
     )
   }
   checkAbandoned(edge)
-  const answer = edge.bulkRequests.take(order.sender.tenant, () => new BulkAnswer(edge, body, reply, order))
-  await answer.begun.promise
-  reply.header('content-type', lineMediaType)
-  if (order.preference.applied !== undefined) reply.header('preference-applied', order.preference.applied)
-  return answer
+  const response = edge.bulkRequests.acquire(request.sender.tenant, () => new BulkResponse(edge, body, reply, request))
+  await response.started.promise
+  reply.header('content-type', ndjsonMediaType)
+  if (request.preference.applied !== undefined) reply.header('preference-applied', request.preference.applied)
+  return response
 }
 
 /** An abandoned request gives its slot back at once, but its lines wait while the owner is full. They get as much room again as all slots have. */
@@ -86,9 +86,9 @@ function checkAbandoned({ abandoned, limits: { bulkRequestsMax, bulkInFlightMax,
 class Line implements Caller {
   readonly number: number
   readonly id: string | undefined
-  readonly takenAt = performance.now()
-  readonly #answer: BulkAnswer
-  taken: Taken | undefined
+  readonly submittedAt = performance.now()
+  readonly #response: BulkResponse
+  handle: Taken | undefined
   text: string | null = null
   bytes: number
   /** When its wait was over: since then it is asked for no more than that it is kept. */
@@ -96,68 +96,68 @@ class Line implements Caller {
   /** The client disconnected before this line had a response, so the line counts in the edge's `abandoned`. */
   isAbandoned = false
 
-  constructor(answer: BulkAnswer, number: number, id: string | undefined, bytes: number) {
-    this.#answer = answer
+  constructor(response: BulkResponse, number: number, id: string | undefined, bytes: number) {
+    this.#response = response
     this.number = number
     this.id = id
     this.bytes = bytes
   }
 
   settled({ body }: Settled): void {
-    this.#answer.settle(this, body)
+    this.#response.settle(this, body)
   }
 
   kept(): void {
-    this.#answer.settle(this, pendingDocument(this.#answer.command, this.id ?? ''))
+    this.#response.settle(this, pendingDocument(this.#response.command, this.id ?? ''))
   }
 
   refused(error: HeadraceError): void {
-    this.#answer.settle(this, this.#answer.problem(this, error))
+    this.#response.settle(this, this.#response.problemText(this, error))
   }
 }
 
-class BulkAnswer extends Readable {
-  readonly begun = deferred<void>()
-  isDisplaced = false
+class BulkResponse extends Readable {
+  readonly started = deferred<void>()
+  isEvicted = false
   readonly #edge: Edge
-  readonly #body: LineBody
-  readonly #order: BulkOrder
+  readonly #body: BulkBody
+  readonly #request: BulkRequest
   readonly #splitter: LineSplitter
   readonly #lines = new Deque<Line>()
   readonly #startedAt = performance.now()
   readonly #traceparent: string | undefined
   readonly #tickMs: number
-  readonly #life = new Lifetime()
+  readonly #lifetime = new Lifetime()
   /** Of the reading loop, which waits for bytes or for room. */
   readonly #wakeup = new Wakeup()
   /** Null once a line is accepted; the refusal while the rest of a body of another form is read and dropped. */
-  #form: LineForm | HeadraceError | null = new LineForm('The body')
-  #answered = false
+  #formatCheck: FormatDetector | HeadraceError | null = new FormatDetector('The body')
+  #hasRefusedLine = false
   #tickedAt = performance.now()
-  #bytes = 0
-  #number = 0
-  #received = 0
+  #inFlightBytes = 0
+  #lineNumber = 0
+  #receivedBytes = 0
   /** No line is taken any more. */
-  #over = false
-  #readAll = false
-  #wanted = false
+  #isInputStopped = false
+  #isInputDone = false
+  #wantsOutput = false
   #flushing = false
   #ended = false
-  #starving = false
+  #isWaitingForInput = false
   #progressAt = performance.now()
-  #giveUp: HeadraceError | undefined
+  #stopReason: HeadraceError | undefined
 
-  constructor(edge: Edge, body: LineBody, reply: Reply, order: BulkOrder) {
+  constructor(edge: Edge, body: BulkBody, reply: Reply, request: BulkRequest) {
     super({ highWaterMark: writeBytes })
     this.#edge = edge
     this.#body = body
-    this.#order = order
-    this.#traceparent = traceparentIn(reply.request.raw.headers['traceparent'])
+    this.#request = request
+    this.#traceparent = parseTraceparent(reply.request.raw.headers['traceparent'])
     this.#splitter = new LineSplitter(edge.limits.lineBytesMax)
     this.#tickMs = Math.max(5, Math.min(250, edge.limits.bulkIdleMs / 4))
     body.open(this, reply)
     // In the turn after the timer, what came while the process stood still has been read.
-    this.#life.every(this.#tickMs, 'busy', () => setImmediate(() => this.#tick()))
+    this.#lifetime.every(this.#tickMs, 'busy', () => setImmediate(() => this.#tick()))
     detach(this.#pump())
   }
 
@@ -167,23 +167,23 @@ class BulkAnswer extends Readable {
 
   /** No line is read any more, and the taken ones get their answers. */
   drain(reason: HeadraceError): void {
-    this.isDisplaced = reason.code === 'streams-full'
+    this.isEvicted = reason.code === 'streams-full'
     this.#stop(reason)
   }
 
   override _read(): void {
-    this.#wanted = true
+    this.#wantsOutput = true
     this.#progressAt = performance.now()
     this.#flush()
   }
 
   override _destroy(error: Error | null, callback: (error?: Error | null) => void): void {
-    this.#life.end()
-    this.#edge.bulkRequests.leave(this)
+    this.#lifetime.end()
+    this.#edge.bulkRequests.release(this)
     this.#body.close()
-    this.#over = true
+    this.#isInputStopped = true
     this.#wakeup.wake()
-    this.begun.resolve()
+    this.started.resolve()
     for (const line of this.#lines) if (line.text === null) this.#abandon(line)
     callback(error)
   }
@@ -201,21 +201,21 @@ class BulkAnswer extends Readable {
   }
 
   #stop(reason: HeadraceError): void {
-    if (this.#readAll || this.#giveUp !== undefined) return
-    this.#giveUp = reason
-    this.#over = true
+    if (this.#isInputDone || this.#stopReason !== undefined) return
+    this.#stopReason = reason
+    this.#isInputStopped = true
     this.#wakeup.wake()
   }
 
   async #pump(): Promise<void> {
     try {
-      while (!this.#over) {
-        const chunk = await this.#chunk()
+      while (!this.#isInputStopped) {
+        const chunk = await this.#readChunk()
         if (chunk === null) break
-        this.#received += chunk.length
+        this.#receivedBytes += chunk.length
         this.#splitter.feed(chunk)
-        await this.#takeLines()
-        if (this.#received > this.#edge.limits.bulkBytesMax)
+        await this.#submitLines()
+        if (this.#receivedBytes > this.#edge.limits.bulkBytesMax)
           this.#stop(
             new HeadraceError(
               'body-too-large',
@@ -223,15 +223,15 @@ class BulkAnswer extends Readable {
             ),
           )
       }
-      if (this.#giveUp === undefined && this.#body.state !== 'read') return void this.destroy()
-      if (!this.#over && this.#splitter.finish() === 'line') this.#takeLine(true)
-      if (this.#form instanceof HeadraceError && !this.#answered) {
-        this.begun.reject(this.#form)
+      if (this.#stopReason === undefined && this.#body.state !== 'read') return void this.destroy()
+      if (!this.#isInputStopped && this.#splitter.finish() === 'line') this.#submitLine(true)
+      if (this.#formatCheck instanceof HeadraceError && !this.#hasRefusedLine) {
+        this.started.reject(this.#formatCheck)
         return void this.destroy()
       }
-      if (this.#giveUp !== undefined) this.#answer(this.#number + 1, undefined, this.#giveUp)
-      this.#readAll = true
-      this.begun.resolve()
+      if (this.#stopReason !== undefined) this.#refuseLine(this.#lineNumber + 1, undefined, this.#stopReason)
+      this.#isInputDone = true
+      this.started.resolve()
       this.#flush()
     } catch (error) {
       logThrown(error, (err) => this.#edge.log.error({ err }, 'a bulk request was interrupted'))
@@ -240,54 +240,54 @@ class BulkAnswer extends Readable {
   }
 
   /** The next bytes of the body; null when there are no more. */
-  async #chunk(): Promise<Buffer | null> {
+  async #readChunk(): Promise<Buffer | null> {
     for (;;) {
       const chunk = this.#body.read()
       if (chunk !== null) {
         this.#progressAt = performance.now()
         return chunk
       }
-      if (this.#body.state !== 'open' || this.#over) return null
-      this.#starving = true
+      if (this.#body.state !== 'open' || this.#isInputStopped) return null
+      this.#isWaitingForInput = true
       await this.#wakeup.wait()
-      this.#starving = false
+      this.#isWaitingForInput = false
     }
   }
 
-  async #takeLines(): Promise<void> {
-    while (!this.#over) {
+  async #submitLines(): Promise<void> {
+    while (!this.#isInputStopped) {
       const found = this.#splitter.next()
       if (found === 'more') return
-      this.#takeLine(found === 'line')
-      while (this.#full() && !this.#over) await this.#wakeup.wait()
+      this.#submitLine(found === 'line')
+      while (this.#isFull() && !this.#isInputStopped) await this.#wakeup.wait()
     }
   }
 
-  #full(): boolean {
-    return this.#lines.length >= this.#edge.limits.bulkInFlightMax || this.#bytes >= this.#edge.limits.bulkInFlightBytesMax
+  #isFull(): boolean {
+    return this.#lines.length >= this.#edge.limits.bulkInFlightMax || this.#inFlightBytes >= this.#edge.limits.bulkInFlightBytesMax
   }
 
-  #takeLine(whole: boolean): void {
+  #submitLine(isComplete: boolean): void {
     const text = this.#splitter.text()
-    this.#number += 1
-    if ((whole && text.length === 0) || this.#form instanceof HeadraceError) return
+    this.#lineNumber += 1
+    if ((isComplete && text.length === 0) || this.#formatCheck instanceof HeadraceError) return
     let id: string | undefined
     try {
-      if (!whole) throw lineTooLong(this.#edge.limits.lineBytesMax)
-      const read = readLine(text, this.#number, this.#edge.jsonDepthMax)
-      if (this.#form !== null) this.begun.resolve()
-      this.#form = null
-      id = read.id
-      refuseNamedTenant(read.tenant, this.#edge.link)
-      const input = jsonText(read.input)
-      const line = new Line(this, this.#number, id, text.length)
+      if (!isComplete) throw lineTooLongError(this.#edge.limits.lineBytesMax)
+      const parsed = readLine(text, this.#lineNumber, this.#edge.jsonDepthMax)
+      if (this.#formatCheck !== null) this.started.resolve()
+      this.#formatCheck = null
+      id = parsed.id
+      refuseNamedTenant(parsed.tenant, this.#edge.link)
+      const input = jsonText(parsed.input)
+      const line = new Line(this, this.#lineNumber, id, text.length)
       this.#lines.push(line)
-      this.#bytes += line.bytes
-      line.taken = this.#edge.link.take(
+      this.#inFlightBytes += line.bytes
+      line.handle = this.#edge.link.take(
         {
           command: this.command,
           id,
-          ...this.#order.sender,
+          ...this.#request.sender,
           input,
           traceparent: this.#traceparent,
           patient: true,
@@ -298,40 +298,40 @@ class BulkAnswer extends Readable {
         line,
       )
       // The outcome is not asked for: what nobody waits for need not stay in memory.
-      if (this.#order.preference.waitMs === 0) this.#expire(line, line.takenAt)
+      if (this.#request.preference.waitMs === 0) this.#expire(line, line.submittedAt)
     } catch (error) {
-      const refusal = this.#form instanceof LineForm ? this.#form.refusal(text, this.#number, whole) : null
-      if (refusal === null) this.#answer(this.#number, id, asHeadraceError(error))
-      else this.#refuse(refusal)
+      const refusal = this.#formatCheck instanceof FormatDetector ? this.#formatCheck.refusal(text, this.#lineNumber, isComplete) : null
+      if (refusal === null) this.#refuseLine(this.#lineNumber, id, asHeadraceError(error))
+      else this.#refuseBody(refusal)
     }
   }
 
   /** The rest of the body is read and dropped, within its limits: a client that is cut off while it sends may never read the reason. */
-  #refuse(refusal: HeadraceError): void {
-    this.#form = refusal
-    if (this.#answered) this.#answer(this.#number, undefined, refusal)
+  #refuseBody(refusal: HeadraceError): void {
+    this.#formatCheck = refusal
+    if (this.#hasRefusedLine) this.#refuseLine(this.#lineNumber, undefined, refusal)
   }
 
   #expire(line: Line, now: number): void {
     line.expiredAt = now
-    line.taken?.keep()
+    line.handle?.keep()
   }
 
   /** Answers a line that was not taken. */
-  #answer(number: number, id: string | undefined, error: HeadraceError): void {
+  #refuseLine(number: number, id: string | undefined, error: HeadraceError): void {
     const line = new Line(this, number, id, 0)
     this.#lines.push(line)
     line.refused(error)
-    this.#answered = true
-    this.begun.resolve()
+    this.#hasRefusedLine = true
+    this.started.resolve()
   }
 
   get command(): string {
-    return this.#order.command
+    return this.#request.command
   }
 
-  problem({ number, id }: Pick<Line, 'number' | 'id'>, error: HeadraceError): string {
-    const problem = reported(error, this.#edge.log, 'a line of a bulk request failed', { command: this.command, line: number })
+  problemText({ number, id }: Pick<Line, 'number' | 'id'>, error: HeadraceError): string {
+    const problem = reportProblem(error, this.#edge.log, 'a line of a bulk request failed', { command: this.command, line: number })
     return JSON.stringify({ ...problem, line: number, ...(id === undefined ? {} : { id }) })
   }
 
@@ -339,13 +339,13 @@ class BulkAnswer extends Readable {
     if (line.text !== null) return
     if (line.isAbandoned) this.#countAbandoned(line, -1)
     line.text = text
-    this.#bytes += text.length - line.bytes
+    this.#inFlightBytes += text.length - line.bytes
     line.bytes = text.length
-    if (this.#lines.peek() === line) this.#schedule()
+    if (this.#lines.peek() === line) this.#scheduleFlush()
   }
 
   /** Writes what is ready after the rest of this turn, in which the other lines of its batch settle. */
-  #schedule(): void {
+  #scheduleFlush(): void {
     if (this.#flushing) return
     this.#flushing = true
     setImmediate(() => {
@@ -356,25 +356,25 @@ class BulkAnswer extends Readable {
 
   #flush(): void {
     if (this.destroyed || this.#ended) return
-    while (this.#wanted) {
-      const text = this.#ready()
+    while (this.#wantsOutput) {
+      const text = this.#takeReadyText()
       if (text === '') break
       this.#progressAt = performance.now()
-      this.#wanted = this.push(text)
+      this.#wantsOutput = this.push(text)
     }
-    if (this.#readAll && this.#lines.length === 0) {
+    if (this.#isInputDone && this.#lines.length === 0) {
       this.#ended = true
       this.push(null)
-    } else if (!this.#starving && !this.#full()) {
+    } else if (!this.#isWaitingForInput && !this.#isFull()) {
       this.#wakeup.wake()
     }
   }
 
-  #ready(): string {
+  #takeReadyText(): string {
     let text = ''
     for (let line = this.#lines.peek(); line !== undefined && line.text !== null && text.length < writeBytes; line = this.#lines.peek()) {
       this.#lines.shift()
-      this.#bytes -= line.bytes
+      this.#inFlightBytes -= line.bytes
       text += `${line.text}\n`
     }
     return text
@@ -385,17 +385,17 @@ class BulkAnswer extends Readable {
     if (this.destroyed) return
     const now = performance.now()
     // While this process stood still, its client may have done so, too: with the machine of both.
-    const stillMs = Math.max(0, now - this.#tickedAt - 2 * this.#tickMs)
+    const pausedMs = Math.max(0, now - this.#tickedAt - 2 * this.#tickMs)
     this.#tickedAt = now
-    this.#progressAt = Math.min(now, this.#progressAt + stillMs)
+    this.#progressAt = Math.min(now, this.#progressAt + pausedMs)
     const { bulkIdleMs, bulkMsMax, keepMsMax } = this.#edge.limits
-    const { waitMs } = this.#order.preference
+    const { waitMs } = this.#request.preference
     for (const line of this.#lines) {
-      if (now - line.takenAt < waitMs) break
+      if (now - line.submittedAt < waitMs) break
       if (line.text !== null) continue
       if (line.expiredAt === null) this.#expire(line, now)
       else {
-        line.expiredAt = Math.min(now, line.expiredAt + stillMs)
+        line.expiredAt = Math.min(now, line.expiredAt + pausedMs)
         if (now - line.expiredAt > keepMsMax) line.refused(new HeadraceError('outcome-unknown'))
       }
     }
@@ -404,9 +404,9 @@ class BulkAnswer extends Readable {
         new HeadraceError('request-timeout', `A bulk request is read for ${bulkMsMax} ms at most. Send the rest in another request.`),
       )
     if (now - this.#progressAt <= bulkIdleMs) return
-    const isUnread = !this.#wanted || this.#ended || this.readableLength > 0
-    if (isUnread && (this.#answered || this.#form === null)) this.destroy()
-    else if (this.#starving && this.#lines.length === 0)
+    const isUnread = !this.#wantsOutput || this.#ended || this.readableLength > 0
+    if (isUnread && (this.#hasRefusedLine || this.#formatCheck === null)) this.destroy()
+    else if (this.#isWaitingForInput && this.#lines.length === 0)
       this.#stop(new HeadraceError('request-timeout', `Nothing arrived for ${bulkIdleMs} ms. Send the rest in another bulk request.`))
   }
 }

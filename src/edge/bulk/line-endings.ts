@@ -13,20 +13,20 @@
 const lineFeed = 0x0a
 const carriageReturn = 0x0d
 
-export class LineEnds {
-  #ends: 'undecided' | 'lf' | 'cr' = 'undecided'
+export class LineEndingNormalizer {
+  #style: 'undecided' | 'lf' | 'cr' = 'undecided'
   #afterReturn = false
   /** A second carriage return waits for the next byte: a text mode writes CRLF as CR CR LF. */
-  #held = false
+  #hasPendingReturn = false
   #hasText = false
   #depth = 0
   #inString = false
   #escaped = false
 
   feed(chunk: Buffer): Buffer {
-    if (this.#ends === 'lf') return chunk
-    if (this.#ends === 'undecided' && !this.#afterReturn && beginsWithPlainLine(chunk)) {
-      this.#ends = 'lf'
+    if (this.#style === 'lf') return chunk
+    if (this.#style === 'undecided' && !this.#afterReturn && beginsWithPlainLine(chunk)) {
+      this.#style = 'lf'
       return chunk
     }
     const out = Buffer.allocUnsafe(chunk.length + 1)
@@ -34,12 +34,12 @@ export class LineEnds {
     for (let at = 0; at < chunk.length; at++) {
       const byte = chunk[at] as number
       const endsPair = this.#afterReturn && byte === lineFeed
-      if (this.#ends === 'undecided' && this.#afterReturn && this.#hasText) {
-        if (this.#held && !endsPair) out[length++] = lineFeed
-        this.#held = !this.#held && byte === carriageReturn
-        if (this.#held) continue
+      if (this.#style === 'undecided' && this.#afterReturn && this.#hasText) {
+        if (this.#hasPendingReturn && !endsPair) out[length++] = lineFeed
+        this.#hasPendingReturn = !this.#hasPendingReturn && byte === carriageReturn
+        if (this.#hasPendingReturn) continue
       }
-      if (this.#ends === 'undecided' && this.#decide(byte) === 'lf') {
+      if (this.#style === 'undecided' && this.#decide(byte) === 'lf') {
         length += chunk.copy(out, length, endsPair ? at + 1 : at)
         break
       }
@@ -51,18 +51,18 @@ export class LineEnds {
 
   #decide(byte: number): string {
     if (byte === lineFeed) {
-      if (this.#hasText) this.#ends = 'lf'
+      if (this.#hasText) this.#style = 'lf'
     } else if (this.#afterReturn && this.#hasText) {
-      this.#ends = 'cr'
+      this.#style = 'cr'
     } else if (byte === carriageReturn) {
-      if (this.#depth > 0 && !this.#inString) this.#ends = 'lf'
+      if (this.#depth > 0 && !this.#inString) this.#style = 'lf'
     } else {
-      this.#follow(byte)
+      this.#trackJson(byte)
     }
-    return this.#ends
+    return this.#style
   }
 
-  #follow(byte: number): void {
+  #trackJson(byte: number): void {
     // The bytes of a byte order mark are no text.
     if (byte > 0x20 && byte < 0x80) this.#hasText = true
     if (this.#escaped) this.#escaped = false
@@ -75,6 +75,6 @@ export class LineEnds {
 
 /** The usual request, which needs no copy: an object, and a line feed before any carriage return. */
 function beginsWithPlainLine(chunk: Buffer): boolean {
-  const feed = chunk[0] === 0x7b ? chunk.indexOf(lineFeed) : -1
-  return feed > 0 && !chunk.subarray(0, feed).includes(carriageReturn)
+  const lineFeedAt = chunk[0] === 0x7b ? chunk.indexOf(lineFeed) : -1
+  return lineFeedAt > 0 && !chunk.subarray(0, lineFeedAt).includes(carriageReturn)
 }

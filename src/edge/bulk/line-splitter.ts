@@ -6,8 +6,8 @@
  * line longer than `bytesMax` is reported once and skipped: no more than
  * `bytesMax` bytes of it are ever held.
  */
-import { afterMarks, Utf8Stream } from '../../std/json/encoding.ts'
-import { LineEnds } from './line-endings.ts'
+import { skipByteOrderMarks, Utf8Stream } from '../../std/json/encoding.ts'
+import { LineEndingNormalizer } from './line-endings.ts'
 
 const lineFeed = 0x0a
 /** What is kept of a line that is too long: enough to tell what kind of text it is. */
@@ -20,7 +20,7 @@ export class LineSplitter {
   end = 0
   readonly #bytesMax: number
   readonly #utf8 = new Utf8Stream()
-  readonly #ends = new LineEnds()
+  readonly #lineEndings = new LineEndingNormalizer()
   #chunk: Buffer = Buffer.alloc(0)
   #offset = 0
   #carry: Buffer[] = []
@@ -33,25 +33,25 @@ export class LineSplitter {
 
   /** Gives the next bytes; only after `next` gave 'more'. */
   feed(chunk: Buffer): void {
-    this.#chunk = this.#ends.feed(this.#utf8.feed(chunk))
+    this.#chunk = this.#lineEndings.feed(this.#utf8.feed(chunk))
     this.#offset = 0
   }
 
   next(): 'line' | 'too-long' | 'more' {
     for (;;) {
-      const feed = this.#chunk.indexOf(lineFeed, this.#offset)
-      if (feed < 0) return this.#keep()
+      const lineFeedAt = this.#chunk.indexOf(lineFeed, this.#offset)
+      if (lineFeedAt < 0) return this.#carryOver()
       const from = this.#offset
-      this.#offset = feed + 1
+      this.#offset = lineFeedAt + 1
       if (this.#skipping) {
         this.#skipping = false
         continue
       }
-      if (this.#carryBytes + feed - from > this.#bytesMax) {
-        this.#cutHead(this.#chunk.subarray(from, feed))
+      if (this.#carryBytes + lineFeedAt - from > this.#bytesMax) {
+        this.#cutHead(this.#chunk.subarray(from, lineFeedAt))
         return 'too-long'
       }
-      this.#cut(from, feed)
+      this.#cut(from, lineFeedAt)
       return 'line'
     }
   }
@@ -69,14 +69,14 @@ export class LineSplitter {
   /** The line without white space at its end, and without a byte order mark: each of several joined files may have one. */
   text(): Buffer {
     const { bytes } = this
-    const start = afterMarks(bytes, this.start, this.end)
+    const start = skipByteOrderMarks(bytes, this.start, this.end)
     let { end } = this
     while (end > start && isBlank(bytes[end - 1])) end -= 1
     return bytes.subarray(start, end)
   }
 
   /** Keeps the part of a line that the next chunk goes on with. */
-  #keep(): 'too-long' | 'more' {
+  #carryOver(): 'too-long' | 'more' {
     const part = this.#chunk.subarray(this.#offset)
     this.#offset = this.#chunk.length
     if (this.#skipping || part.length === 0) return 'more'
@@ -101,17 +101,17 @@ export class LineSplitter {
     this.bytes = Buffer.concat(this.#carry)
     this.start = 0
     this.end = this.bytes.length
-    this.#drop()
+    this.#clearCarry()
   }
 
   #cutHead(part: Buffer): void {
     this.bytes = Buffer.concat([...this.#carry, part], Math.min(this.#bytesMax, headBytesMax))
     this.start = 0
     this.end = this.bytes.length
-    this.#drop()
+    this.#clearCarry()
   }
 
-  #drop(): void {
+  #clearCarry(): void {
     this.#carry = []
     this.#carryBytes = 0
   }

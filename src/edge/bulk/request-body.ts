@@ -3,28 +3,28 @@ import type { IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Readable } from 'node:stream'
 import type { Reply } from '../routes/exchange.ts'
-import { linger } from '../server/lingering-close.ts'
+import { lingeringClose } from '../server/lingering-close.ts'
 
-export const lineMediaType = 'application/x-ndjson'
+export const ndjsonMediaType = 'application/x-ndjson'
 
-interface LineReader {
+interface BulkBodyReader {
   /** There are more bytes, or none will come. */
   wake(): void
   /** Its place went to another tenant, through no fault of its client. */
-  readonly isDisplaced: boolean
+  readonly isEvicted: boolean
 }
 
-export abstract class LineBody {
+export abstract class BulkBody {
   /** The next bytes; null when there are none now. */
   abstract read(): Buffer | null
   /** 'read' once all bytes were given; 'broken' when the client went before that. */
   abstract readonly state: 'open' | 'read' | 'broken'
-  open(_reader: LineReader, _reply: Reply): void {}
+  open(_reader: BulkBodyReader, _reply: Reply): void {}
   /** Nobody reads it any more. */
   close(): void {}
 }
 
-export class ArrivingLines extends LineBody {
+export class StreamingBulkBody extends BulkBody {
   readonly #stream: Readable
   readonly #message: IncomingMessage
   readonly #bulkSockets: WeakSet<Socket>
@@ -41,11 +41,11 @@ export class ArrivingLines extends LineBody {
     return this.#stream.read() as Buffer | null
   }
 
-  get state(): LineBody['state'] {
+  get state(): BulkBody['state'] {
     return this.#stream.readableEnded ? 'read' : this.#stream.destroyed ? 'broken' : 'open'
   }
 
-  override open(reader: LineReader, reply: Reply): void {
+  override open(reader: BulkBodyReader, reply: Reply): void {
     const message = this.#message
     this.#bulkSockets.add(message.socket)
     for (const event of ['readable', 'end', 'close', 'error']) this.#stream.on(event, () => reader.wake())
@@ -53,7 +53,7 @@ export class ArrivingLines extends LineBody {
       // The answer is complete and the request is not: nobody will read the rest of it.
       // One that was made by `inject` has no connection, and never calls itself complete.
       if (message.complete !== false) return
-      if (reader.isDisplaced) linger(message)
+      if (reader.isEvicted) lingeringClose(message)
       else message.socket.destroySoon()
     })
   }
@@ -63,8 +63,8 @@ export class ArrivingLines extends LineBody {
   }
 }
 
-export class WholeLines extends LineBody {
-  state: LineBody['state'] = 'open'
+export class BufferedBulkBody extends BulkBody {
+  state: BulkBody['state'] = 'open'
   readonly #bytes: Buffer
   readonly #socket: Socket
 

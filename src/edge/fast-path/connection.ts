@@ -15,43 +15,43 @@
  */
 import type { ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import type { Plain } from './request-parser.ts'
+import type { PlainRequest } from './request-parser.ts'
 
 /** What a connection asks of the way that it is on. */
-export interface Way {
+export interface ConnectionHandler {
   /** Longest silence of a connection in each state, in milliseconds. */
-  readonly silenceMsMax: Readonly<Record<State, number>>
+  readonly inactivityMsMax: Readonly<Record<State, number>>
   /** Null for a piece that is Node's. */
-  read(piece: Buffer): Plain | null
-  /** Ends in `answered` of the connection, or in its destruction. */
-  answer(plain: Plain, connection: ShortConnection): void
+  parse(chunk: Buffer): PlainRequest | null
+  /** Ends in `endResponse` of the connection, or in its destruction. */
+  respond(request: PlainRequest, connection: FastPathConnection): void
   /** Ends a connection that never sent a byte. */
-  refuseSilent(socket: Socket): void
-  /** Has Node read the piece and all that follows; with `standIn`, the connection is then told `standsIn`. */
-  giveToNode(connection: ShortConnection, piece: Buffer, standIn: boolean): void
+  timeOutUnused(socket: Socket): void
+  /** Has Node read the piece and all that follows; with `standIn`, the connection is then told `setPlaceholder`. */
+  handOverToNode(connection: FastPathConnection, chunk: Buffer, needsPlaceholder: boolean): void
 }
 
 type State = 'new' | 'busy' | 'resting'
 
 const ignore = (): void => {}
 /** Nothing is written through a stand-in: by this event Node goes on to its next answer. */
-const finish = (standIn: ServerResponse): void => void standIn.emit('finish')
+const finish = (placeholder: ServerResponse): void => void placeholder.emit('finish')
 
-export class ShortConnection {
+export class FastPathConnection {
   readonly socket: Socket
-  readonly #way: Way
+  readonly #handler: ConnectionHandler
   #state: State = 'new'
   /** Holds the place of the answer that is under way, once Node has the connection. */
-  #standIn: ServerResponse | null = null
+  #placeholder: ServerResponse | null = null
   /** For how long it was silent when its timer was set last; 0 while the timer has its shortest time. */
-  #silentMs = 0
+  #inactiveMs = 0
 
-  constructor(socket: Socket, way: Way) {
+  constructor(socket: Socket, handler: ConnectionHandler) {
     this.socket = socket
-    this.#way = way
-    this.#watchAnew()
+    this.#handler = handler
+    this.#resetTimeout()
     // An error has destroyed the socket already.
-    socket.on('data', this.#hear).on('end', this.#hearEnd).on('timeout', this.#hearSilence).on('error', ignore)
+    socket.on('data', this.#onData).on('end', this.#onEnd).on('timeout', this.#onTimeout).on('error', ignore)
   }
 
   get isBusy(): boolean {
@@ -60,58 +60,58 @@ export class ShortConnection {
 
   /** Writes a part of the answer. False when the rest should wait for 'drain' of the socket. */
   write(text: string): boolean {
-    if (this.#silentMs > 0) this.#watchAnew()
+    if (this.#inactiveMs > 0) this.#resetTimeout()
     return this.socket.writable && this.socket.write(text)
   }
 
   /** All of the answer is written. */
-  answered(closes: boolean): void {
+  endResponse(closes: boolean): void {
     if (closes) {
       this.socket.destroySoon()
       return
     }
     this.#state = 'resting'
     // As after an answer of Node: a tick later, and not on a connection that has ended.
-    if (this.#standIn !== null && this.socket.writable) process.nextTick(finish, this.#standIn)
+    if (this.#placeholder !== null && this.socket.writable) process.nextTick(finish, this.#placeholder)
   }
 
-  standsIn(response: ServerResponse): void {
-    if (this.isBusy) this.#standIn = response
+  setPlaceholder(response: ServerResponse): void {
+    if (this.isBusy) this.#placeholder = response
     else finish(response)
   }
 
-  get #isAtWork(): boolean {
+  get #isBusyOrWriting(): boolean {
     return this.isBusy || this.socket.writableLength > 0
   }
 
-  readonly #hear = (piece: Buffer): void => {
-    if (this.#silentMs > 0) this.#watchAnew()
-    const plain = this.#isAtWork ? null : this.#way.read(piece)
-    if (plain === null) {
-      this.socket.off('data', this.#hear).off('end', this.#hearEnd).off('timeout', this.#hearSilence).off('error', ignore)
-      this.#way.giveToNode(this, piece, this.#state !== 'new')
+  readonly #onData = (chunk: Buffer): void => {
+    if (this.#inactiveMs > 0) this.#resetTimeout()
+    const request = this.#isBusyOrWriting ? null : this.#handler.parse(chunk)
+    if (request === null) {
+      this.socket.off('data', this.#onData).off('end', this.#onEnd).off('timeout', this.#onTimeout).off('error', ignore)
+      this.#handler.handOverToNode(this, chunk, this.#state !== 'new')
       return
     }
     this.#state = 'busy'
-    this.#way.answer(plain, this)
+    this.#handler.respond(request, this)
   }
 
   /** As Node does: who says that nothing more comes is not answered any more. */
-  readonly #hearEnd = (): void => {
+  readonly #onEnd = (): void => {
     this.socket.end()
   }
 
   /** One timer for all states, which each byte puts off: to set it anew would cost each request twice. */
-  #watchAnew(): void {
-    this.#silentMs = 0
-    this.socket.setTimeout(Math.min(...Object.values(this.#way.silenceMsMax)))
+  #resetTimeout(): void {
+    this.#inactiveMs = 0
+    this.socket.setTimeout(Math.min(...Object.values(this.#handler.inactivityMsMax)))
   }
 
-  readonly #hearSilence = (): void => {
-    this.#silentMs += this.socket.timeout ?? 0
-    const leftMs = this.#way.silenceMsMax[this.#isAtWork ? 'busy' : this.#state] - this.#silentMs
+  readonly #onTimeout = (): void => {
+    this.#inactiveMs += this.socket.timeout ?? 0
+    const leftMs = this.#handler.inactivityMsMax[this.#isBusyOrWriting ? 'busy' : this.#state] - this.#inactiveMs
     if (leftMs > 0) this.socket.setTimeout(leftMs)
-    else if (this.#state === 'new') this.#way.refuseSilent(this.socket)
+    else if (this.#state === 'new') this.#handler.timeOutUnused(this.socket)
     else this.socket.destroy()
   }
 }

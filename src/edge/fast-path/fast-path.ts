@@ -15,70 +15,70 @@ import { EventEmitter } from 'node:events'
 import type { Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { postCommand } from '../routes/commands.ts'
-import { passDoor } from '../admission/authenticate.ts'
+import { authenticate } from '../admission/authenticate.ts'
 import type { Edge } from '../edge.ts'
 import type { NamedRequest } from '../routes/exchange.ts'
-import { WholeLines } from '../bulk/request-body.ts'
+import { BufferedBulkBody } from '../bulk/request-body.ts'
 import type { ResolvedServerOptions } from '../options.ts'
 import { getQuery } from '../routes/queries.ts'
-import { ShortConnection, type Way } from './connection.ts'
-import { type Plain, readPlain } from './request-parser.ts'
-import { ShortReply } from './reply.ts'
+import { FastPathConnection, type ConnectionHandler } from './connection.ts'
+import { type PlainRequest, parsePlainRequest } from './request-parser.ts'
+import { FastPathReply } from './reply.ts'
 
 /** How much longer than it announces Node lets a connection rest, in milliseconds. */
-const restSlackMs = 1_000
+const idleSlackMs = 1_000
 /** For an expectation that it does not know, Node asks no route. */
-const standInRequest = Buffer.from('GET / HTTP/1.1\r\nHost: short-way\r\nExpect: stand-in\r\n\r\n')
+const placeholderRequest = Buffer.from('GET / HTTP/1.1\r\nHost: short-way\r\nExpect: stand-in\r\n\r\n')
 
-export class ShortWay implements Way {
-  readonly silenceMsMax: Way['silenceMsMax']
+export class FastPath implements ConnectionHandler {
+  readonly inactivityMsMax: ConnectionHandler['inactivityMsMax']
   readonly #server: Server
   readonly #edge: Edge
   readonly #options: ResolvedServerOptions
-  readonly #node: (socket: Socket) => void
+  readonly #nodeListener: (socket: Socket) => void
   readonly #query: ReturnType<typeof getQuery>
-  readonly #keptAlive: string
-  readonly #connections = new Set<ShortConnection>()
+  readonly #keepAliveHeaders: string
+  readonly #connections = new Set<FastPathConnection>()
   /** The one whose stand-in Node reads at this moment. */
-  #leaving: ShortConnection | null = null
+  #handingOver: FastPathConnection | null = null
 
   /** Takes the connections of a server that does not listen yet. */
   constructor(server: Server, edge: Edge, options: ResolvedServerOptions) {
     const { headersTimeoutMs, socketTimeoutMs, idleTimeoutMs } = options
-    this.silenceMsMax = { new: Math.min(headersTimeoutMs, socketTimeoutMs), busy: socketTimeoutMs, resting: idleTimeoutMs + restSlackMs }
+    this.inactivityMsMax = { new: Math.min(headersTimeoutMs, socketTimeoutMs), busy: socketTimeoutMs, resting: idleTimeoutMs + idleSlackMs }
     this.#server = server
     this.#edge = edge
     this.#options = options
     this.#query = getQuery(edge)
-    this.#keptAlive = `Connection: keep-alive\r\nKeep-Alive: timeout=${Math.floor(idleTimeoutMs / 1_000)}\r\n`
+    this.#keepAliveHeaders = `Connection: keep-alive\r\nKeep-Alive: timeout=${Math.floor(idleTimeoutMs / 1_000)}\r\n`
     // The first is the server's own.
-    const node = server.listeners('connection')[0] as (socket: Socket) => void
-    this.#node = node.bind(server)
-    server.off('connection', node).on('connection', (socket: Socket) => this.#accept(socket))
-    server.on('checkExpectation', (_request, response) => this.#hearExpectation(response))
+    const nodeListener = server.listeners('connection')[0] as (socket: Socket) => void
+    this.#nodeListener = nodeListener.bind(server)
+    server.off('connection', nodeListener).on('connection', (socket: Socket) => this.#accept(socket))
+    server.on('checkExpectation', (_request, response) => this.#onExpectation(response))
   }
 
   /** Closes the connections that have no request under way, as Node closes its own. */
-  closeResting(): void {
+  closeIdle(): void {
     for (const connection of this.#connections) if (!connection.isBusy) connection.socket.destroy()
   }
 
   #accept(socket: Socket): void {
-    if (isWatched(this.#server)) {
-      this.#node(socket)
+    if (isInstrumented(this.#server)) {
+      this.#nodeListener(socket)
       return
     }
-    const connection = new ShortConnection(socket, this)
+    const connection = new FastPathConnection(socket, this)
     this.#connections.add(connection)
     socket.once('close', () => this.#connections.delete(connection))
   }
 
-  read(piece: Buffer): Plain | null {
+  parse(chunk: Buffer): PlainRequest | null {
     // Fastify has its own answers while it closes.
-    return this.#edge.draining ? null : readPlain(piece, this.#options)
+    return this.#edge.draining ? null : parsePlainRequest(chunk, this.#options)
   }
 
-  answer({ kind, url, name, headers, body, parameters }: Plain, connection: ShortConnection): void {
+  respond({ kind, url, name, headers, body, parameters }: PlainRequest, connection: FastPathConnection): void {
     const edge = this.#edge
     const request: NamedRequest = {
       method: kind === 'query' ? 'GET' : 'POST',
@@ -87,51 +87,51 @@ export class ShortWay implements Way {
       log: edge.log,
       params: { name },
       query: parameters,
-      body: kind === 'lines' ? new WholeLines(body, connection.socket) : body,
+      body: kind === 'lines' ? new BufferedBulkBody(body, connection.socket) : body,
     }
-    const reply = new ShortReply(request, connection, this.#keptAlive)
+    const reply = new FastPathReply(request, connection, this.#keepAliveHeaders)
     edge.requests += 1
     if (kind === 'query') {
-      const send = (answer: string | Error): unknown => reply.send(answer)
+      const send = (result: string | Error): unknown => reply.send(result)
       this.#query(request, reply).then(send, send)
       return
     }
     try {
-      passDoor(edge, request, reply, postCommand)
+      authenticate(edge, request, reply, postCommand)
     } catch (error) {
       reply.send(error as Error)
     }
   }
 
-  refuseSilent(socket: Socket): void {
+  timeOutUnused(socket: Socket): void {
     if (this.#options.socketTimeoutMs < this.#options.headersTimeoutMs) socket.destroy()
     else this.#server.emit('clientError', Object.assign(new Error('Request timeout'), { code: 'ERR_HTTP_REQUEST_TIMEOUT' }), socket)
   }
 
-  giveToNode(connection: ShortConnection, piece: Buffer, standIn: boolean): void {
+  handOverToNode(connection: FastPathConnection, chunk: Buffer, needsPlaceholder: boolean): void {
     const { socket } = connection
     this.#connections.delete(connection)
     // Node's parser reads past the stream of the socket. The stream must have asked for more already, and is not
     // paused and resumed: it would start the reading later, behind the back of a parser that has stopped it.
     socket.read(0)
-    this.#node(socket)
-    this.#leaving = standIn ? connection : null
-    socket.emit('data', standIn ? Buffer.concat([standInRequest, piece]) : piece)
-    this.#leaving = null
+    this.#nodeListener(socket)
+    this.#handingOver = needsPlaceholder ? connection : null
+    socket.emit('data', needsPlaceholder ? Buffer.concat([placeholderRequest, chunk]) : chunk)
+    this.#handingOver = null
   }
 
-  #hearExpectation(response: ServerResponse): void {
-    const connection = this.#leaving
-    this.#leaving = null
+  #onExpectation(response: ServerResponse): void {
+    const connection = this.#handingOver
+    this.#handingOver = null
     // 417 is what Node answers when nobody listens.
     if (connection === null) response.writeHead(417).end()
-    else connection.standsIn(response)
+    else connection.setPlaceholder(response)
   }
 }
 
 /** Agents that trace or count requests wrap `emit` of servers, or listen on a channel of Node or Fastify. They are to see all. */
-function isWatched(server: Server): boolean {
-  return server.emit !== EventEmitter.prototype.emit || watchedChannels.some(hasSubscribers)
+function isInstrumented(server: Server): boolean {
+  return server.emit !== EventEmitter.prototype.emit || instrumentationChannels.some(hasSubscribers)
 }
 
-const watchedChannels = ['http.server.request.start', 'http.server.response.finish', 'tracing:fastify.request.handler:start']
+const instrumentationChannels = ['http.server.request.start', 'http.server.response.finish', 'tracing:fastify.request.handler:start']

@@ -2,22 +2,22 @@
 import { STATUS_CODES } from 'node:http'
 import { Readable } from 'node:stream'
 import type { Reply, Request } from '../routes/exchange.ts'
-import { answerAllErrors } from '../routes/routes.ts'
-import type { ShortConnection } from './connection.ts'
+import { handleAllErrors } from '../routes/routes.ts'
+import type { FastPathConnection } from './connection.ts'
 
-export class ShortReply implements Reply {
+export class FastPathReply implements Reply {
   readonly request: Request
-  readonly #connection: ShortConnection
-  readonly #keptAlive: string
+  readonly #connection: FastPathConnection
+  readonly #keepAliveHeaders: string
   #status = 200
-  #fields = ''
-  #closes = false
+  #headerLines = ''
+  #closesConnection = false
 
-  /** `keptAlive` has the fields of an answer after which the connection stays. */
-  constructor(request: Request, connection: ShortConnection, keptAlive: string) {
+  /** `keepAliveHeaders` has the fields of an answer after which the connection stays. */
+  constructor(request: Request, connection: FastPathConnection, keepAliveHeaders: string) {
     this.request = request
     this.#connection = connection
-    this.#keptAlive = keptAlive
+    this.#keepAliveHeaders = keepAliveHeaders
   }
 
   code(status: number): this {
@@ -26,23 +26,23 @@ export class ShortReply implements Reply {
   }
 
   header(name: string, value: string): this {
-    if (name === 'connection') this.#closes = value === 'close'
-    this.#fields += `${name}: ${value}\r\n`
+    if (name === 'connection') this.#closesConnection = value === 'close'
+    this.#headerLines += `${name}: ${value}\r\n`
     return this
   }
 
   send(payload: string | Readable | Error): this {
     if (typeof payload === 'string') {
-      this.#fields += `content-length: ${Buffer.byteLength(payload)}\r\n`
+      this.#headerLines += `content-length: ${Buffer.byteLength(payload)}\r\n`
       this.#connection.write(`${this.#head()}\r\n${payload}`)
-      this.#connection.answered(this.#closes)
+      this.#connection.endResponse(this.#closesConnection)
     } else if (payload instanceof Readable) this.#stream(payload)
-    else answerAllErrors(payload, this.request, this)
+    else handleAllErrors(payload, this.request, this)
     return this
   }
 
   #head(): string {
-    return `HTTP/1.1 ${this.#status} ${STATUS_CODES[this.#status]}\r\n${this.#fields}${dateField()}${this.#closes ? '' : this.#keptAlive}`
+    return `HTTP/1.1 ${this.#status} ${STATUS_CODES[this.#status]}\r\n${this.#headerLines}${dateHeader()}${this.#closesConnection ? '' : this.#keepAliveHeaders}`
   }
 
   #stream(source: Readable): void {
@@ -72,7 +72,7 @@ export class ShortReply implements Reply {
       if (!source.readableEnded) return void socket.destroy()
       connection.write(hasBegun ? '0\r\n\r\n' : `${this.#head()}Content-Length: 0\r\n\r\n`)
       socket.uncork()
-      connection.answered(this.#closes)
+      connection.endResponse(this.#closesConnection)
     })
   }
 }
@@ -80,7 +80,7 @@ export class ShortReply implements Reply {
 let date = { second: 0, field: '' }
 
 /** Made once a second. */
-function dateField(): string {
+function dateHeader(): string {
   const second = Math.floor(Date.now() / 1_000)
   if (second !== date.second) date = { second, field: `Date: ${new Date(second * 1_000).toUTCString()}\r\n` }
   return date.field

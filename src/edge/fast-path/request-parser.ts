@@ -8,7 +8,7 @@
  */
 import type { IncomingHttpHeaders } from 'node:http'
 
-export interface Plain {
+export interface PlainRequest {
   readonly kind: 'command' | 'lines' | 'query'
   readonly url: string
   /** Of the command or the query. */
@@ -33,18 +33,18 @@ const plainLength = /^[1-9]\d{0,8}$/
 const plainType = /^application\/(json|x-ndjson)(?:; ?charset=utf-8)?$/i
 
 /** Null for all that is not plain. */
-export function readPlain(piece: Buffer, { headerBytesMax, bodyBytesMax }: PlainLimits): Plain | null {
-  const bodyAt = piece.indexOf(headEnd) + headEnd.length
+export function parsePlainRequest(chunk: Buffer, { headerBytesMax, bodyBytesMax }: PlainLimits): PlainRequest | null {
+  const bodyAt = chunk.indexOf(headEnd) + headEnd.length
   if (bodyAt < headEnd.length || bodyAt > headerBytesMax) return null
-  const head = piece.toString('latin1', 0, bodyAt - 2)
+  const head = chunk.toString('latin1', 0, bodyAt - 2)
   if (!plainHead.test(head)) return null
   const urlAt = head.indexOf(' ') + 1
   const url = head.slice(urlAt, head.indexOf(' ', urlAt))
-  const headers = fieldsOf(head)
+  const headers = parseHeaders(head)
   if (headers?.host === undefined) return null
   const { 'content-type': type = '', 'content-length': length = '' } = headers
-  const body = piece.subarray(bodyAt)
-  if (head.startsWith('GET')) return 'content-length' in headers || body.length > 0 ? null : queryOf(url, headers, body)
+  const body = chunk.subarray(bodyAt)
+  if (head.startsWith('GET')) return 'content-length' in headers || body.length > 0 ? null : parseQuery(url, headers, body)
   if (!plainLength.test(length) || Number(length) !== body.length || body.length > bodyBytesMax) return null
   const subtype = plainType.exec(type)?.[1]?.toLowerCase()
   if (subtype === undefined) return null
@@ -52,7 +52,7 @@ export function readPlain(piece: Buffer, { headerBytesMax, bodyBytesMax }: Plain
 }
 
 /** Null when a field is repeated, or has a meaning for the connection. */
-function fieldsOf(head: string): IncomingHttpHeaders | null {
+function parseHeaders(head: string): IncomingHttpHeaders | null {
   const fields: Record<string, string> = {}
   for (let at = head.indexOf('\n') + 1; at < head.length; ) {
     const colon = head.indexOf(':', at)
@@ -60,7 +60,7 @@ function fieldsOf(head: string): IncomingHttpHeaders | null {
     const name = head.slice(at, colon).toLowerCase()
     const value = head.slice(colon + 1, end).trim()
     // With those that every object has, such as `__proto__`.
-    if (name in fields || hasMeaning(name, value)) return null
+    if (name in fields || affectsTransport(name, value)) return null
     fields[name] = value
     at = end + 2
   }
@@ -68,7 +68,7 @@ function fieldsOf(head: string): IncomingHttpHeaders | null {
 }
 
 /** Whether a field changes how the rest is read, or what becomes of the connection. */
-function hasMeaning(name: string, value: string): boolean {
+function affectsTransport(name: string, value: string): boolean {
   switch (name) {
     case 'connection':
       return value.toLowerCase() !== 'keep-alive'
@@ -86,7 +86,7 @@ function hasMeaning(name: string, value: string): boolean {
 }
 
 /** Null unless each parameter has a name of its own, and a value whose escapes are UTF-8. */
-function queryOf(url: string, headers: IncomingHttpHeaders, body: Buffer): Plain | null {
+function parseQuery(url: string, headers: IncomingHttpHeaders, body: Buffer): PlainRequest | null {
   const [path = '', search] = url.split('?')
   const parameters: Record<string, string> = {}
   for (const parameter of search?.split('&') ?? []) {

@@ -22,14 +22,14 @@
  */
 import { maxHeaderSize, type Server } from 'node:http'
 import type { FastifyPluginAsync } from 'fastify'
-import { guard, type GuardOptions } from '../../admin/access-control.ts'
+import { guardAdminRoutes, type GuardOptions } from '../../admin/access-control.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { shared } from '../../std/async/single-flight.ts'
+import { singleFlight } from '../../std/async/single-flight.ts'
 import type { DeadLetter } from '../../home/contract.ts'
 import type { Link } from '../../link/contract.ts'
 import { diagnose } from '../../link/diagnosis.ts'
-import { passOn } from '../../link/forward.ts'
-import { asHeadraceError, reported, sendProblem } from './problem-document.ts'
+import { forward } from '../../link/forward.ts'
+import { asHeadraceError, reportProblem, sendProblem } from './problem-document.ts'
 import { redriveRoute } from './redrive-route.ts'
 
 export interface AdminOptions extends GuardOptions {
@@ -46,9 +46,9 @@ const listMax = 1_000
 /** Throws 'option-invalid' for a token that is too short. */
 export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { link, pluginPrefix, callers = fastify.server, token }) => {
   fastify.addHook('onRequest', async (_request, reply) => void reply.header('cache-control', 'no-store'))
-  guard(fastify, { token })
+  guardAdminRoutes(fastify, { token })
   fastify.setErrorHandler((error, _request, reply) =>
-    sendProblem(reply, reported(asHeadraceError(error), fastify.log, 'an admin request failed')),
+    sendProblem(reply, reportProblem(asHeadraceError(error), fastify.log, 'an admin request failed')),
   )
 
   fastify.get('/status', async () => {
@@ -57,23 +57,23 @@ export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { l
     const counts = { ...status.counts, queued: status.counts.waiting, queuedBytes: status.counts.waitingBytes }
     return { app: name, pid: process.pid, node: process.version, dataDir, ...status, counts }
   })
-  const report = shared(() => diagnose(passOn(() => link).operations))
+  const report = singleFlight(() => diagnose(forward(() => link).operations))
   fastify.get('/doctor', () => report())
   fastify.get<{ Querystring: Record<string, unknown> }>('/dead-letters', async ({ query }) => {
     const page = pageOf(query)
     const bound =
-      query['bytes'] === undefined ? null : { bytesMax: Math.max(1, wholeNumber('bytes', query['bytes'], Number.MAX_SAFE_INTEGER)) }
+      query['bytes'] === undefined ? null : { bytesMax: Math.max(1, parseWholeNumber('bytes', query['bytes'], Number.MAX_SAFE_INTEGER)) }
     const found = await link.operations.deadLetters({ ...page, ...bound })
     // The owner does not tell whether bytes have ended the page.
-    return { deadLetters: found.map(letterDocument), more: bound === null ? found.length === page.limit : found.length > 0 }
+    return { deadLetters: found.map(deadLetterDocument), more: bound === null ? found.length === page.limit : found.length > 0 }
   })
   fastify.get<{ Params: { position: string } }>('/dead-letters/:position', async ({ params }) =>
-    letterDocument(await link.operations.deadLetter(positionOf(params))),
+    deadLetterDocument(await link.operations.deadLetter(positionOf(params))),
   )
   fastify.post<{ Params: { position: string } }>('/dead-letters/:position/redrive', async ({ params }) => {
     const position = positionOf(params)
-    const known = await link.operations.redrive(position)
-    return known === undefined ? { position, done: 'redrive' } : { position, done: 'drop', message: usedAgain[known] }
+    const reusedState = await link.operations.redrive(position)
+    return reusedState === undefined ? { position, done: 'redrive' } : { position, done: 'drop', message: idReusedMessages[reusedState] }
   })
   fastify.post<{ Params: { position: string } }>('/dead-letters/:position/drop', async ({ params }) => {
     const position = positionOf(params)
@@ -81,7 +81,7 @@ export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { l
     return { position, done: 'drop' }
   })
   fastify.register(redriveRoute, { link })
-  const events = passOn(() => link).operations
+  const events = forward(() => link).operations
   fastify.get<{ Querystring: Record<string, unknown> }>('/dead-events', async ({ query }) => {
     const page = pageOf(query)
     const deadEvents = await events.deadEvents(page)
@@ -106,7 +106,7 @@ export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { l
 }
 
 /** Why a dead letter was dropped that was to be tried again. */
-const usedAgain = {
+const idReusedMessages = {
   decided:
     'A command with the same id was resent and already has an outcome. An id is applied only once, so the dead letter was dropped instead of redriven.',
   waiting:
@@ -114,31 +114,31 @@ const usedAgain = {
 }
 
 /** A dead letter as operators get it: under the id that its caller knows, with caller and input as JSON. */
-export interface LetterDocument extends Omit<DeadLetter, 'caller' | 'input'> {
+export interface DeadLetterDocument extends Omit<DeadLetter, 'caller' | 'input'> {
   /** Null when the app was told of none. */
   readonly caller: unknown
   readonly input: unknown
 }
 
-export function letterDocument(letter: DeadLetter): LetterDocument {
+export function deadLetterDocument(deadLetter: DeadLetter): DeadLetterDocument {
   // In home an id is unique over all commands and tenants: command/tenant/id.
-  const id = letter.id.slice(letter.command.length + letter.tenant.length + 2)
-  const caller: unknown = letter.caller === '' ? null : JSON.parse(letter.caller)
-  return { ...letter, id, caller, input: JSON.parse(letter.input) as unknown }
+  const id = deadLetter.id.slice(deadLetter.command.length + deadLetter.tenant.length + 2)
+  const caller: unknown = deadLetter.caller === '' ? null : JSON.parse(deadLetter.caller)
+  return { ...deadLetter, id, caller, input: JSON.parse(deadLetter.input) as unknown }
 }
 
 function pageOf(query: Readonly<Record<string, unknown>>): { readonly after: number; readonly limit: number } {
   return {
-    after: wholeNumber('after', query['after'] ?? '0', Number.MAX_SAFE_INTEGER),
-    limit: wholeNumber('limit', query['limit'] ?? '100', listMax),
+    after: parseWholeNumber('after', query['after'] ?? '0', Number.MAX_SAFE_INTEGER),
+    limit: parseWholeNumber('limit', query['limit'] ?? '100', listMax),
   }
 }
 
 function positionOf({ position }: { readonly position: string }): number {
-  return wholeNumber('position', position, Number.MAX_SAFE_INTEGER)
+  return parseWholeNumber('position', position, Number.MAX_SAFE_INTEGER)
 }
 
-function wholeNumber(name: string, text: unknown, max: number): number {
+function parseWholeNumber(name: string, text: unknown, max: number): number {
   const value = typeof text === 'string' && /^\d{1,16}$/.test(text) ? Number(text) : Number.NaN
   if (!(value <= max)) throw new HeadraceError('parameter-invalid', `${name} must be a whole number up to ${max}.`)
   return value

@@ -22,7 +22,7 @@ export interface Request {
 export interface NamedRequest extends Request {
   readonly params: { readonly name: string }
   readonly query: unknown
-  /** The bytes of one command, or a `LineBody`. */
+  /** The bytes of one command, or a `BulkBody`. */
   readonly body: unknown
 }
 

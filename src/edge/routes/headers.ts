@@ -8,21 +8,21 @@
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 
-const visible = /^[\x21-\x7e]{1,128}$/
-const structured = /^"((?:[^"\\]|\\["\\])*)"$/
+const idPattern = /^[\x21-\x7e]{1,128}$/
+const quotedStringPattern = /^"((?:[^"\\]|\\["\\])*)"$/
 
 /** A path cannot name '.' and '..', so they are no ids here. */
-const isId = (id: string): boolean => visible.test(id) && id !== '.' && id !== '..'
+const isId = (id: string): boolean => idPattern.test(id) && id !== '.' && id !== '..'
 
 /** Checks an id wherever it came from. Throws 'id-invalid'. */
 export function checkId(id: string): string {
   if (!isId(id)) {
-    throw new HeadraceError('id-invalid', `The Idempotency-Key ${faultOf(id)}. Use 1 to 128 visible ASCII characters.`)
+    throw new HeadraceError('id-invalid', `The Idempotency-Key ${describeInvalidId(id)}. Use 1 to 128 visible ASCII characters.`)
   }
   return id
 }
 
-function faultOf(id: string): string {
+function describeInvalidId(id: string): string {
   if (id === '') return 'is empty'
   if (id === '.' || id === '..') return `cannot be '${id}'`
   const at = id.search(/[^\x21-\x7e]/)
@@ -41,7 +41,7 @@ export function readIdempotencyKey(header: string | readonly string[] | undefine
   const fields = joined.split(joined.includes(', ') || !joined.startsWith('"') ? ', ' : /(?<="),(?=")/)
   const [first = ''] = fields
   const other = fields.find((field) => unquoted(field) !== unquoted(first))
-  if (other === undefined) return idIn(first)
+  if (other === undefined) return parseIdField(first)
   const [one, two] = [first, other].map((field) => JSON.stringify(unquoted(field).slice(0, 128)))
   throw new HeadraceError(
     'id-invalid',
@@ -49,7 +49,7 @@ export function readIdempotencyKey(header: string | readonly string[] | undefine
   )
 }
 
-function idIn(field: string): string {
+function parseIdField(field: string): string {
   const id = unquoted(field)
   if (id === field && field.startsWith('"'))
     throw new HeadraceError('id-invalid', 'The Idempotency-Key opens with a quotation mark but is not a quoted string; send "key" or key.')
@@ -58,7 +58,7 @@ function idIn(field: string): string {
 
 /** The field itself, unless it is a quoted string. */
 function unquoted(field: string): string {
-  const match = structured.exec(field)
+  const match = quotedStringPattern.exec(field)
   if (match === null) return field
   const inner = match[1] as string
   return inner.includes('\\') ? inner.replace(/\\(.)/g, '$1') : inner

@@ -32,7 +32,7 @@ export function getReadyz(edge: Edge) {
 async function whyNotReady(edge: Edge): Promise<HeadraceError | null> {
   if (edge.leaving) return new HeadraceError('stopping')
   try {
-    const status = await edge.readiness.now()
+    const status = await edge.readiness.check()
     if (status.state !== 'ready' || status.reason !== null) return notReady(status)
     return edge.started ? null : new HeadraceError('not-ready', 'The app is starting.')
   } catch (cause) {

@@ -1,7 +1,7 @@
 /** The path that the routes lie under. In the server of a user it may have parameters, such as '/:shop'. */
 
 /** The prefix as a request has it, whose route has so many segments behind the prefix. */
-export function prefixIn(prefix: string, url: string, segments: number): string {
+export function resolvePrefix(prefix: string, url: string, segments: number): string {
   if (!prefix.includes(':')) return prefix
   const [path = ''] = url.replace(/^https?:\/\/[^/]*/i, '').split(/[?#]/, 1)
   const all = path.split('/').filter((segment) => segment !== '')
@@ -13,7 +13,7 @@ export function prefixIn(prefix: string, url: string, segments: number): string 
 }
 
 /** The OpenAPI document for a request that lies under no prefix, so that the parameters stay open. */
-export function withOpenParameters(document: string, prefix: string): string {
+export function withServerVariables(document: string, prefix: string): string {
   const variables: Record<string, { readonly default: string }> = {}
   const url = prefix.replace(/::|:(\w+)(?:\(.*?\)(?=[/.-]|$))?/g, (_, name: string | undefined) => {
     if (name === undefined) return ':'

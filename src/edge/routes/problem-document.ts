@@ -47,7 +47,7 @@ export interface Problem {
 export const problemMediaType = 'application/problem+json; charset=utf-8'
 
 /** Codes of 5xx that speak of the limits and the state of the node: there is nothing to look into. */
-const speaksOfLimits: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
+const expectedServerErrorCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   'queue-full',
   'queue-slow',
   'key-blocked',
@@ -58,7 +58,7 @@ const speaksOfLimits: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
 ])
 
 /** The codes of Fastify's own errors, in ours. */
-const fromFastify: Readonly<Record<string, ErrorCode>> = {
+const codesByFastifyCode: Readonly<Record<string, ErrorCode>> = {
   FST_ERR_CTP_BODY_TOO_LARGE: 'body-too-large',
   FST_ERR_CTP_INVALID_MEDIA_TYPE: 'media-type-unsupported',
   FST_ERR_CTP_EMPTY_JSON_BODY: 'body-missing',
@@ -72,7 +72,7 @@ const fromFastify: Readonly<Record<string, ErrorCode>> = {
 /** An error of ours, or of Fastify in our words; undefined for errors of somebody else. */
 export function knownError(error: unknown): HeadraceError | undefined {
   if (HeadraceError.is(error)) return error
-  const code = fromFastify[textFieldOf(error, 'code')]
+  const code = codesByFastifyCode[textFieldOf(error, 'code')]
   return code === undefined ? undefined : new HeadraceError(code)
 }
 
@@ -84,14 +84,14 @@ export function asHeadraceError(error: unknown): HeadraceError {
 export function problemOf(error: HeadraceError): Problem {
   const { status, title, remedy } = errorTable[error.code]
   // Why a node is not ready may name databases and files: /readyz tells it.
-  const mayQuote = status < 500 || (speaksOfLimits.has(error.code) && error.code !== 'not-ready')
+  const mayExposeMessage = status < 500 || (expectedServerErrorCodes.has(error.code) && error.code !== 'not-ready')
   const issues = error.code === 'input-invalid' ? error.details?.['issues'] : undefined
   const reason = error.code === 'caller-refused' ? error.details?.['reason'] : undefined
   return {
     type: `urn:headrace:error:${error.code}`,
     title,
     status,
-    detail: mayQuote ? error.message : remedy,
+    detail: mayExposeMessage ? error.message : remedy,
     code: error.code,
     ...(issues === undefined ? {} : { issues }),
     ...(reason === undefined ? {} : { reason }),
@@ -141,8 +141,8 @@ export function closeWhenStopping(reply: Reply, { code }: Problem): void {
  * look into: what the caller did, and what a limit did, is in the answer and in
  * the metrics, and the owner tells itself of its storage.
  */
-export function reported(error: HeadraceError, log: FastifyBaseLogger, message: string, fields: object = {}): Problem {
-  if (error.status < 500 || speaksOfLimits.has(error.code) || error.code === 'storage-failed') return problemOf(error)
+export function reportProblem(error: HeadraceError, log: FastifyBaseLogger, message: string, fields: object = {}): Problem {
+  if (error.status < 500 || expectedServerErrorCodes.has(error.code) || error.code === 'storage-failed') return problemOf(error)
   const instance = `urn:uuid:${randomUUID()}`
   logThrown(error, (err) => log.error({ err, instance, ...fields }, message))
   return { ...problemOf(error), instance }

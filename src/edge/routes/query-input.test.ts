@@ -4,9 +4,9 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { parametersOf } from '../../client/query-parameters.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { queryInput } from './query-input.ts'
+import { parseQueryInput } from './query-input.ts'
 
-const read = (search: string, depthMax = 64): unknown => JSON.parse(queryInput(parse(search), depthMax))
+const read = (search: string, depthMax = 64): unknown => JSON.parse(parseQueryInput(parse(search), depthMax))
 
 test('every JSON value arrives as it was given', () => {
   const name = fc.oneof(fc.constantFrom('a', 'b', '', 'a,b', '$json', '$list', '$input', 'toString', 'a b', '\ud800'), fc.string())

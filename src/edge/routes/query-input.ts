@@ -11,7 +11,7 @@
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { jsonText } from '../../std/json/json-limits.ts'
-import { isBareText, isFitName } from '../../std/net/query-parameter-text.ts'
+import { isBareText, isValidParameterName } from '../../std/net/query-parameter-text.ts'
 import { parseBody } from '../../std/json/json-body.ts'
 
 type Parameters = Readonly<Record<string, unknown>>
@@ -19,45 +19,45 @@ type Parameters = Readonly<Record<string, unknown>>
 const invalid = (message: string): HeadraceError => new HeadraceError('parameter-invalid', message)
 
 /** The input as JSON text. Throws 'parameter-invalid', 'body-not-json', 'body-too-deep' and 'body-forbidden-key'. */
-export function queryInput(parameters: Parameters, depthMax: number): string {
+export function parseQueryInput(parameters: Parameters, depthMax: number): string {
   if (Object.hasOwn(parameters, '__proto__')) throw invalid('A parameter cannot be named __proto__.')
   if (parameters['$json'] === undefined && parameters['$list'] === undefined && parameters['$input'] === undefined)
     return JSON.stringify(parameters)
-  const parsed = (name: string, text: unknown): unknown => {
+  const parseParameter = (name: string, text: unknown): unknown => {
     if (typeof text !== 'string') throw invalid(`The parameter ${name} must be sent once, as JSON.`)
     return parseBody(Buffer.from(text), depthMax, { name: `The parameter ${name}` })
   }
   const { $json, $list, $input, ...rest } = parameters
   const fields = new Map(Object.entries(rest))
-  const more = $input === undefined ? {} : parsed('$input', $input)
-  if (typeof more !== 'object' || more === null || Array.isArray(more)) {
+  const extra = $input === undefined ? {} : parseParameter('$input', $input)
+  if (typeof extra !== 'object' || extra === null || Array.isArray(extra)) {
     if (Object.keys(parameters).length > 1) throw invalid('$input is the whole input: send no other parameter with it.')
-    return jsonText(more)
+    return jsonText(extra)
   }
   for (const name of namesIn('$list', $list)) fields.set(name, [fields.get(name) ?? []].flat())
-  const member = (name: string, text: unknown): unknown => {
+  const parseMember = (name: string, text: unknown): unknown => {
     if (isBareText(text)) return text
-    const value = parsed(name, text)
+    const value = parseParameter(name, text)
     if (isBareText(value)) throw invalid(`Send the value of the parameter ${name} without quotation marks.`)
     return value
   }
   for (const name of namesIn('$json', $json)) {
-    const given = fields.get(name) ?? 'null'
-    fields.set(name, Array.isArray(given) ? given.map((each) => member(name, each)) : member(name, given))
+    const raw = fields.get(name) ?? 'null'
+    fields.set(name, Array.isArray(raw) ? raw.map((each) => parseMember(name, each)) : parseMember(name, raw))
   }
-  for (const [name, value] of Object.entries(more)) {
-    if (isFitName(name) || fields.has(name))
+  for (const [name, value] of Object.entries(extra)) {
+    if (isValidParameterName(name) || fields.has(name))
       throw invalid(`$input cannot contain the field ${JSON.stringify(name.slice(0, 64))}: send it as a parameter of that name.`)
     fields.set(name, value)
   }
   const text = jsonText(Object.fromEntries(fields))
   // The whole is deeper than its parts, and the name of a field may be a forbidden key.
-  parsed('$json', text)
+  parseParameter('$json', text)
   return text
 }
 
-function namesIn(parameter: string, given: unknown): ReadonlySet<string> {
-  const texts = [given ?? []].flat()
+function namesIn(parameter: string, value: unknown): ReadonlySet<string> {
+  const texts = [value ?? []].flat()
   const names = texts.flatMap((text) => (typeof text === 'string' ? text.split(',') : ['']))
   if (names.includes('')) throw invalid(`${parameter} takes the names of parameters, such as ${parameter}=page,ids.`)
   return new Set(names)

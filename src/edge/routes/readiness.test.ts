@@ -13,18 +13,18 @@ async function hanging(timeoutMs: number) {
   let disk = Promise.resolve()
   const link = { operations: { readiness: () => disk.then(() => ready) } } as Link
   const readiness = new OwnerReadiness(link, true, timeoutMs)
-  await readiness.now()
+  await readiness.check()
   const back = deferred<void>()
   disk = back.promise
   /** What a check hears within so many milliseconds. */
   const check = async (ms: number): Promise<unknown> => {
-    let heard: unknown = 'nothing'
-    readiness.now().then(
-      (answer) => (heard = answer),
-      ({ message }: Error) => (heard = message),
+    let result: unknown = 'nothing'
+    readiness.check().then(
+      (state) => (result = state),
+      ({ message }: Error) => (result = message),
     )
     await vi.advanceTimersByTimeAsync(ms)
-    return heard
+    return result
   }
   return { readiness, back, check }
 }

@@ -6,67 +6,67 @@
  * asked all the time, so that the first check after that finds the node not ready.
  */
 import type { Link, Readiness } from '../../link/contract.ts'
-import { Checkup } from '../../std/async/health-probe.ts'
+import { HealthProbe } from '../../std/async/health-probe.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { late, within } from '../../std/async/timeout.ts'
+import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 
 /** Longest wait for a new answer where there is an old one, in milliseconds: half of what Kubernetes waits for its check. */
-const newerMsMax = 500
+const refreshMsMax = 500
 
-const silent = 'The owner does not respond. It is waiting for a disk, running code that does not yield, or restarting.'
+const unresponsiveMessage = 'The owner does not respond. It is waiting for a disk, running code that does not yield, or restarting.'
 
 export class OwnerReadiness {
   readonly #link: Link
   readonly #timeoutMs: number
-  readonly #life = new Lifetime()
+  readonly #lifetime = new Lifetime()
   /** Null for an owner in this process: when that hangs, so does the edge. */
-  readonly #checkup: Checkup | null
-  #asking: { readonly at: number; readonly answer: Promise<Readiness> } | null = null
+  readonly #probe: HealthProbe | null
+  #pending: { readonly startedAt: number; readonly result: Promise<Readiness> } | null = null
   #last: Readiness | null = null
 
-  constructor(link: Link, isApart: boolean, timeoutMs: number) {
+  constructor(link: Link, isOutOfProcess: boolean, timeoutMs: number) {
     this.#link = link
     this.#timeoutMs = timeoutMs
     // A refusal is an answer.
-    this.#checkup = isApart ? new Checkup(this.#life, () => this.#ask().catch(() => undefined), silent) : null
+    this.#probe = isOutOfProcess ? new HealthProbe(this.#lifetime, () => this.#request().catch(() => undefined), unresponsiveMessage) : null
   }
 
   /** Callers at the same time share one question, and none waits longer than the time limit. Rejects with 'not-ready'. */
-  async now(): Promise<Readiness> {
-    if (this.#hangs) throw new HeadraceError('not-ready', silent)
-    const answer = await within(this.#ask(), this.#last === null ? this.#timeoutMs : Math.min(this.#timeoutMs, newerMsMax))
-    if (answer !== late) return answer
+  async check(): Promise<Readiness> {
+    if (this.#isUnresponsive) throw new HeadraceError('not-ready', unresponsiveMessage)
+    const result = await withTimeout(this.#request(), this.#last === null ? this.#timeoutMs : Math.min(this.#timeoutMs, refreshMsMax))
+    if (result !== timedOut) return result
     if (this.#last !== null) return this.#last
-    if (this.#checkup === null) this.#asking = null
+    if (this.#probe === null) this.#pending = null
     throw new HeadraceError('not-ready', `The app did not report its state within ${this.#timeoutMs} ms.`)
   }
 
   /** Whether the last answer stands, and said so. */
   get wasReady(): boolean {
-    return !this.#hangs && this.#last?.state === 'ready' && this.#last.reason === null
+    return !this.#isUnresponsive && this.#last?.state === 'ready' && this.#last.reason === null
   }
 
   close(): void {
-    this.#life.end()
+    this.#lifetime.end()
     this.#last = null
   }
 
-  get #hangs(): boolean {
-    const isLate = this.#asking !== null && performance.now() - this.#asking.at >= this.#timeoutMs
-    return isLate && this.#last !== null && this.#checkup?.reason != null
+  get #isUnresponsive(): boolean {
+    const isLate = this.#pending !== null && performance.now() - this.#pending.startedAt >= this.#timeoutMs
+    return isLate && this.#last !== null && this.#probe?.reason != null
   }
 
-  #ask(): Promise<Readiness> {
-    if (this.#asking !== null) return this.#asking.answer
+  #request(): Promise<Readiness> {
+    if (this.#pending !== null) return this.#pending.result
     const { operations } = this.#link
-    const asking = { at: performance.now(), answer: operations.readiness?.() ?? operations.status() }
-    const ended = (last: Readiness | null): void => {
-      if (this.#asking === asking) this.#asking = null
-      if (this.#checkup !== null && !this.#life.isOver) this.#last = last
+    const pending = { startedAt: performance.now(), result: operations.readiness?.() ?? operations.status() }
+    const onSettled = (last: Readiness | null): void => {
+      if (this.#pending === pending) this.#pending = null
+      if (this.#probe !== null && !this.#lifetime.isClosed) this.#last = last
     }
-    this.#asking = asking
-    asking.answer.then(ended, () => ended(null))
-    return asking.answer
+    this.#pending = pending
+    pending.result.then(onSettled, () => onSettled(null))
+    return pending.result
   }
 }

@@ -6,24 +6,24 @@
  * It names letters, and takes no filter: a node of another version cannot understand less of the request than was meant.
  */
 import type { FastifyPluginAsync } from 'fastify'
-import type { Link, ListedLetter, RedriveStep } from '../../link/contract.ts'
-import { passOn } from '../../link/forward.ts'
+import type { Link, ListedDeadLetter, RedrivePage } from '../../link/contract.ts'
+import { forward } from '../../link/forward.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { parseJson } from '../../std/json/json-input.ts'
 import { fieldOf } from '../../std/errors/thrown.ts'
 
-const lettersMax = 1_000
+const deadLettersMax = 1_000
 const bodyBytesMax = 256 * 1024
 
 export const redriveRoute: FastifyPluginAsync<{ readonly link: Link }> = async (fastify, { link }) => {
-  const { operations } = passOn(() => link)
+  const { operations } = forward(() => link)
   fastify.removeAllContentTypeParsers()
   fastify.addContentTypeParser('application/json', { parseAs: 'string', bodyLimit: bodyBytesMax }, (_request, body, done) =>
     done(null, body),
   )
-  fastify.post<{ Body: string | undefined }>('/dead-letters/redrive', async ({ body }): Promise<RedriveStep> => {
+  fastify.post<{ Body: string | undefined }>('/dead-letters/redrive', async ({ body }): Promise<RedrivePage> => {
     if (body === undefined) throw new HeadraceError('body-missing')
-    return operations.redriveMany(lettersIn(parseJson(body, { name: 'The body' }))).catch((error: unknown) => {
+    return operations.redriveMany(parseDeadLetters(parseJson(body, { name: 'The body' }))).catch((error: unknown) => {
       // An owner takes the name of an operation that it does not know for garbage.
       if (!HeadraceError.is(error) || error.code !== 'link-broken' || !error.message.includes('redriveMany')) throw error
       throw new HeadraceError('route-unknown', 'The owner runs an earlier release, which redrives one dead letter at a time.')
@@ -31,19 +31,20 @@ export const redriveRoute: FastifyPluginAsync<{ readonly link: Link }> = async (
   })
 }
 
-function lettersIn(body: unknown): ListedLetter[] {
-  const given = fieldOf(body, 'letters')
+function parseDeadLetters(body: unknown): ListedDeadLetter[] {
+  const list = fieldOf(body, 'letters')
   const invalid = (): HeadraceError =>
     new HeadraceError(
       'parameter-invalid',
-      `letters must be a list of up to ${lettersMax} dead letters in order of position, each with position and diedAt as they were listed.`,
+      `letters must be a list of up to ${deadLettersMax} dead letters in order of position, each with position and diedAt as they were listed.`,
     )
-  if (!Array.isArray(given) || given.length > lettersMax) throw invalid()
-  let before = Number.NEGATIVE_INFINITY
-  return given.map((each: unknown) => {
+  if (!Array.isArray(list) || list.length > deadLettersMax) throw invalid()
+  let previousPosition = Number.NEGATIVE_INFINITY
+  return list.map((each: unknown) => {
     const [position, diedAt] = [fieldOf(each, 'position'), fieldOf(each, 'diedAt')]
-    if (typeof position !== 'number' || !Number.isSafeInteger(position) || position <= before || typeof diedAt !== 'number') throw invalid()
-    before = position
+    if (typeof position !== 'number' || !Number.isSafeInteger(position) || position <= previousPosition || typeof diedAt !== 'number')
+      throw invalid()
+    previousPosition = position
     return { position, diedAt, frees: fieldOf(each, 'frees') === true }
   })
 }

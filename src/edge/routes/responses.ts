@@ -10,7 +10,7 @@ export function outcomePath(prefix: string, command: string, id: string): string
 }
 
 /** The stored document, byte for byte. */
-export function outcomeReply(reply: Reply, outcome: Settled, httpStatus: number): string {
+export function prepareOutcomeReply(reply: Reply, outcome: Settled, httpStatus: number): string {
   reply.code(httpStatus).header('content-type', jsonMediaType).header('headrace-status', outcome.status)
   return outcome.body
 }
@@ -19,7 +19,7 @@ export function pendingDocument(command: string, id: string): string {
   return JSON.stringify({ id, command, status: 'pending' })
 }
 
-export function pendingReply(reply: Reply, command: string, id: string): string {
+export function preparePendingReply(reply: Reply, command: string, id: string): string {
   reply.code(202).header('content-type', jsonMediaType).header('headrace-status', 'pending')
   return pendingDocument(command, id)
 }

@@ -9,20 +9,20 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage, fieldOf } from '../../std/errors/thrown.ts'
 import { jsonMediaType } from './responses.ts'
 import { postCommand } from './commands.ts'
-import { postBehindDoor } from '../admission/authenticate.ts'
+import { addAuthenticatedPost } from '../admission/authenticate.ts'
 import { Edge } from '../edge.ts'
 import type { Reply, Request } from './exchange.ts'
 import { getLivez, getMetrics, getReadyz } from './health.ts'
-import { ArrivingLines, lineMediaType } from '../bulk/request-body.ts'
+import { StreamingBulkBody, ndjsonMediaType } from '../bulk/request-body.ts'
 import type { EdgeLimits } from '../options.ts'
 import { getOutcome } from './outcomes.ts'
-import { prefixIn, withOpenParameters } from './prefix.ts'
-import { foreignProblem, knownError, problemOf, reported, sendProblem } from './problem-document.ts'
+import { resolvePrefix, withServerVariables } from './prefix.ts'
+import { foreignProblem, knownError, problemOf, reportProblem, sendProblem } from './problem-document.ts'
 import { getQuery } from './queries.ts'
-import type { Served } from '../contract.ts'
+import type { ServedApp } from '../contract.ts'
 
-export interface RouteParts {
-  readonly served: Served
+export interface RouteDependencies {
+  readonly served: ServedApp
   readonly limits: EdgeLimits
   /** Sockets that a bulk request is read from, for the server's own time limits. */
   readonly bulkSockets: WeakSet<Socket>
@@ -35,36 +35,39 @@ export interface RouteParts {
 }
 
 /** Registers all routes on an instance of their own. */
-export function registerRoutes(fastify: FastifyInstance, { served, limits, bulkSockets, index, callersOnly, notFound }: RouteParts): Edge {
+export function registerRoutes(
+  fastify: FastifyInstance,
+  { served, limits, bulkSockets, index, callersOnly, notFound }: RouteDependencies,
+): Edge {
   const edge = new Edge({ served, limits, server: fastify.server, log: fastify.log, prefix: fastify.prefix.replace(/\/$/, '') })
-  served.counts(() => edge.figures())
+  served.counts(() => edge.metricsJson())
   fastify.addHook('preClose', async () => edge.drain())
-  parseBodies(fastify, edge, bulkSockets)
-  fastify.setErrorHandler(answerKnownErrors)
+  addBodyParsers(fastify, edge, bulkSockets)
+  fastify.setErrorHandler(handleKnownErrors)
   if (notFound) refuseUnknownRoutes(fastify)
 
-  postBehindDoor(fastify, '/commands/:name', edge, postCommand)
+  addAuthenticatedPost(fastify, '/commands/:name', edge, postCommand)
   refuseOtherMethods(fastify, '/commands/:name', ['POST'])
-  get(fastify, '/outcomes/:command/*', counted(edge, getOutcome(edge)))
-  get(fastify, '/queries/:name', counted(edge, getQuery(edge)))
+  addGetRoute(fastify, '/outcomes/:command/*', withRequestCount(edge, getOutcome(edge)))
+  addGetRoute(fastify, '/queries/:name', withRequestCount(edge, getQuery(edge)))
   if (callersOnly) return edge
   registerOperatorRoutes(fastify, edge, 'beside callers')
-  if (index) get(fastify, '/', getIndex(edge))
+  if (index) addGetRoute(fastify, '/', getIndex(edge))
   return edge
 }
 
 /** Where operators are answered: under the prefix of the callers, on a port of their own too, or only there. */
-type OperatorPlace = 'beside callers' | 'apart too' | 'only apart'
+type OperatorRouteMode = 'beside callers' | 'apart too' | 'only apart'
 
 /** Probes, metrics and the description. */
-export function registerOperatorRoutes(fastify: FastifyInstance, edge: Edge, place: OperatorPlace): void {
-  get(fastify, '/livez', getLivez(edge))
-  get(fastify, '/readyz', getReadyz(edge))
-  get(fastify, '/metrics', getMetrics(edge))
-  get(fastify, '/openapi.json', getDescription(edge, place))
+export function registerOperatorRoutes(fastify: FastifyInstance, edge: Edge, mode: OperatorRouteMode): void {
+  addGetRoute(fastify, '/livez', getLivez(edge))
+  addGetRoute(fastify, '/readyz', getReadyz(edge))
+  addGetRoute(fastify, '/metrics', getMetrics(edge))
+  addGetRoute(fastify, '/openapi.json', getOpenApi(edge, mode))
 }
 
-function get(fastify: FastifyInstance, url: string, handler: unknown): void {
+function addGetRoute(fastify: FastifyInstance, url: string, handler: unknown): void {
   fastify.get(url, { exposeHeadRoute: true }, handler as RouteHandlerMethod)
   refuseOtherMethods(fastify, url, ['GET', 'HEAD'])
 }
@@ -73,19 +76,19 @@ function get(fastify: FastifyInstance, url: string, handler: unknown): void {
 export function refuseUnknownRoutes(fastify: FastifyInstance): void {
   fastify.register(async (scope) => {
     scope.removeAllContentTypeParsers()
-    scope.setNotFoundHandler(answerNotFound)
+    scope.setNotFoundHandler(handleNotFound)
   })
 }
 
 /** The requests of callers are counted, commands at their door; those of operators and balancers are not. */
-function counted(edge: Edge, handler: (request: never, reply: FastifyReply) => unknown) {
+function withRequestCount(edge: Edge, handler: (request: never, reply: FastifyReply) => unknown) {
   return (request: never, reply: FastifyReply): unknown => {
     edge.requests += 1
     return handler(request, reply)
   }
 }
 
-function parseBodies(fastify: FastifyInstance, edge: Edge, bulkSockets: WeakSet<Socket>): void {
+function addBodyParsers(fastify: FastifyInstance, edge: Edge, bulkSockets: WeakSet<Socket>): void {
   fastify.removeAllContentTypeParsers()
   fastify.addContentTypeParser(
     'application/json',
@@ -101,10 +104,10 @@ function parseBodies(fastify: FastifyInstance, edge: Edge, bulkSockets: WeakSet<
       }
     },
   )
-  fastify.addContentTypeParser(lineMediaType, (request, stream, done) => {
+  fastify.addContentTypeParser(ndjsonMediaType, (request, stream, done) => {
     try {
       refuseEncoded(request)
-      done(null, new ArrivingLines(stream, request.raw, bulkSockets))
+      done(null, new StreamingBulkBody(stream, request.raw, bulkSockets))
     } catch (error) {
       done(error as Error)
     }
@@ -117,26 +120,26 @@ function refuseEncoded({ headers }: FastifyRequest): void {
     throw new HeadraceError('media-type-unsupported', 'Send the body without Content-Encoding: compressed bodies are not read.')
 }
 
-function answerKnownErrors(error: unknown, request: Request, reply: Reply): void {
+function handleKnownErrors(error: unknown, request: Request, reply: Reply): void {
   // A stream whose client went before its first byte: nothing has failed, and nobody is there to hear.
   if (fieldOf(error, 'code') === 'ERR_STREAM_PREMATURE_CLOSE' && reply.raw?.req.socket.destroyed === true) return
   const known = knownError(error)
   // What a hook of the server around us threw is for its own error handler.
   if (known === undefined) throw error
-  sendProblem(reply, reported(known, request.log, 'a request failed', { method: request.method, url: request.url }))
+  sendProblem(reply, reportProblem(known, request.log, 'a request failed', { method: request.method, url: request.url }))
 }
 
 /** The last word in a server of our own: whatever is not known is a defect, unless it carries a status for the caller. */
-export function answerAllErrors(error: unknown, request: Request, reply: Reply | FastifyReply): void {
+export function handleAllErrors(error: unknown, request: Request, reply: Reply | FastifyReply): void {
   const statusCode = fieldOf(error, 'statusCode')
   if (knownError(error) === undefined && typeof statusCode === 'number' && statusCode >= 400 && statusCode < 500) {
     sendProblem(reply, foreignProblem({ statusCode, message: errorMessage(error) }))
     return
   }
-  answerKnownErrors(knownError(error) ?? new HeadraceError('internal', undefined, { cause: error }), request, reply)
+  handleKnownErrors(knownError(error) ?? new HeadraceError('internal', undefined, { cause: error }), request, reply)
 }
 
-function answerNotFound(request: FastifyRequest, reply: FastifyReply): void {
+function handleNotFound(request: FastifyRequest, reply: FastifyReply): void {
   sendProblem(
     reply,
     problemOf(
@@ -168,18 +171,18 @@ function refuseOtherMethods(fastify: FastifyInstance, url: string, allowed: read
   })
 }
 
-function getDescription(edge: Edge, place: OperatorPlace) {
+function getOpenApi(edge: Edge, mode: OperatorRouteMode) {
   return async ({ url }: FastifyRequest, reply: FastifyReply): Promise<string> => {
-    const text = await edge.link.operations.openapi(place === 'beside callers' ? prefixIn(edge.prefix, url, 1) : edge.prefix)
+    const text = await edge.link.operations.openapi(mode === 'beside callers' ? resolvePrefix(edge.prefix, url, 1) : edge.prefix)
     reply.header('content-type', jsonMediaType)
-    if (place === 'beside callers') return text
-    return withOpenParameters(place === 'only apart' ? withoutHealth(text) : text, edge.prefix)
+    if (mode === 'beside callers') return text
+    return withServerVariables(mode === 'only apart' ? withoutHealth(text) : text, edge.prefix)
   }
 }
 
 function getIndex(edge: Edge) {
   return async ({ url }: FastifyRequest, reply: FastifyReply): Promise<string> => {
-    const prefix = prefixIn(edge.prefix, url, 0)
+    const prefix = resolvePrefix(edge.prefix, url, 0)
     const { name, commands, queries } = await edge.describe()
     reply.header('content-type', jsonMediaType)
     const document = {

@@ -18,7 +18,7 @@ import { singleValue } from '../../std/net/repeated-header.ts'
 import type { CommandAddress, OutcomeState } from '../../link/contract.ts'
 import { pendingDocument } from './responses.ts'
 import type { Edge } from '../edge.ts'
-import { asHeadraceError, closeWhenStopping, type Problem, reported } from './problem-document.ts'
+import { asHeadraceError, closeWhenStopping, type Problem, reportProblem } from './problem-document.ts'
 
 const outcomeEventId = 'outcome'
 /** How long a browser waits before it opens an ended stream again. */
@@ -39,9 +39,9 @@ export function lastEventWasOutcome(header: string | readonly string[] | undefin
 }
 
 /** Starts an event stream. Throws 'streams-full' and 'stopping'. */
-export function outcomeEvents(edge: Edge, reply: FastifyReply, which: CommandAddress, known: OutcomeState): Readable {
+export function openOutcomeStream(edge: Edge, reply: FastifyReply, address: CommandAddress, outcome: OutcomeState): Readable {
   edge.refuseWhenDraining()
-  const events = edge.eventStreams.take(which.tenant, () => new OutcomeEvents(edge, which, known))
+  const events = edge.eventStreams.acquire(address.tenant, () => new OutcomeEventStream(edge, address, outcome))
   // The server may have answered in our place, as when its time is up: Fastify then drops the stream unread.
   finished(reply.raw, () => events.destroy())
   reply.headers(streamHeaders)
@@ -49,60 +49,60 @@ export function outcomeEvents(edge: Edge, reply: FastifyReply, which: CommandAdd
 }
 
 /** A whole stream that tells a browser to come again. It takes no place among the open streams. */
-export function retryEvents(reply: FastifyReply, problem: Problem): string {
+export function retryEventBody(reply: FastifyReply, problem: Problem): string {
   closeWhenStopping(reply.headers(streamHeaders), problem)
   return `retry: ${(problem.retryAfter ?? retrySeconds) * 1_000}\nevent: problem\ndata: ${JSON.stringify(problem)}\n\n`
 }
 
-class OutcomeEvents extends Readable {
+class OutcomeEventStream extends Readable {
   readonly #edge: Edge
-  readonly #which: CommandAddress
+  readonly #address: CommandAddress
   /** Over with the last event, or when the client has gone. */
-  readonly #life = new Lifetime()
+  readonly #lifetime = new Lifetime()
 
-  constructor(edge: Edge, which: CommandAddress, known: OutcomeState) {
+  constructor(edge: Edge, address: CommandAddress, outcome: OutcomeState) {
     super()
     this.#edge = edge
-    this.#which = which
-    this.#life.every(edge.limits.heartbeatMs, 'busy', () => this.push(': waiting\n\n'))
-    this.#life.after(edge.limits.eventStreamMsMax, 'busy', () => this.#stillPending())
-    this.push(`retry: ${retrySeconds * 1_000}\n: outcome of ${which.command}\n\n`)
-    if (known.state === 'done') this.#finish('outcome', known.body)
+    this.#address = address
+    this.#lifetime.every(edge.limits.heartbeatMs, 'busy', () => this.push(': waiting\n\n'))
+    this.#lifetime.after(edge.limits.eventStreamMsMax, 'busy', () => this.#finishAsPending())
+    this.push(`retry: ${retrySeconds * 1_000}\n: outcome of ${address.command}\n\n`)
+    if (outcome.state === 'done') this.#finish('outcome', outcome.body)
     else detach(this.#wait())
   }
 
   drain(): void {
-    this.#stillPending()
+    this.#finishAsPending()
   }
 
   override _read(): void {}
 
   override _destroy(error: Error | null, callback: (error?: Error | null) => void): void {
-    this.#life.end()
-    this.#edge.eventStreams.leave(this)
+    this.#lifetime.end()
+    this.#edge.eventStreams.release(this)
     callback(error)
   }
 
   async #wait(): Promise<void> {
     try {
-      this.#finish('outcome', (await this.#edge.link.awaitOutcome(this.#which, this.#life.signal)).body)
+      this.#finish('outcome', (await this.#edge.link.awaitOutcome(this.#address, this.#lifetime.signal)).body)
     } catch (cause) {
-      if (this.#life.isOver) return
-      const { command } = this.#which
+      if (this.#lifetime.isClosed) return
+      const { command } = this.#address
       this.#finish(
         'problem',
-        JSON.stringify(reported(asHeadraceError(cause), this.#edge.log, 'waiting for an outcome failed', { command })),
+        JSON.stringify(reportProblem(asHeadraceError(cause), this.#edge.log, 'waiting for an outcome failed', { command })),
       )
     }
   }
 
-  #stillPending(): void {
-    this.#finish('pending', pendingDocument(this.#which.command, this.#which.id))
+  #finishAsPending(): void {
+    this.#finish('pending', pendingDocument(this.#address.command, this.#address.id))
   }
 
   #finish(event: 'outcome' | 'pending' | 'problem', data: string): void {
-    if (this.#life.isOver) return
-    this.#life.end()
+    if (this.#lifetime.isClosed) return
+    this.#lifetime.end()
     const id = event === 'outcome' ? `id: ${outcomeEventId}\n` : ''
     this.push(`event: ${event}\n${id}data: ${data.replace(/\r\n|\r|\n/g, '\ndata: ')}\n\n`)
     this.push(null)

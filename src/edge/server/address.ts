@@ -4,19 +4,19 @@ import { Server as TlsServer } from 'node:tls'
 
 /** Null for a server that does not listen on a TCP port. */
 export function urlOf(server: Server): string | null {
-  const place = server.address()
-  if (place === null || typeof place === 'string') return null
-  const { address, family, port } = place
+  const bound = server.address()
+  if (bound === null || typeof bound === 'string') return null
+  const { address, family, port } = bound
   const host = address === '::' ? '0.0.0.0' : family === 'IPv6' ? `[${address}]` : address
   return `${server instanceof TlsServer ? 'https' : 'http'}://${host}:${port}`
 }
 
-/** Calls `tell` whenever the server has begun to listen on a TCP port, whoever made it listen. */
-export function onListening(server: Server, tell: (url: string) => void): void {
-  const look = (): void => {
+/** Calls `listener` whenever the server has begun to listen on a TCP port, whoever made it listen. */
+export function onListening(server: Server, listener: (url: string) => void): void {
+  const notify = (): void => {
     const url = urlOf(server)
-    if (url !== null) tell(url)
+    if (url !== null) listener(url)
   }
-  server.on('listening', look)
-  look()
+  server.on('listening', notify)
+  notify()
 }

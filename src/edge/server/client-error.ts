@@ -15,7 +15,7 @@ const codes: Readonly<Record<string, ErrorCode>> = {
 }
 
 /** Node's own mark on a socket: the answer whose turn it is. */
-function answerOn(socket: Socket): ServerResponse | null {
+function currentResponseOf(socket: Socket): ServerResponse | null {
   return (socket as { _httpMessage?: ServerResponse | null })._httpMessage ?? null
 }
 
@@ -24,14 +24,14 @@ export function clientErrorHandler(bulkSockets: WeakSet<Socket>): (error: Error 
   /** Connections whose last answers are awaited: Node goes on to complain of each piece that arrives. */
   const ending = new WeakSet<Socket>()
   const refuse = (error: Error & { code?: string }, socket: Socket): void => {
-    const answer = answerOn(socket)
-    if (socket.writable && answer?.req.complete === true) {
+    const response = currentResponseOf(socket)
+    if (socket.writable && response?.req.complete === true) {
       ending.add(socket)
-      answer.once('finish', () => refuse(error, socket))
+      response.once('finish', () => refuse(error, socket))
       return
     }
     // Another head in the middle of an answer would be read as its body.
-    if (!socket.writable || answer?.headersSent === true) {
+    if (!socket.writable || response?.headersSent === true) {
       socket.destroy(error)
       return
     }

@@ -11,12 +11,12 @@ const unreadMsMax = 2_000
 
 export class Connections {
   /** Has resting connections that Node does not know. */
-  beside: { closeResting(): void } | null = null
+  fastPath: { closeIdle(): void } | null = null
   readonly #server: Server
   readonly #sockets = new Set<Socket>()
   /** When each was first seen with an answer that has not left, on the monotonic clock. */
   readonly #sendingSince = new WeakMap<Socket, number>()
-  readonly #life = new Lifetime()
+  readonly #lifetime = new Lifetime()
 
   constructor(server: Server) {
     this.#server = server
@@ -24,13 +24,13 @@ export class Connections {
       this.#sockets.add(socket)
       socket.on('close', () => this.#sockets.delete(socket))
     })
-    server.once('close', () => this.#life.end())
+    server.once('close', () => this.#lifetime.end())
     // Node calls it in `close()`, and takes a connection for idle whose answer is written and has not left yet.
     const closeIdle = server.closeIdleConnections.bind(server)
     server.closeIdleConnections = () => {
       if (this.#isSending()) return
       closeIdle()
-      this.beside?.closeResting()
+      this.fastPath?.closeIdle()
     }
   }
 
@@ -38,16 +38,16 @@ export class Connections {
    * From now on closes those that come to rest, which would stay for their keep-alive
    * time, and those that never said a word, which Node does not count as idle.
    */
-  sweep(): void {
-    this.#life.every(sweepMs, 'busy', () => {
+  startSweeping(): void {
+    this.#lifetime.every(sweepMs, 'busy', () => {
       this.#server.closeIdleConnections()
       for (const socket of this.#sockets) if (socket.bytesRead === 0) socket.destroy()
     })
   }
 
   /** Cuts all, and takes no more: a hook that hangs may have kept Fastify from closing the listener. */
-  cut(): void {
-    this.#life.end()
+  destroyAll(): void {
+    this.#lifetime.end()
     if (this.#server.listening) this.#server.close()
     for (const socket of this.#sockets) socket.destroy()
   }
@@ -72,7 +72,7 @@ export class Connections {
  * For the server of a user: returns what to call before it closes. Node closes idle
  * connections once, and waits the keep-alive time for those that come to rest later.
  */
-export function sweeperOf(server: Server, life: Lifetime): () => void {
+export function createIdleSweeper(server: Server, lifetime: Lifetime): () => void {
   // A server of HTTP/2 has sessions, which Fastify closes.
   if (typeof server.closeIdleConnections !== 'function') return () => {}
   const sockets = new Set<Socket>()
@@ -88,7 +88,7 @@ export function sweeperOf(server: Server, life: Lifetime): () => void {
   }
   return () => {
     if (!server.listening) return
-    life.every(sweepMs, 'idle', sweep)
+    lifetime.every(sweepMs, 'idle', sweep)
     // A client that asks again at once never rests when the sweep looks.
     server.prependListener('request', (_request, response) => {
       if (!server.listening) response.shouldKeepAlive = false

@@ -7,9 +7,9 @@ import type { IncomingMessage } from 'node:http'
 /** How long what comes is read and dropped, in milliseconds. */
 const lingerMsMax = 5_000
 
-export function linger(body: IncomingMessage): void {
+export function lingeringClose(body: IncomingMessage): void {
   const { socket } = body
-  const limit = setTimeout(() => socket.destroy(), lingerMsMax).unref()
-  socket.once('close', () => clearTimeout(limit)).end()
+  const timer = setTimeout(() => socket.destroy(), lingerMsMax).unref()
+  socket.once('close', () => clearTimeout(timer)).end()
   body.removeAllListeners('readable').resume()
 }

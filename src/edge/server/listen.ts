@@ -16,10 +16,10 @@ export async function listen(server: Pick<FastifyInstance, 'listen'>, { host, po
     return await server.listen({ host, port, listenTextResolver: (address) => `${text} ${address}` })
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException
-    const why = code === 'EADDRINUSE' ? 'the port is in use' : code === 'EACCES' ? 'permission was denied' : `${code ?? error}`
+    const reason = code === 'EADDRINUSE' ? 'the port is in use' : code === 'EACCES' ? 'permission was denied' : `${code ?? error}`
     throw new HeadraceError(
       'listen-failed',
-      `Cannot listen on ${host}:${port}: ${why}. Specify another port or host, or stop the program that is using the port.`,
+      `Cannot listen on ${host}:${port}: ${reason}. Specify another port or host, or stop the program that is using the port.`,
       { cause: error },
     )
   }

@@ -4,7 +4,7 @@
  * a probe needs no session, and what is open here need not be open there.
  */
 import { fastify as createFastify } from 'fastify'
-import { checkFlag, checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { checkBoolean, checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { urlOf } from './address.ts'
 import { type AdminOptions, adminRoutes } from '../routes/admin.ts'
 import type { Edge } from '../edge.ts'
@@ -12,7 +12,7 @@ import { listen } from './listen.ts'
 import { withoutSchemas } from './no-schema-compiler.ts'
 import { serverTable } from '../options.ts'
 import { withoutRequestLog } from './request-log.ts'
-import { answerAllErrors, refuseUnknownRoutes, registerOperatorRoutes } from '../routes/routes.ts'
+import { handleAllErrors, refuseUnknownRoutes, registerOperatorRoutes } from '../routes/routes.ts'
 
 export interface OperationsOptions {
   /** The TCP port; 0 takes a free one, which the log names. */
@@ -30,24 +30,24 @@ const requestMsMax = 10_000
 /** Connections at once; they take descriptors from those of the callers. */
 const connectionsMax = 1_000
 
-export interface OperationsPort {
+export interface OperatorPort {
   readonly url: string
   close(): Promise<void>
 }
 
 /** Throws 'option-unknown' and 'option-invalid'. */
-export function checkOperations(given: OperationsOptions): void {
-  checkNames('operations', given, ['port', 'host', 'token', 'exclusive'])
-  checkWhole('port of operations', given.port, serverTable.port.min, serverTable.port.max)
-  checkFlag('exclusive of operations', given.exclusive ?? false)
+export function checkOperationsOptions(options: OperationsOptions): void {
+  checkNames('operations', options, ['port', 'host', 'token', 'exclusive'])
+  checkInteger('port of operations', options.port, serverTable.port.min, serverTable.port.max)
+  checkBoolean('exclusive of operations', options.exclusive ?? false)
 }
 
 /** Listens. Throws 'option-invalid' and 'listen-failed'. */
-export async function openOperations(
+export async function openOperatorPort(
   edge: Edge,
   { port, host = '127.0.0.1', token, exclusive = false }: OperationsOptions,
   { headersTimeoutMs = requestMsMax, ...admin }: Pick<AdminOptions, 'pluginPrefix' | 'callers'> & { readonly headersTimeoutMs?: number },
-): Promise<OperationsPort> {
+): Promise<OperatorPort> {
   const timeoutMs = Math.min(headersTimeoutMs, requestMsMax)
   const server = createFastify({
     loggerInstance: edge.log,
@@ -56,10 +56,10 @@ export async function openOperations(
     http: { headersTimeout: timeoutMs, requestTimeout: requestMsMax, connectionsCheckingInterval: Math.max(50, timeoutMs / 5) },
     requestTimeout: requestMsMax,
     forceCloseConnections: true,
-    frameworkErrors: answerAllErrors,
+    frameworkErrors: handleAllErrors,
   })
   server.server.maxConnections = connectionsMax
-  server.setErrorHandler(answerAllErrors)
+  server.setErrorHandler(handleAllErrors)
   refuseUnknownRoutes(server)
   registerOperatorRoutes(server, edge, exclusive ? 'only apart' : 'apart too')
   server.register(adminRoutes, { ...admin, link: edge.link, token, prefix: '/admin' })

@@ -18,22 +18,22 @@ import { pause } from '../../std/async/backoff.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { shownLogHooks } from '../../std/text/escape.ts'
+import { escapingLogHooks } from '../../std/text/escape.ts'
 import { logThrown } from '../../std/errors/thrown.ts'
-import { late, within } from '../../std/async/timeout.ts'
+import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { onListening } from './address.ts'
 import { clientErrorHandler } from './client-error.ts'
 import { Connections } from './connections.ts'
 import type { Edge } from '../edge.ts'
 import { listen } from './listen.ts'
 import { withoutSchemas } from './no-schema-compiler.ts'
-import { checkOperations, type OperationsOptions, type OperationsPort, openOperations } from './operator-port.ts'
+import { checkOperationsOptions, type OperationsOptions, type OperatorPort, openOperatorPort } from './operator-port.ts'
 import { type ResolvedServerOptions, resolveServerOptions, type ServerOptions } from '../options.ts'
 import { withoutRequestLog } from './request-log.ts'
-import { answerAllErrors, refuseUnknownRoutes, registerRoutes } from '../routes/routes.ts'
-import type { Served } from '../contract.ts'
-import { type Servable, servedBy } from './served-app.ts'
-import { ShortWay } from '../fast-path/fast-path.ts'
+import { handleAllErrors, refuseUnknownRoutes, registerRoutes } from '../routes/routes.ts'
+import type { ServedApp } from '../contract.ts'
+import { type Servable, toServedApp } from './served-app.ts'
+import { FastPath } from '../fast-path/fast-path.ts'
 
 export interface CreateServerOptions extends ServerOptions {
   /** A pino logger, or one like it. Default: JSON lines on standard output, at logLevel. */
@@ -57,8 +57,8 @@ export interface RunningServer {
   close(): Promise<void>
 }
 
-interface Built {
-  readonly served: Served
+interface BuiltServer {
+  readonly served: ServedApp
   readonly connections: Connections
   readonly fastify: FastifyInstance
   readonly options: ResolvedServerOptions
@@ -78,8 +78,13 @@ export function createServer(app: App, options: CreateServerOptions = {}): Fasti
   return fastify
 }
 
-function build(app: Servable, { logger, register, ...given }: CreateServerOptions, callersOnly: boolean, hasSchemas = true): Built {
-  const options = resolveServerOptions(given, process.env)
+function build(
+  app: Servable,
+  { logger, register, ...serverOptions }: CreateServerOptions,
+  callersOnly: boolean,
+  hasSchemas = true,
+): BuiltServer {
+  const options = resolveServerOptions(serverOptions, process.env)
   const bulkSockets = new WeakSet<Socket>()
   const fastify = createFastify({
     http: {
@@ -95,21 +100,21 @@ function build(app: Servable, { logger, register, ...given }: CreateServerOption
     bodyLimit: options.bodyBytesMax,
     return503OnClosing: false,
     forceCloseConnections: 'idle',
-    ...(logger === undefined ? { logger: { level: options.logLevel, hooks: shownLogHooks } } : { loggerInstance: logger }),
+    ...(logger === undefined ? { logger: { level: options.logLevel, hooks: escapingLogHooks } } : { loggerInstance: logger }),
     // One logger for all requests: a child for each would cost more than the rest of a small request.
     childLoggerFactory: (parent) => parent,
     ...withoutRequestLog(),
     ...(hasSchemas ? {} : withoutSchemas),
     clientErrorHandler: clientErrorHandler(bulkSockets),
-    frameworkErrors: answerAllErrors,
+    frameworkErrors: handleAllErrors,
   })
   fastify.server.maxConnections = options.connectionsMax
   const connections = new Connections(fastify.server)
   // The first hook: one of the user that throws keeps those behind it from running.
-  fastify.addHook('preClose', async () => connections.sweep())
-  fastify.setErrorHandler(answerAllErrors)
+  fastify.addHook('preClose', async () => connections.startSweeping())
+  fastify.setErrorHandler(handleAllErrors)
   refuseUnknownRoutes(fastify)
-  const served = servedBy(app, fastify.log)
+  const served = toServedApp(app, fastify.log)
   try {
     register?.(fastify, served.link)
   } catch (error) {
@@ -136,51 +141,54 @@ export function serve(app: Servable, options: ServeOptions = {}): Promise<Runnin
  * As `serve`, with the short way, for a server to which `register` adds only Headrace's own routes. No hook sees a plain
  * command or query, and no route may have a JSON Schema.
  */
-export function serveShort(app: Servable, options: ServeOptions = {}): Promise<RunningServer> {
+export function serveWithFastPath(app: Servable, options: ServeOptions = {}): Promise<RunningServer> {
   return open(app, options, true)
 }
 
-async function open(app: Servable, { operations, ...given }: ServeOptions, hasShortWay: boolean): Promise<RunningServer> {
-  if (operations !== undefined) checkOperations(operations)
-  const built = build(app, given, operations?.exclusive === true, !hasShortWay)
+async function open(app: Servable, { operations, ...serverOptions }: ServeOptions, hasFastPath: boolean): Promise<RunningServer> {
+  if (operations !== undefined) checkOperationsOptions(operations)
+  const built = build(app, serverOptions, operations?.exclusive === true, !hasFastPath)
   const { fastify, served, options } = built
-  let port: OperationsPort | undefined
+  let operatorPort: OperatorPort | undefined
   try {
     await fastify.ready()
-    if (hasShortWay) built.connections.beside = new ShortWay(fastify.server, await built.edge, options)
+    if (hasFastPath) built.connections.fastPath = new FastPath(fastify.server, await built.edge, options)
     await served.load()
     if (operations !== undefined)
-      port = await openOperations(await built.edge, operations, { headersTimeoutMs: options.headersTimeoutMs, callers: fastify.server })
-    onListening(fastify.server, (url) => (port === undefined ? served.listens(url) : served.listens(url, port.url, true)))
+      operatorPort = await openOperatorPort(await built.edge, operations, {
+        headersTimeoutMs: options.headersTimeoutMs,
+        callers: fastify.server,
+      })
+    onListening(fastify.server, (url) => (operatorPort === undefined ? served.listens(url) : served.listens(url, operatorPort.url, true)))
     const url = await listen(fastify, { host: options.host, port: options.port, text: 'Listening on' })
     await served.start()
     ;(await built.edge).started = true
-    const life = new Lifetime()
-    const close = (): Promise<void> => life.close(() => shutDown(built, port))
-    return { url, ...(port === undefined ? {} : { operationsUrl: port.url }), fastify, close }
+    const lifetime = new Lifetime()
+    const close = (): Promise<void> => lifetime.close(() => shutDown(built, operatorPort))
+    return { url, ...(operatorPort === undefined ? {} : { operationsUrl: operatorPort.url }), fastify, close }
   } catch (error) {
     // The caller is to hear why it did not start.
-    await closeAround(built, port, async () => {}).catch((thrown: unknown) =>
+    await closeServer(built, operatorPort, async () => {}).catch((thrown: unknown) =>
       logThrown(thrown, (err) => fastify.log.error({ err }, 'the server did not close cleanly')),
     )
     throw error
   }
 }
 
-async function shutDown(built: Built, port: OperationsPort | undefined): Promise<void> {
+async function shutDown(built: BuiltServer, operatorPort: OperatorPort | undefined): Promise<void> {
   const { served, fastify, options } = built
   const edge = await built.edge
-  edge.leave()
+  edge.markLeaving()
   if (options.drainDelayMs > 0) await pause(options.drainDelayMs)
   edge.drain()
-  await closeAround(built, port, async () => {
-    if ((await within(served.stop(), served.limits.stopTimeoutMs + stopSlackMs)) === late)
+  await closeServer(built, operatorPort, async () => {
+    if ((await withTimeout(served.stop(), served.limits.stopTimeoutMs + stopSlackMs)) === timedOut)
       fastify.log.error('The app did not stop in time.')
   })
 }
 
 /** Closes the server, and runs `stop` when its requests have ended, or have had half of their time. */
-async function closeAround(built: Built, port: OperationsPort | undefined, stop: () => Promise<void>): Promise<void> {
+async function closeServer(built: BuiltServer, operatorPort: OperatorPort | undefined, stop: () => Promise<void>): Promise<void> {
   const { served, connections, fastify } = built
   const { log } = fastify
   const halfMs = served.limits.stopTimeoutMs / 2
@@ -188,15 +196,15 @@ async function closeAround(built: Built, port: OperationsPort | undefined, stop:
   const closed = Promise.allSettled([closing])
   let isClosed = false
   try {
-    if ((await within(closed, halfMs)) === late) log.warn(`Requests are still in flight after ${halfMs} ms; the app stops now.`)
+    if ((await withTimeout(closed, halfMs)) === timedOut) log.warn(`Requests are still in flight after ${halfMs} ms; the app stops now.`)
     await stop()
-    if ((await within(closed, halfMs)) === late) log.warn('Closing the connections that are still open.')
+    if ((await withTimeout(closed, halfMs)) === timedOut) log.warn('Closing the connections that are still open.')
   } finally {
-    connections.cut()
-    isClosed = (await within(closed, hooksMsMax)) !== late
+    connections.destroyAll()
+    isClosed = (await withTimeout(closed, hooksMsMax)) !== timedOut
     if (!isClosed) log.error('A server hook did not finish in time.')
     // Probes are answered to the end.
-    await port?.close()
+    await operatorPort?.close()
     await served.release()
   }
   if (isClosed) await closing

@@ -5,40 +5,40 @@
  */
 import type { App } from '../../app/contract.ts'
 import type { Link } from '../../link/contract.ts'
-import { passOn } from '../../link/forward.ts'
+import { forward } from '../../link/forward.ts'
 import { logEvents, type Logger } from '../../observe/log.ts'
 import { createMetrics } from '../../observe/metrics.ts'
-import { Node } from '../../process/node-processes.ts'
-import type { Served } from '../contract.ts'
+import { NodeProcesses } from '../../process/node-processes.ts'
+import type { ServedApp } from '../contract.ts'
 import { describeApp } from '../../app/openapi/document.ts'
 
 /** An app object, the path of the file that exports one, or what a server is made of already. */
-export type Servable = App | string | Served
+export type Servable = App | string | ServedApp
 
-export function servedBy(app: Servable, log: Logger): Served {
-  if (typeof app === 'string') return new Node({ file: app, log })
-  return 'kind' in app ? servedApp(app, log) : app
+export function toServedApp(app: Servable, log: Logger): ServedApp {
+  if (typeof app === 'string') return new NodeProcesses({ file: app, log })
+  return 'kind' in app ? wrapAppObject(app, log) : app
 }
 
 /** The app object as a link whose operators are answered, too: its owner alone knows neither schemas nor what is counted. */
-function servedApp(app: App, log: Logger): Served {
+function wrapAppObject(app: App, log: Logger): ServedApp {
   const { definition, link } = app
   const metrics = createMetrics(definition)
   const stopLogging = logEvents(app.name, log)
   let unlisten: (() => void) | undefined
-  const passed = passOn(() => link)
+  const forwarded = forward(() => link)
   const withServices: Link = {
-    ...passed,
+    ...forwarded,
     identity: link.identity,
     operations: {
-      ...passed.operations,
+      ...forwarded.operations,
       status: () => app.status(),
       // Unlike its link, the app has a state before its start and after its end.
       readiness: () => app.status(),
       metrics: async () => {
         // An app that is not started has none.
-        const vitals = passed.operations.vitals?.().catch(() => undefined)
-        return metrics.figures(app.status(), vitals)
+        const health = forwarded.operations.vitals?.().catch(() => undefined)
+        return metrics.collectJson(app.status(), health)
       },
       openapi: async (prefix) => JSON.stringify(describeApp(definition, prefix)),
     },

@@ -2,7 +2,7 @@
 import { Server } from 'node:net'
 import type { Server as HttpServer } from 'node:http'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { sweeperOf } from './connections.ts'
+import { createIdleSweeper } from './connections.ts'
 import type { RunningServer } from './serve.ts'
 
 /**
@@ -12,24 +12,24 @@ import type { RunningServer } from './serve.ts'
  * Returns the way to stop listening.
  */
 export function closeOnSignals(server: Pick<RunningServer, 'close'>, exit: (code: number) => void = process.exit): () => void {
-  const [life, raw] = [new Lifetime(), rawServerOf(server)]
-  const sweep = raw instanceof Server ? sweeperOf(raw as HttpServer, life) : null
-  let asked = false
-  const end = (): void => {
-    if (asked) return exit(1)
-    asked = true
+  const [lifetime, raw] = [new Lifetime(), rawServerOf(server)]
+  const sweep = raw instanceof Server ? createIdleSweeper(raw as HttpServer, lifetime) : null
+  let isClosing = false
+  const onSignal = (): void => {
+    if (isClosing) return exit(1)
+    isClosing = true
     sweep?.()
     server
       .close()
-      .finally(() => life.end())
+      .finally(() => lifetime.end())
       .then(
         () => exit(0),
         () => exit(1),
       )
   }
-  process.on('SIGTERM', end).on('SIGINT', end)
+  process.on('SIGTERM', onSignal).on('SIGINT', onSignal)
   return () => {
-    process.off('SIGTERM', end).off('SIGINT', end)
+    process.off('SIGTERM', onSignal).off('SIGINT', onSignal)
   }
 }
 

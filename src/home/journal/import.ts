@@ -15,16 +15,16 @@
 import type { Decision } from '../../databases/participant-contract.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { within } from '../../std/async/timeout.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
 import { gidPrefix } from '../../transaction/coordinator/gid.ts'
 import type { HomeOptions } from '../contract.ts'
 import { homeServerOf, isOnServer } from '../file-locations.ts'
 import { deploymentOf } from '../servers/recovery.ts'
-import { takeServers } from '../servers/two-phase-batch.ts'
-import type { Handover } from './import-contract.ts'
-import { intoSqlite } from './into-sqlite.ts'
+import { takeOverServers } from '../servers/two-phase-batch.ts'
+import type { JournalImport } from './import-contract.ts'
+import { importIntoSqlite } from './into-sqlite.ts'
 import type { Journal } from './journal.ts'
-import { ownJournal, warn } from './open.ts'
+import { openLockedJournal, warn } from './open.ts'
 
 /** Longest wait for the databases to close, in milliseconds. */
 const closeMsMax = 5_000
@@ -32,31 +32,31 @@ const closeMsMax = 5_000
 const decisionsMax = 1_000_000
 
 /** Throws what a start would refuse the data with. */
-export async function takeOverJournal(options: HomeOptions, outcomesMax: number): Promise<void> {
-  const owned = await ownJournal(options.dataDir)
+export async function importJournal(options: HomeOptions, outcomesMax: number): Promise<void> {
+  const owned = await openLockedJournal(options.dataDir)
   try {
-    if (owned !== null) await handOver(handoverOf(owned.journal, options, outcomesMax))
+    if (owned !== null) await runImport(createImport(owned.journal, options, outcomesMax))
   } finally {
     owned?.close()
   }
 }
 
-async function handOver(handover: Handover): Promise<void> {
-  const { journal, options } = handover
+async function runImport(journalImport: JournalImport): Promise<void> {
+  const { journal, options } = journalImport
   journal.check()
   // Who has no PostgreSQL does not load this.
-  const into = homeServerOf(options) === undefined ? intoSqlite : (await import('./into-postgres.ts')).intoPostgres
-  const home = await into(handover)
+  const importInto = homeServerOf(options) === undefined ? importIntoSqlite : (await import('./into-postgres.ts')).importIntoPostgres
+  const home = await importInto(journalImport)
   if (home === null) return
   crashPoint('journal.after-decision')
-  await journal.enter('taken', options.databases)
+  await journal.setState('taken', options.databases)
   warn(
     options,
     `${home} has taken over ${journal.file.path} (${journal.contents}). That file is not needed any more. docs/operate/upgrading.md says what has changed since the version that wrote it, such as the default of handlerTimeoutMs.`,
   )
 }
 
-function handoverOf(journal: Journal, options: HomeOptions, outcomesMax: number): Handover {
+function createImport(journal: Journal, options: HomeOptions, outcomesMax: number): JournalImport {
   const refuseIfStopped = (): void => {
     if (options.stopping?.aborted === true)
       throw new HeadraceError('stopping', 'The app was asked to stop before its journal was taken over.')
@@ -66,7 +66,7 @@ function handoverOf(journal: Journal, options: HomeOptions, outcomesMax: number)
     journal,
     options,
     outcomesMax,
-    refuseIfPutBack(home) {
+    refuseIfRestored(home) {
       if (journal.state !== 'open') return
       throw new HeadraceError(
         'data-diverged',
@@ -75,14 +75,14 @@ function handoverOf(journal: Journal, options: HomeOptions, outcomesMax: number)
       )
     },
     finishServers: () => finishServers(journal, options),
-    async between() {
+    async betweenPages() {
       crashPoint('journal.between-pages')
       await new Promise(setImmediate)
       refuseIfStopped()
     },
     async close() {
       crashPoint('journal.before-close')
-      if (journal.state === 'open') await journal.enter('closed')
+      if (journal.state === 'open') await journal.setState('closed')
       crashPoint('journal.before-decision')
     },
   }
@@ -92,8 +92,8 @@ async function finishServers({ identity, epoch, decisions }: Journal, options: H
   const servers = options.databases.filter(isOnServer)
   if (servers.length > 0) {
     // The epoch of the next start of the release, which is still free to go on.
-    const { coordinator } = await takeServers({ identity, epoch: epoch + 1, decisions }, servers, options)
-    await within(coordinator.close(), closeMsMax)
+    const { coordinator } = await takeOverServers({ identity, epoch: epoch + 1, decisions }, servers, options)
+    await withTimeout(coordinator.close(), closeMsMax)
   }
   return decisions.decisions(gidPrefix(deploymentOf(identity)), decisionsMax)
 }

@@ -5,59 +5,60 @@
  */
 import { randomBytes } from 'node:crypto'
 import type { Decision, ParticipantHandle } from '../../databases/participant-contract.ts'
-import { holdEpoch, lockOf } from '../../databases/postgres/epoch-locks.ts'
-import type { Part } from '../../connections/postgres/pipeline.ts'
-import { decisionPart, raisedEpochs } from '../../databases/postgres/system-tables/statements.ts'
+import { holdEpochLock, lockIdOf } from '../../databases/postgres/epoch-locks.ts'
+import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
+import { decisionPart, raiseEpochsPart } from '../../databases/postgres/system-tables/statements.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { homeServerOf } from '../file-locations.ts'
-import { fingerprinter } from '../fingerprints.ts'
+import { createFingerprinter } from '../fingerprints.ts'
 import { insertOutcomes, locatorOf } from '../postgres/outcome-statements.ts'
-import { mustBeHome, refuseOtherHome } from '../postgres/start.ts'
+import { prepareHomeDatabase, refuseOtherHome } from '../postgres/start.ts'
 import * as sql from '../postgres/statements.ts'
-import { firstTurns, lastSegment, withMore } from '../postgres/table-rotation.ts'
+import { initialRotation, lastSegment, withOutcomes } from '../postgres/table-rotation.ts'
 import { refuseOtherQueue } from '../queue-binding.ts'
-import { closeSoon, deploymentOf, untilItAnswers } from '../servers/recovery.ts'
-import type { Handover, Into } from './import-contract.ts'
+import { closeWithTimeout, deploymentOf, retryWhileUnavailable } from '../servers/recovery.ts'
+import type { JournalImport, ImportTarget } from './import-contract.ts'
 
 /** Longest time for the statement of one page, in milliseconds. */
 const pageMsMax = 60_000
 /** Higher than that of any start of the release: a copy of the journal cannot go on beside home. */
 const lastEpoch = 2 ** 48
 
-export const intoPostgres: Into = async (handover) => {
-  const { journal, options } = handover
+export const importIntoPostgres: ImportTarget = async (journalImport) => {
+  const { journal, options } = journalImport
   const participant = (await (homeServerOf(options) as ParticipantHandle).connect({ branchesMax: 1 })) as PostgresParticipant
   const name = `PostgreSQL '${participant.name}'`
-  const patient = <T>(call: () => Promise<T>): Promise<T> => untilItAnswers(call, performance.now() + options.databaseWaitMs, options)
+  const withRetry = <T>(call: () => Promise<T>): Promise<T> =>
+    retryWhileUnavailable(call, performance.now() + options.databaseWaitMs, options)
   /** The identity of the home that is there. */
-  const found = async (): Promise<unknown> => {
-    const row = (await participant.ask([sql.seeHome()]))[0]?.rows[0]
+  const readIdentity = async (): Promise<unknown> => {
+    const row = (await participant.query([sql.selectHomeUnlocked()]))[0]?.rows[0]
     refuseOtherHome(participant.name, row, { app: options.app, queue: null })
     return row?.['identity']
   }
   try {
-    const identity = await patient(() => mustBeHome(participant, options).then(found))
+    const identity = await withRetry(() => prepareHomeDatabase(participant, options).then(readIdentity))
     if (identity === journal.identity) {
-      handover.refuseIfPutBack(name)
+      journalImport.refuseIfRestored(name)
       return name
     }
     refuseOtherQueue(journal.file.path, journal.queue, options.queue)
-    refuseIfFull(handover)
-    const decisions = await handover.finishServers()
+    refuseIfFull(journalImport)
+    const decisions = await journalImport.finishServers()
     // A commit whose answer was lost may have come through, also that of a start that was killed.
-    await write(handover, participant, decisions).catch(async (error: unknown) => {
-      handover.refuseIfStopped()
-      if ((await patient(found)) !== journal.identity) throw error
+    await write(journalImport, participant, decisions).catch(async (error: unknown) => {
+      journalImport.refuseIfStopped()
+      if ((await withRetry(readIdentity)) !== journal.identity) throw error
     })
     return name
   } finally {
-    await closeSoon(participant)
+    await closeWithTimeout(participant)
   }
 }
 
 /** Every outcome is kept for a whole retention from now on, so as many again must fit. */
-function refuseIfFull({ journal, outcomesMax }: Handover): void {
+function refuseIfFull({ journal, outcomesMax }: JournalImport): void {
   const { outcomes } = journal.counts
   if (outcomes * 2 <= outcomesMax) return
   throw new HeadraceError(
@@ -67,15 +68,15 @@ function refuseIfFull({ journal, outcomesMax }: Handover): void {
   )
 }
 
-async function write(handover: Handover, participant: PostgresParticipant, decisions: readonly Decision[]): Promise<void> {
-  const { journal, options } = handover
+async function write(journalImport: JournalImport, participant: PostgresParticipant, decisions: readonly Decision[]): Promise<void> {
+  const { journal, options } = journalImport
   const { identity, position, queue } = journal
-  const fingerprintOf = fingerprinter(identity)
-  let turns = firstTurns
-  const held = { owner: identity, epoch: 1, batch: 0, position, openMs: 0, turns, tried: null, closed: true }
+  const fingerprintOf = createFingerprinter(identity)
+  let rotation = initialRotation
+  const homeRow = { owner: identity, epoch: 1, batch: 0, position, openMs: 0, rotation, tried: null, closed: true }
   // After a power cut the server keeps the session of the last try for hours. The lock of the journal proves that it is dead.
-  const lock = lockOf(identity)
-  await participant.endOlder(lock, held.epoch)
+  const lock = lockIdOf(identity)
+  await participant.terminateOlderSessions(lock, homeRow.epoch)
   const signal = options.stopping === undefined ? {} : { signal: options.stopping }
   const branch = await participant.begin({
     gid: 'home',
@@ -83,36 +84,36 @@ async function write(handover: Handover, participant: PostgresParticipant, decis
     lockTimeoutMs: options.statementTimeoutMs,
     ...signal,
   })
-  const each = async <T>(pages: Iterable<T[]>, partOf: (page: T[]) => Part): Promise<void> => {
+  const writePages = async <T>(pages: Iterable<T[]>, partOf: (page: T[]) => PipelineStatement): Promise<void> => {
     for (const page of pages) {
-      await branch.ask([partOf(page)])
-      await handover.between()
+      await branch.query([partOf(page)])
+      await journalImport.betweenPages()
     }
   }
   try {
-    await branch.ask([
-      holdEpoch(lock, held.epoch - 1),
-      sql.insertHome(options.app, identity, randomBytes(32).toString('base64url'), '', held, queue),
+    await branch.query([
+      holdEpochLock(lock, homeRow.epoch - 1),
+      sql.insertHome(options.app, identity, randomBytes(32).toString('base64url'), '', homeRow, queue),
     ])
-    await each(journal.outcomes(), (page) => {
-      turns = withMore(turns, page.length, 0)
-      const locators = page.map(({ id }) => locatorOf(lastSegment(turns), fingerprintOf(id)))
-      return insertOutcomes(turns.current, page, locators)
+    await writePages(journal.outcomes(), (page) => {
+      rotation = withOutcomes(rotation, page.length, 0)
+      const locators = page.map(({ id }) => locatorOf(lastSegment(rotation), fingerprintOf(id)))
+      return insertOutcomes(rotation.current, page, locators)
     })
-    for (const parked of [false, true]) await each(journal.commands(parked), (page) => sql.insertCommands(page, parked))
-    await each(journal.deadLetters(), sql.insertLetters)
+    for (const parked of [false, true]) await writePages(journal.commands(parked), (page) => sql.insertCommands(page, parked))
+    await writePages(journal.deadLetters(), sql.insertDeadLetters)
     let events = 0
-    await each(journal.events(), (page) => {
+    await writePages(journal.events(), (page) => {
       events += page.length
       return sql.insertEvents(events - page.length + 1, page)
     })
-    await branch.ask([
-      sql.moveHome(held, { ...held, turns }),
-      sql.block(journal.blockedKeys()),
+    await branch.query([
+      sql.advanceHome(homeRow, { ...homeRow, rotation }),
+      sql.blockKeys(journal.blockedKeys()),
       ...decisions.map(decisionPart),
-      raisedEpochs([{ deployment: deploymentOf(identity), partition: 0, epoch: lastEpoch }]),
+      raiseEpochsPart([{ deployment: deploymentOf(identity), partition: 0, epoch: lastEpoch }]),
     ])
-    await handover.close()
+    await journalImport.close()
     await branch.commitWith([])
   } catch (error) {
     await branch.abort()

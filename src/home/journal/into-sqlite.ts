@@ -12,75 +12,76 @@ import { makeFolder } from '../../std/os/private-files.ts'
 import type { DeadLetter, Entry, StoredOutcome } from '../contract.ts'
 import { appFilesOf, serverNamesOf } from '../file-locations.ts'
 import { refuseOtherQueue } from '../queue-binding.ts'
-import { examine } from '../sqlite/integrity-check.ts'
+import { checkIntegrity } from '../sqlite/integrity-check.ts'
 import { AppFile } from '../sqlite/file.ts'
-import { lockHomeSoon } from '../sqlite/lock.ts'
-import { insertMark, type Mark, moveMark } from '../sqlite/file-marker.ts'
-import { writeClaim, writePlaces } from '../sqlite/database-locations.ts'
+import { lockHomeAfterReaders } from '../sqlite/lock.ts'
+import { insertMarker, type FileMarker, updateMarker } from '../sqlite/file-marker.ts'
+import { writeClaim, writeLocations } from '../sqlite/database-locations.ts'
 import { Records } from '../sqlite/records/records.ts'
 import { finishReplacement } from '../sqlite/backup/atomic-replace.ts'
 import { journalNoteOf, noteOf, outcomesMaxNote } from '../servers/recovery.ts'
-import type { Handover, Into } from './import-contract.ts'
+import type { JournalImport, ImportTarget } from './import-contract.ts'
 import { warn } from './open.ts'
 import { filesBehind, redoFiles } from './redo.ts'
 import { homeTables } from '../sqlite/tables.ts'
-import { takeSqliteSteps } from '../../connections/sqlite/migration-steps.ts'
+import { runSqliteSteps } from '../../connections/sqlite/migration-steps.ts'
 
-export const intoSqlite: Into = async (handover) => {
-  const { home, others } = appFilesOf(handover.options)
+export const importIntoSqlite: ImportTarget = async (journalImport) => {
+  const { home, others } = appFilesOf(journalImport.options)
   for (const { path } of [home, ...others]) makeFolder(dirname(path))
-  const release = await lockHomeSoon(home.path, handover.options.stopping)
+  const release = await lockHomeAfterReaders(home.path, journalImport.options.stopping)
   const opened: AppFile[] = []
   try {
     finishReplacement(home.path)
-    for (const file of [home, ...others]) opened.push(new AppFile(file, examine(file, file === home)))
-    return (await into(handover, opened[0] as AppFile, opened.slice(1))) ? home.path : null
+    for (const file of [home, ...others]) opened.push(new AppFile(file, checkIntegrity(file, file === home)))
+    return (await importIntoFiles(journalImport, opened[0] as AppFile, opened.slice(1))) ? home.path : null
   } finally {
     for (const file of opened) file.close()
     release()
   }
 }
 
-async function into(handover: Handover, home: AppFile, others: readonly AppFile[]): Promise<boolean> {
-  const { mark } = home
+async function importIntoFiles(journalImport: JournalImport, home: AppFile, others: readonly AppFile[]): Promise<boolean> {
+  const { marker } = home
   // The start refuses these files, and says why.
-  if (others.some((file) => file.mark !== null && file.mark.home !== mark?.home)) return false
-  if (mark !== null && new DecisionTable(home).find(journalNoteOf(handover.journal.identity)) !== null) handover.refuseIfPutBack(home.path)
-  else if (mark === null || mark.position === 0) await begin(handover, home, others)
-  else return merge(handover, home, others)
+  if (others.some((file) => file.marker !== null && file.marker.home !== marker?.home)) return false
+  if (marker !== null && new DecisionTable(home).find(journalNoteOf(journalImport.journal.identity)) !== null)
+    journalImport.refuseIfRestored(home.path)
+  else if (marker === null || marker.position === 0) await importIntoNewHome(journalImport, home, others)
+  else return mergeIntoHome(journalImport, home, others)
   return true
 }
 
-async function begin(handover: Handover, home: AppFile, others: readonly AppFile[]): Promise<void> {
-  const { journal, options } = handover
+async function importIntoNewHome(journalImport: JournalImport, home: AppFile, others: readonly AppFile[]): Promise<void> {
+  const { journal, options } = journalImport
   const { identity, epoch, position, queue } = journal
   refuseOtherQueue(journal.file.path, queue, options.queue)
   await redoFiles(journal, [home, ...others])
-  const decisions = await handover.finishServers()
+  const decisions = await journalImport.finishServers()
   // A home that never took a command gives way: a start that was tried has left it.
   for (const { database } of others) database.exec('drop table if exists headrace_home')
-  await inTransaction(handover, home, async () => {
-    const made = home.mark === null ? [] : homeTables.steps.flatMap(({ sql }) => [...sql.matchAll(/create table (\w+)/g)])
-    for (const [, table] of made) home.database.exec(`drop table if exists ${table}`)
-    takeSqliteSteps(home.database, homeTables, home.path)
+  await inTransaction(journalImport, home, async () => {
+    const createdTables = home.marker === null ? [] : homeTables.steps.flatMap(({ sql }) => [...sql.matchAll(/create table (\w+)/g)])
+    for (const [, table] of createdTables) home.database.exec(`drop table if exists ${table}`)
+    runSqliteSteps(home.database, homeTables, home.path)
     const mark = { home: identity, name: home.name, epoch: epoch + 1, batch: 1, moved: 0, position, openMs: 0, open: 0, tried: null, queue }
-    insertMark(home, mark)
-    writePlaces(home, others, serverNamesOf(options))
+    insertMarker(home, mark)
+    writeLocations(home, others, serverNamesOf(options))
     const records = new Records(home, mark)
-    const each = pagesIn(handover, home)
-    await each(journal.outcomes(), (page) => records.outcomes.insert(page, 0))
-    await each(journal.commands(false), (page) => records.commands.insert(page, 0))
-    await each(journal.commands(true), (page) => records.commands.insert(page, 1))
-    await each(journal.deadLetters(), (page) => records.dead.insert(page))
-    await each(journal.events(), (page) => records.events.insert(page))
+    const writePages = pageWriter(journalImport, home)
+    await writePages(journal.outcomes(), (page) => records.outcomes.insert(page, 0))
+    await writePages(journal.commands(false), (page) => records.commands.insert(page, 0))
+    await writePages(journal.commands(true), (page) => records.commands.insert(page, 1))
+    await writePages(journal.deadLetters(), (page) => records.dead.insert(page))
+    await writePages(journal.events(), (page) => records.events.insert(page))
     for (const { key, retryAt } of journal.blockedKeys()) records.commands.block(key, retryAt)
     for (const decision of decisions) records.decisions.insert(decision)
-    writeNotes(handover, home, records)
+    writeNotes(journalImport, home, records)
   })
 }
 
-async function merge(handover: Handover, home: AppFile, others: readonly AppFile[]): Promise<boolean> {
-  const { journal, options } = handover
+async function mergeIntoHome(journalImport: JournalImport, home: AppFile, others: readonly AppFile[]): Promise<boolean> {
+  const { journal, options } = journalImport
   const { path } = journal.file
   const behind = filesBehind(journal, [home, ...others])
   if (behind.length > 0) {
@@ -92,70 +93,73 @@ async function merge(handover: Handover, home: AppFile, others: readonly AppFile
     )
     return false
   }
-  const mark = home.mark as Mark
+  const mark = home.marker as FileMarker
   const [before, openMs] = [mark.position ?? 0, mark.openMs ?? 0]
   await home.open()
   const records = new Records(home, mark)
-  const moved = <T extends Pick<Entry, 'position'>>(item: T): T => ({ ...item, position: before + item.position })
-  let letters = 0
-  const bury = (page: readonly Omit<DeadLetter, 'blocks'>[]): void => {
+  const shiftPosition = <T extends Pick<Entry, 'position'>>(item: T): T => ({ ...item, position: before + item.position })
+  let deadLetterCount = 0
+  const insertDeadLetters = (page: readonly Omit<DeadLetter, 'blocks'>[]): void => {
     const decided = records.outcomes.find(page.map(({ id }) => id))
     const unknown = page.filter(({ id }) => !decided.has(id) && records.commands.find(id) === null)
-    records.dead.insert(unknown.map((letter) => ({ ...moved(letter), blocks: false })))
-    letters += unknown.length
+    records.dead.insert(unknown.map((deadLetter) => ({ ...shiftPosition(deadLetter), blocks: false })))
+    deadLetterCount += unknown.length
   }
   /** A command that waits or has failed here is one that came again: the answer of the journal holds for it. */
-  const remember = (page: readonly StoredOutcome[]): void => {
+  const insertOutcomes = (page: readonly StoredOutcome[]): void => {
     const decided = records.outcomes.find(page.map(({ id }) => id))
-    const holds = page.filter(({ id, status }) =>
+    const applicable = page.filter(({ id, status }) =>
       status === 'failed' ? !decided.has(id) && records.commands.find(id) === null : (decided.get(id)?.status ?? 'failed') === 'failed',
     )
-    for (const { id } of holds) if (decided.has(id)) records.outcomes.forget([id])
-    records.outcomes.insert(holds.map(moved), openMs)
+    for (const { id } of applicable) if (decided.has(id)) records.outcomes.delete([id])
+    records.outcomes.insert(applicable.map(shiftPosition), openMs)
   }
   const message = `The command was waiting in ${path} while the app ran without that file. Redrive the command if you still want it applied.`
-  const letterOf = ({ suspect: _, ...entry }: Entry): Omit<DeadLetter, 'blocks'> => ({
+  const deadLetterOf = ({ suspect: _, ...entry }: Entry): Omit<DeadLetter, 'blocks'> => ({
     ...entry,
     code: 'data-diverged',
     message,
     diedAt: Date.now(),
   })
-  await inTransaction(handover, home, async () => {
-    takeSqliteSteps(home.database, homeTables, home.path)
-    const each = pagesIn(handover, home)
+  await inTransaction(journalImport, home, async () => {
+    runSqliteSteps(home.database, homeTables, home.path)
+    const writePages = pageWriter(journalImport, home)
     // Before the outcomes, among which a dead letter has its own.
-    await each(journal.deadLetters(), bury)
-    await each(journal.outcomes(), remember)
-    for (const parked of [false, true]) await each(journal.commands(parked), (page) => bury(page.map(letterOf)))
-    await each(journal.events(), (page) => records.events.insert(page))
-    writeNotes(handover, home, records)
-    moveMark(home, { batch: mark.batch + 1, position: before + journal.position })
+    await writePages(journal.deadLetters(), insertDeadLetters)
+    await writePages(journal.outcomes(), insertOutcomes)
+    for (const parked of [false, true]) await writePages(journal.commands(parked), (page) => insertDeadLetters(page.map(deadLetterOf)))
+    await writePages(journal.events(), (page) => records.events.insert(page))
+    writeNotes(journalImport, home, records)
+    updateMarker(home, { batch: mark.batch + 1, position: before + journal.position })
   })
   const twice = 'a command that was sent again meanwhile may have been applied twice'
-  warn(options, `The app has run without ${path}: ${twice}. New dead letters, including the commands that were still waiting: ${letters}.`)
+  warn(
+    options,
+    `The app has run without ${path}: ${twice}. New dead letters, including the commands that were still waiting: ${deadLetterCount}.`,
+  )
   return true
 }
 
-function writeNotes({ journal, options, outcomesMax }: Handover, home: AppFile, { decisions }: Records): void {
+function writeNotes({ journal, options, outcomesMax }: JournalImport, home: AppFile, { decisions }: Records): void {
   decisions.forget([outcomesMaxNote])
   for (const note of [noteOf(journalNoteOf(journal.identity), []), noteOf(outcomesMaxNote, [String(outcomesMax)])]) decisions.insert(note)
   writeClaim(home, options.app)
 }
 
-async function inTransaction(handover: Handover, home: AppFile, write: () => Promise<void>): Promise<void> {
+async function inTransaction(journalImport: JournalImport, home: AppFile, write: () => Promise<void>): Promise<void> {
   await home.write(async () => {
     await write()
-    await handover.close()
+    await journalImport.close()
   })
-  home.empty()
+  home.truncateWal()
 }
 
-function pagesIn(handover: Handover, home: AppFile): <T>(pages: Iterable<T[]>, write: (page: T[]) => void) => Promise<void> {
+function pageWriter(journalImport: JournalImport, home: AppFile): <T>(pages: Iterable<T[]>, write: (page: T[]) => void) => Promise<void> {
   return async (pages, write) => {
     for (const page of pages) {
       write(page)
-      home.anticipateCommit()
-      await handover.between()
+      home.runCommitHooks()
+      await journalImport.betweenPages()
     }
   }
 }

@@ -12,7 +12,7 @@ import { DecisionTable } from '../../databases/sqlite/system-tables/decisions.ts
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { digestOfJson } from '../../std/json/json-digest.ts'
 import type { BlockedKey, DeadLetter, Entry, StoredEvent, StoredOutcome } from '../contract.ts'
-import { damaged } from '../sqlite/records/checksum.ts'
+import { corruptFileError } from '../sqlite/records/checksum.ts'
 import { AppFile } from '../sqlite/file.ts'
 import { examineWal, isDamaged } from '../sqlite/wal-check.ts'
 
@@ -28,11 +28,11 @@ const lastOutcomes = 1_000
 
 const commandColumns = 'position, key, id, command, tenant, input, accepted_at as acceptedAt, attempts'
 type CommandRow = Pick<Entry, 'position' | 'key' | 'id' | 'command' | 'tenant' | 'input' | 'acceptedAt' | 'attempts'>
-type LetterRow = CommandRow & Pick<DeadLetter, 'code' | 'message' | 'diedAt'> & { readonly blocks: number }
-type Checked<Row> = Row & { readonly crc: number }
+type DeadLetterRow = CommandRow & Pick<DeadLetter, 'code' | 'message' | 'diedAt'> & { readonly blocks: number }
+type WithChecksum<Row> = Row & { readonly crc: number }
 
 const selectOutcomes = 'select id, status, digest, body, position, at, crc from outcome'
-const selectLetters = `select ${commandColumns}, code, message, died_at as diedAt, blocks from dead`
+const selectDeadLetters = `select ${commandColumns}, code, message, died_at as diedAt, blocks from dead`
 /** A command that was given back to its key is parked again when later ones of the key still are: they would pass it. */
 const isParked = `(parked = 1 or exists (
   select 1 from entry as later where later.parked = 1 and later.key = entry.key and later.position > entry.position))`
@@ -50,19 +50,20 @@ export class Journal {
   readonly state: JournalState
 
   /** The journal of a data directory, to read; null when there is none. Throws 'data-corrupt' and 'data-version'. */
-  static at(dataDir: string): Journal | null {
+  static openAt(dataDir: string): Journal | null {
     const options = { name: 'journal', path: resolve(dataDir, 'journal.sqlite'), schema: null }
     const { name, path } = options
     const log = examineWal(`${path}-wal`)
     if (!existsSync(path) || statSync(path).size === 0) {
       if (log === null) return null
-      throw damaged(options, `the file is missing, but its WAL ${path}-wal exists`)
+      throw corruptFileError(options, `the file is missing, but its WAL ${path}-wal exists`)
     }
-    const file = new AppFile(options, { mark: null, reader: openDatabase(name, path, { synchronous: 'full', readOnly: true }) })
+    const file = new AppFile(options, { marker: null, reader: openDatabase(name, path, { synchronous: 'full', readOnly: true }) })
     try {
       // An app of today may have a database of this name.
       const tables = file.run("select 1 from sqlite_master where name in ('meta', 'entry', 'outcome', 'redo', 'entry_parked')").all()
-      if (isDamaged(log)) throw damaged(options, `its WAL ${path}-wal is corrupt, with ${log.commitsBehind} commits after the damage`)
+      if (isDamaged(log))
+        throw corruptFileError(options, `its WAL ${path}-wal is corrupt, with ${log.commitsBehind} commits after the damage`)
       if (tables.length === 5) return new Journal(file)
       file.close()
       return null
@@ -109,17 +110,17 @@ export class Journal {
   /** Throws 'data-corrupt' when its pages do not hold together. */
   check(): void {
     const { quick_check: finding } = this.file.run('pragma quick_check(1)').get() as { quick_check: string }
-    if (finding !== 'ok') throw damaged(this.file, finding)
+    if (finding !== 'ok') throw corruptFileError(this.file, finding)
   }
 
   /** The file must be open to write. `done`: databases that have their home, and that the journal knows no more. */
-  async enter(state: JournalState, done: readonly { readonly name: string }[] = []): Promise<void> {
+  async setState(state: JournalState, done: readonly { readonly name: string }[] = []): Promise<void> {
     await this.#write(() => {
       this.file.run("update meta set value = ? where name = 'format'").run(formats[state])
       for (const { name } of done) this.file.run('delete from file where name = ?').run(name)
     })
     // People copy and delete the file without its log.
-    this.file.empty()
+    this.file.truncateWal()
   }
 
   get counts(): { readonly outcomes: number; readonly waiting: number; readonly dead: number } {
@@ -138,7 +139,7 @@ export class Journal {
 
   /** Their digests stay those of the release, since their inputs are gone: see `isSameInput` of std/json/json-digest.ts. */
   outcomes(): Generator<StoredOutcome[]> {
-    return this.#pages(`${selectOutcomes} order by n`, (row: Checked<StoredOutcome>) => this.#outcomeOf(row), 'body')
+    return this.#pages(`${selectOutcomes} order by n`, (row: WithChecksum<StoredOutcome>) => this.#outcomeOf(row), 'body')
   }
 
   /** The commands that wait for their key, or the others. Of several under one id the first counts. */
@@ -146,8 +147,8 @@ export class Journal {
     return this.#pages(
       `select ${commandColumns}, crc from entry where ${isParked} = ${Number(parked)}
        and position in (select min(position) from entry group by id) order by position`,
-      ({ crc, ...row }: Checked<CommandRow>): Entry => {
-        if (crc32(row.input) !== crc) throw damaged(this.file, `the command at position ${row.position} has a wrong checksum`)
+      ({ crc, ...row }: WithChecksum<CommandRow>): Entry => {
+        if (crc32(row.input) !== crc) throw corruptFileError(this.file, `the command at position ${row.position} has a wrong checksum`)
         return { ...this.#commandOf(row), suspect: false }
       },
       'input',
@@ -167,8 +168,14 @@ export class Journal {
 
   deadLetters(after = 0, limit = -1): Generator<DeadLetter[]> {
     return this.#pages(
-      `${selectLetters} where position > ${Number(after)} order by position limit ${Number(limit)}`,
-      ({ code, message, diedAt, blocks, ...row }: LetterRow) => ({ ...this.#commandOf(row), code, message, diedAt, blocks: blocks === 1 }),
+      `${selectDeadLetters} where position > ${Number(after)} order by position limit ${Number(limit)}`,
+      ({ code, message, diedAt, blocks, ...row }: DeadLetterRow) => ({
+        ...this.#commandOf(row),
+        code,
+        message,
+        diedAt,
+        blocks: blocks === 1,
+      }),
       'input',
     )
   }
@@ -179,7 +186,7 @@ export class Journal {
 
   /** Reads every outcome: for one question of a person. */
   outcome(id: string): StoredOutcome | null {
-    const row = this.file.run(`${selectOutcomes} where id = ?`).get(id) as Checked<StoredOutcome> | undefined
+    const row = this.file.run(`${selectOutcomes} where id = ?`).get(id) as WithChecksum<StoredOutcome> | undefined
     return row === undefined ? null : this.#outcomeOf(row)
   }
 
@@ -212,11 +219,11 @@ export class Journal {
 
   /** Recovery makes several calls at once. */
   async #write<T>(action: () => T): Promise<T> {
-    return this.file.writeAtOnce(action)
+    return this.file.writeSync(action)
   }
 
-  #outcomeOf({ crc, ...outcome }: Checked<StoredOutcome>): StoredOutcome {
-    if (crc32(outcome.body) !== crc) throw damaged(this.file, `the outcome of ${outcome.id} has a wrong checksum`)
+  #outcomeOf({ crc, ...outcome }: WithChecksum<StoredOutcome>): StoredOutcome {
+    if (crc32(outcome.body) !== crc) throw corruptFileError(this.file, `the outcome of ${outcome.id} has a wrong checksum`)
     return outcome
   }
 
@@ -224,21 +231,21 @@ export class Journal {
     try {
       return { ...row, caller: '', digest: digestOfJson(JSON.parse(row.input)), kills: 0 }
     } catch {
-      throw damaged(this.file, `the input at position ${row.position} is not valid JSON`)
+      throw corruptFileError(this.file, `the input at position ${row.position} is not valid JSON`)
     }
   }
 
-  /** `long`: the field that the size of an item goes by. */
-  *#pages<Row, Long extends string, Item extends Record<Long, string>>(
+  /** `sizeField`: the field that the size of an item goes by. */
+  *#pages<Row, SizeField extends string, Item extends Record<SizeField, string>>(
     select: string,
     itemOf: (row: Row) => Item,
-    long: Long,
+    sizeField: SizeField,
   ): Generator<Item[]> {
     let [page, characters] = [[] as Item[], 0]
     for (const row of this.file.run(select).iterate() as Iterable<Row>) {
       const item = itemOf(row)
       page.push(item)
-      characters += item[long].length
+      characters += item[sizeField].length
       if (page.length < pageRowsMax && characters < pageCharactersMax) continue
       yield page
       ;[page, characters] = [[], 0]

@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { retryWhileBusy } from '../../connections/sqlite/busy-retry.ts'
 import { lockFile } from '../../connections/sqlite/file-lock.ts'
-import { tell } from '../../std/diagnostics.ts'
+import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { HomeOptions } from '../contract.ts'
 import { Journal } from './journal.ts'
@@ -11,15 +11,15 @@ import { Journal } from './journal.ts'
 const lockWaitMsMax = 1_000
 
 /** The journal of a data directory, to read, unless home has it. */
-export function untaken(dataDir: string): Journal | null {
-  const journal = Journal.at(dataDir)
+export function openPendingJournal(dataDir: string): Journal | null {
+  const journal = Journal.openAt(dataDir)
   if (journal?.state !== 'taken') return journal
   journal.close()
   return null
 }
 
 /** The journal in whatever state, open to write and locked until it is closed. Throws 'data-in-use'. */
-export async function ownJournal(dataDir: string): Promise<{ readonly journal: Journal; close(): void } | null> {
+export async function openLockedJournal(dataDir: string): Promise<{ readonly journal: Journal; close(): void } | null> {
   const release = await lock(dataDir)
   let journal: Journal | null = null
   const close = (): void => {
@@ -27,7 +27,7 @@ export async function ownJournal(dataDir: string): Promise<{ readonly journal: J
     release()
   }
   try {
-    journal = Journal.at(dataDir)
+    journal = Journal.openAt(dataDir)
     await journal?.file.open()
   } catch (error) {
     close()
@@ -39,7 +39,7 @@ export async function ownJournal(dataDir: string): Promise<{ readonly journal: J
 }
 
 export function warn({ app }: HomeOptions, message: string): void {
-  tell('headrace:notice', () => ({ app, level: 'warn', message }))
+  publish('headrace:notice', () => ({ app, level: 'warn', message }))
 }
 
 async function lock(dataDir: string): Promise<() => void> {

@@ -8,15 +8,15 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { serversBelongTo } from '../servers/claims.ts'
 import type { HomeOptions } from '../contract.ts'
 import { filesOf, homeFileOf } from '../file-locations.ts'
-import { glanceAt, journalsOf } from '../sqlite/inspect.ts'
+import { readHomeSummary, journalsOf } from '../sqlite/inspect.ts'
 import { Journal } from './journal.ts'
 import { warn } from './open.ts'
 
 /** `commands`: the names of those of the app. Says why when it leaves a journal alone. Throws what the journal or a server refuses with. */
 export async function hasJournal(options: HomeOptions, commands: readonly string[]): Promise<boolean> {
   const files = filesOf(options)
-  const isMarked = files.some(({ path }) => glanceAt(path) !== null)
-  const journal = readable(options, isMarked || glanceAt(homeFileOf({ ...options, home: null }).path) !== null)
+  const isMarked = files.some(({ path }) => readHomeSummary(path) !== null)
+  const journal = openIfReadable(options, isMarked || readHomeSummary(homeFileOf({ ...options, home: null }).path) !== null)
   if (journal === null) return false
   try {
     const wroteOurFile = files.some(({ path }) => journalsOf(path).includes(journal.identity))
@@ -36,9 +36,9 @@ export async function hasJournal(options: HomeOptions, commands: readonly string
 }
 
 /** What cannot be read stops no app that has a home: it may be the file of another program, or what is left of one that was deleted. */
-function readable(options: HomeOptions, hasHome: boolean): Journal | null {
+function openIfReadable(options: HomeOptions, hasHome: boolean): Journal | null {
   try {
-    return Journal.at(options.dataDir)
+    return Journal.openAt(options.dataDir)
   } catch (error) {
     if (!hasHome || !HeadraceError.is(error)) throw error
     warn(options, `journal.sqlite in ${options.dataDir} is left alone, since it cannot be read: ${error.message}`)

@@ -7,25 +7,25 @@ import { existsSync } from 'node:fs'
 import { crc32 } from 'node:zlib'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { damaged } from '../sqlite/records/checksum.ts'
+import { corruptFileError } from '../sqlite/records/checksum.ts'
 import type { AppFile } from '../sqlite/file.ts'
-import { journalMarks, journalTable } from '../sqlite/file-marker.ts'
-import { SideFile } from '../sqlite/redo/secondary-file.ts'
+import { journalMarkers, journalTable } from '../sqlite/file-marker.ts'
+import { SecondaryFile } from '../sqlite/redo/secondary-file.ts'
 import type { Redo } from '../sqlite/redo/redo-log.ts'
-import { sync } from '../sqlite/backup/atomic-replace.ts'
+import { fsyncPath } from '../sqlite/backup/atomic-replace.ts'
 import type { Journal } from './journal.ts'
 
 /** Nothing is written unless all files fit. Afterwards they have everything on disk, and are open to write. Throws 'data-diverged' and 'data-corrupt'. */
 export async function redoFiles(journal: Journal, files: readonly AppFile[]): Promise<void> {
-  refuseLeftOut(journal, files)
-  const lacking = files.map((file) => ({ file, redo: lackedBy(journal, file) }))
+  refuseOmittedFiles(journal, files)
+  const pending = files.map((file) => ({ file, redo: missingRedo(journal, file) }))
   // A killed node leaves commits that only the memory of the machine has.
   syncLog(journal.file)
-  for (const { file, redo } of lacking) {
+  for (const { file, redo } of pending) {
     await file.open()
     const move = (batch: number): unknown =>
       file.run(`update ${journalTable} set batch = ? where scope = ?`).run(batch, scopeOf(journal, file))
-    await new SideFile(file).redo(redo, { table: journalTable, move })
+    await new SecondaryFile(file).redo(redo, { table: journalTable, move })
     if (redo.length > 0) crashPoint('journal.after-redo')
     syncLog(file)
   }
@@ -40,10 +40,10 @@ export function filesBehind(journal: Journal, files: readonly AppFile[]): string
 const scopeOf = ({ identity }: Journal, { name }: AppFile): string => `${identity}/${name}`
 
 function batchOf(journal: Journal, file: AppFile): number | null {
-  return file.exists ? (journalMarks(file.database).get(scopeOf(journal, file)) ?? null) : null
+  return file.exists ? (journalMarkers(file.database).get(scopeOf(journal, file)) ?? null) : null
 }
 
-function lackedBy(journal: Journal, file: AppFile): Redo[] {
+function missingRedo(journal: Journal, file: AppFile): Redo[] {
   const { name, path } = file
   const refuse = (why: string): never => {
     const remedy = 'Restore all files of the app from one backup; nothing was changed.'
@@ -51,31 +51,32 @@ function lackedBy(journal: Journal, file: AppFile): Redo[] {
   }
   const known = journal.file.run('select dropped from file where name = ?').get(name) as { dropped: number } | undefined
   if (known === undefined) return []
-  const has =
+  const fileBatch =
     batchOf(journal, file) ??
     refuse(`was never written under ${journal.file.path}, although that journal lists it: the file was replaced or deleted`)
-  if (has > journal.lastBatch)
-    refuse(`has batch ${has}, but ${journal.file.path} ends at batch ${journal.lastBatch}: the journal has lost commits`)
-  if (has < known.dropped) refuse(`is an old copy: it has batch ${has}, and ${journal.file.path} relies on batch ${known.dropped}`)
+  if (fileBatch > journal.lastBatch)
+    refuse(`has batch ${fileBatch}, but ${journal.file.path} ends at batch ${journal.lastBatch}: the journal has lost commits`)
+  if (fileBatch < known.dropped)
+    refuse(`is an old copy: it has batch ${fileBatch}, and ${journal.file.path} relies on batch ${known.dropped}`)
   const rows = journal.file
     .run('select batch, file as name, changes, crc from redo where file = ? and batch > ? order by batch')
-    .all(name, has) as (Redo & { crc: number })[]
+    .all(name, fileBatch) as (Redo & { crc: number })[]
   for (const { batch, changes, crc } of rows)
-    if (crc32(changes) !== crc) throw damaged(journal.file, `the redo of batch ${batch} for '${name}' has a wrong checksum`)
+    if (crc32(changes) !== crc) throw corruptFileError(journal.file, `the redo of batch ${batch} for '${name}' has a wrong checksum`)
   return rows
 }
 
-function refuseLeftOut(journal: Journal, files: readonly AppFile[]): void {
+function refuseOmittedFiles(journal: Journal, files: readonly AppFile[]): void {
   const names = journal.file.run('select distinct file as name from redo').all() as { name: string }[]
-  const left = names.find(({ name }) => !files.some((file) => file.name === name))
-  if (left === undefined) return
+  const omitted = names.find(({ name }) => !files.some((file) => file.name === name))
+  if (omitted === undefined) return
   throw new HeadraceError(
     'data-diverged',
-    `${journal.file.path} has changes that SQLite '${left.name}' may lack, and the app has no such file any more. Start the app once with that database; nothing was changed.`,
-    { details: { database: left.name } },
+    `${journal.file.path} has changes that SQLite '${omitted.name}' may lack, and the app has no such file any more. Start the app once with that database; nothing was changed.`,
+    { details: { database: omitted.name } },
   )
 }
 
 function syncLog({ path }: AppFile): void {
-  if (existsSync(`${path}-wal`)) sync(`${path}-wal`)
+  if (existsSync(`${path}-wal`)) fsyncPath(`${path}-wal`)
 }

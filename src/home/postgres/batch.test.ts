@@ -1,8 +1,8 @@
 /** How often a batch waits for PostgreSQL, and what holds where it does not wait. */
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { because } from '../../../test/crash/disk.ts'
+import { skipSuffix } from '../../../test/crash/disk.ts'
 import { PostgresConnection } from '../../connections/postgres/connection.ts'
-import type { Part } from '../../connections/postgres/pipeline.ts'
+import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import type { Database } from '../../databases/contract.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import type { Batch } from '../contract.ts'
@@ -13,10 +13,14 @@ import { behindProxy, opened, store } from './test-support/homes.ts'
 const missing = serverMissing('postgres')
 
 /** Sees each message before it is sent, and may change it. */
-function onMessage(see: (parts: readonly Part[], connection: PostgresConnection) => readonly Part[]): void {
-  const { flight } = PostgresConnection.prototype
-  const spy = vi.spyOn(PostgresConnection.prototype, 'flight').mockImplementation(function (this: PostgresConnection, parts, ...rest) {
-    return flight.call(this, see(parts, this), ...rest)
+function onMessage(see: (parts: readonly PipelineStatement[], connection: PostgresConnection) => readonly PipelineStatement[]): void {
+  const { sendPipeline } = PostgresConnection.prototype
+  const spy = vi.spyOn(PostgresConnection.prototype, 'sendPipeline').mockImplementation(function (
+    this: PostgresConnection,
+    parts,
+    ...rest
+  ) {
+    return sendPipeline.call(this, see(parts, this), ...rest)
   })
   onTestFinished(() => spy.mockRestore())
 }
@@ -40,7 +44,7 @@ async function roundTrips(work: (batch: Batch, database: Database, id: string) =
   return count
 }
 
-describe.skipIf(missing !== null)(`a batch on PostgreSQL${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`a batch on PostgreSQL${skipSuffix(missing)}`, () => {
   it('takes four round trips when its reads are called side by side, and its writes', async () => {
     const count = await roundTrips(async (_, database, id) => {
       await Promise.all([database.selectIn('item', 'id', [id]), database.selectIn('pair', 'a', [id])])

@@ -4,9 +4,9 @@ import type { Participant } from '../../databases/participant-contract.ts'
 import type { PostgresBranch } from '../../databases/postgres/branch.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Batch, BatchRecord, Committed, KnownId, StoredOutcome } from '../contract.ts'
-import { Failures } from '../batch-failures.ts'
+import { BatchFailures } from '../batch-failures.ts'
 
-export interface BatchParts {
+export interface BatchDependencies {
   readonly participant: Participant
   /** The names that the database has in the app. */
   readonly names: ReadonlySet<string>
@@ -19,24 +19,24 @@ export interface BatchParts {
 }
 
 export class PostgresBatch implements Batch {
-  readonly outcomes: BatchParts['outcomes']
-  readonly waiting: BatchParts['waiting']
-  readonly #parts: BatchParts
-  readonly #failures = new Failures()
+  readonly outcomes: BatchDependencies['outcomes']
+  readonly waiting: BatchDependencies['waiting']
+  readonly #dependencies: BatchDependencies
+  readonly #failures = new BatchFailures()
   readonly #database: Database
   /** Rejects when the last savepoint was not set: a rollback would go back to the one before it. */
   #savepoint = Promise.resolve()
   /** While that savepoint has no answer. */
-  #isSetting = false
+  #isSavepointPending = false
   #open = true
   /** Some calls get their answers only with that of the commit. */
   #waitsForCommit = false
 
-  constructor(parts: BatchParts) {
-    this.#parts = parts
-    this.outcomes = parts.outcomes
-    this.waiting = parts.waiting
-    this.#database = this.#failures.watch(parts.branch.database, parts.participant)
+  constructor(dependencies: BatchDependencies) {
+    this.#dependencies = dependencies
+    this.outcomes = dependencies.outcomes
+    this.waiting = dependencies.waiting
+    this.#database = this.#failures.watch(dependencies.branch.database, dependencies.participant)
   }
 
   get failure(): unknown {
@@ -45,11 +45,11 @@ export class PostgresBatch implements Batch {
 
   /** A savepoint is no command's own statement, and is answered before the statements behind it begin. */
   async stalled(ms: number): Promise<boolean> {
-    return this.#isSetting || this.#failures.stalled(ms)
+    return this.#isSavepointPending || this.#failures.stalled(ms)
   }
 
   database(name: string): Database {
-    if (this.#parts.names.has(name)) return this.#database
+    if (this.#dependencies.names.has(name)) return this.#database
     throw new HeadraceError('internal', `The batch was begun without the database '${name}'.`)
   }
 
@@ -59,21 +59,21 @@ export class PostgresBatch implements Batch {
 
   together<T>(calls: () => T, withCommit: boolean): T {
     this.#waitsForCommit = withCommit
-    return this.#parts.branch.together(calls, withCommit)
+    return this.#dependencies.branch.pipelineCalls(calls, withCommit)
   }
 
   waitForRows(ms: number): Promise<void> {
-    return this.#failures.own(this.#parts.branch.waitForRows(ms))
+    return this.#failures.trackInternal(this.#dependencies.branch.waitForRows(ms))
   }
 
   /** Does not wait for the server: the first statement behind it shares its round trip. A failure is that of the batch, which nothing undoes. */
   async savepoint(): Promise<void> {
-    this.#isSetting = true
-    this.#savepoint = this.#failures.own(this.#parts.branch.savepoint().finally(() => (this.#isSetting = false)))
+    this.#isSavepointPending = true
+    this.#savepoint = this.#failures.trackInternal(this.#dependencies.branch.savepoint().finally(() => (this.#isSavepointPending = false)))
   }
 
   rollbackToSavepoint(): Promise<void> {
-    return this.#failures.undone(this.#savepoint.then(() => this.#parts.branch.rollbackToSavepoint()))
+    return this.#failures.trackRollback(this.#savepoint.then(() => this.#dependencies.branch.rollbackToSavepoint()))
   }
 
   /** Sends nothing: the message of the next savepoint releases this one, and so does the commit. */
@@ -85,22 +85,22 @@ export class PostgresBatch implements Batch {
     this.#end()
     try {
       if (!this.#waitsForCommit) await this.#failures.check()
-      return await this.#parts.commit(record)
+      return await this.#dependencies.commit(record)
     } catch (error) {
-      await this.#parts.branch.abort()
+      await this.#dependencies.branch.abort()
       // The failure of a call that went with the commit says more than that of the commit.
       if (this.#waitsForCommit) await this.#failures.check()
-      throw this.#failures.orAway(error)
+      throw this.#failures.translateTimeout(error)
     } finally {
-      this.#parts.ended()
+      this.#dependencies.ended()
     }
   }
 
   async abort(): Promise<void> {
     if (!this.#open) return
     this.#end()
-    await this.#parts.branch.abort()
-    this.#parts.ended()
+    await this.#dependencies.branch.abort()
+    this.#dependencies.ended()
   }
 
   #end(): void {

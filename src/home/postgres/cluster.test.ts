@@ -1,7 +1,7 @@
 /** Nodes that share a home in PostgreSQL, below the app. */
 import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
-import { because } from '../../../test/crash/disk.ts'
+import { skipSuffix } from '../../../test/crash/disk.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import type { ParticipantHandle } from '../../databases/participant-contract.ts'
 import { postgres } from '../../databases/postgres/database.ts'
@@ -10,11 +10,11 @@ import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import type { Home, HomeOptions } from '../contract.ts'
 import { entryOf, outcomeOf, recordOf } from '../test-support/harness.ts'
 import { codeOf } from '../../testing/assertions.ts'
-import type { NodeAbout, SharedHome } from '../cluster-contract.ts'
+import type { NodeInfo, SharedHome } from '../cluster-contract.ts'
 import { shareHome } from '../open.ts'
 
 const missing = serverMissing('postgres')
-const about: NodeAbout = { host: '127.0.0.1', port: 1, url: null, version: '0', commands: [], seen: 0, fit: true }
+const about: NodeInfo = { host: '127.0.0.1', port: 1, url: null, version: '0', commands: [], seen: 0, fit: true }
 
 /** The options of a new home, which nobody owns yet. */
 async function newHome(url?: string): Promise<HomeOptions> {
@@ -39,8 +39,8 @@ function homeAt(url: string): HomeOptions {
   }
 }
 
-async function joined(options: HomeOptions, name: string, life = name): Promise<SharedHome> {
-  const node = (await shareHome(options, { name, life })) as SharedHome
+async function joined(options: HomeOptions, name: string, incarnation = name): Promise<SharedHome> {
+  const node = (await shareHome(options, { name, life: incarnation })) as SharedHome
   onTestFinished(() => node.close())
   await node.join(about)
   return node
@@ -79,7 +79,7 @@ async function holdTaking(admin: pg.Client): Promise<{ goOn(): Promise<unknown> 
 async function twoNodes(): Promise<(() => Promise<Home>)[]> {
   const options = await newHome()
   const nodes = [await joined(options, 'a'), await joined(options, 'b')]
-  const seen = await Promise.all(nodes.map((node) => node.beat(about)))
+  const seen = await Promise.all(nodes.map((node) => node.heartbeat(about)))
   return nodes.map((node, index) => async () => {
     const home = await node.open(options, seen[index] as (typeof seen)[number])
     onTestFinished(() => home.close())
@@ -87,7 +87,7 @@ async function twoNodes(): Promise<(() => Promise<Home>)[]> {
   })
 }
 
-describe.skipIf(missing !== null)(`of two nodes that open one home${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`of two nodes that open one home${skipSuffix(missing)}`, () => {
   it('the later one is told so at once', async () => {
     const [first, second] = await twoNodes()
     await first?.()
@@ -100,14 +100,14 @@ describe.skipIf(missing !== null)(`of two nodes that open one home${because(miss
   })
 })
 
-describe.skipIf(missing !== null)(`an owner that comes back while another node takes home${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`an owner that comes back while another node takes home${skipSuffix(missing)}`, () => {
   const owned = async () => {
     const url = await newDatabase('postgres')
     const options = await newHome(url)
     const [owner, other] = [await joined(options, 'a'), await joined(options, 'b')]
-    const home = await owner.open(options, await owner.beat(about))
+    const home = await owner.open(options, await owner.heartbeat(about))
     onTestFinished(() => home.close())
-    const seen = await other.beat(about)
+    const seen = await other.heartbeat(about)
     return { owner, admin: await connected(url), take: () => other.open(options, seen) }
   }
 
@@ -116,7 +116,7 @@ describe.skipIf(missing !== null)(`an owner that comes back while another node t
     await admin.query('begin; select 1 from headrace.headrace_home for update')
     const taking = codeOf(take())
     await expect.poll(async () => (await admin.query(waits)).rows).toHaveLength(1)
-    expect((await owner.beat(about)).ownership?.node).toBe('a')
+    expect((await owner.heartbeat(about)).ownership?.node).toBe('a')
     await admin.query('commit')
     expect(await taking).toBe('home-taken')
   })
@@ -126,32 +126,32 @@ describe.skipIf(missing !== null)(`an owner that comes back while another node t
     const { goOn } = await holdTaking(admin)
     const taking = take()
     await expect.poll(async () => (await admin.query(waiting)).rows).toHaveLength(1)
-    const sign = owner.beat(about)
+    const heartbeat = owner.heartbeat(about)
     await expect.poll(async () => (await admin.query(waiting)).rows).toHaveLength(2)
     await goOn()
     const home = await taking
     onTestFinished(() => home.close())
-    expect((await sign).ownership?.node).toBe('b')
+    expect((await heartbeat).ownership?.node).toBe('b')
   })
 })
 
 /** Whoever waits for a lock of the session that asks. */
 const waits = 'select 1 from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))'
 
-describe.skipIf(missing !== null)(`a node that stands still while it takes home${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`a node that stands still while it takes home${skipSuffix(missing)}`, () => {
   it('does not keep the others from it', { timeout: 60_000 }, async () => {
     const direct = await newDatabase('postgres')
     const options = await newHome(direct)
     const { proxy, url } = await behindProxy(direct)
     const [frozen, other] = [await joined(homeAt(url), 'a'), await joined(options, 'b')]
-    await (await other.open(options, await other.beat(about))).close()
+    await (await other.open(options, await other.heartbeat(about))).close()
     const admin = await connected(direct)
     await admin.query('begin; select 1 from headrace.headrace_home for update')
-    const taking = codeOf(frozen.open(homeAt(url), await frozen.beat(about)))
+    const taking = codeOf(frozen.open(homeAt(url), await frozen.heartbeat(about)))
     await expect.poll(async () => (await admin.query(waits)).rows).toHaveLength(1)
     proxy.hold()
     await admin.query('commit')
-    const home = await other.open(options, await other.beat(about))
+    const home = await other.open(options, await other.heartbeat(about))
     onTestFinished(() => home.close())
     proxy.heal()
     expect(await taking).toBe('home-taken')
@@ -162,11 +162,11 @@ describe.skipIf(missing !== null)(`a node that stands still while it takes home$
     const options = await newHome(direct)
     const { proxy, url } = await behindProxy(direct)
     const node = await joined(homeAt(url), 'a')
-    await (await node.open(options, await node.beat(about))).close()
+    await (await node.open(options, await node.heartbeat(about))).close()
     const admin = await connected(direct)
     const begun = `select 1 from pg_stat_activity where datname = current_database() and state <> 'idle' and pid <> pg_backend_pid()`
     await admin.query('begin; select 1 from headrace.headrace_home for update')
-    const taking = node.open({ ...homeAt(url), databaseWaitMs: 0 }, await node.beat(about))
+    const taking = node.open({ ...homeAt(url), databaseWaitMs: 0 }, await node.heartbeat(about))
     await expect.poll(async () => (await admin.query(waits)).rows).toHaveLength(1)
     proxy.hold()
     await admin.query('commit')
@@ -177,29 +177,29 @@ describe.skipIf(missing !== null)(`a node that stands still while it takes home$
   })
 })
 
-describe.skipIf(missing !== null)(`a node that has lost its session${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`a node that has lost its session${skipSuffix(missing)}`, () => {
   it('has one new session, however many signs of life it gives at once', async () => {
     const { proxy, url } = await behindProxy(await newDatabase('postgres'))
     const node = await joined(await newHome(url), 'a')
     proxy.cut()
-    expect(await codeOf(node.beat(about))).toBe('engine-unavailable')
+    expect(await codeOf(node.heartbeat(about))).toBe('engine-unavailable')
     proxy.heal()
-    await Promise.all([1, 2, 3].map(() => node.beat(about)))
+    await Promise.all([1, 2, 3].map(() => node.heartbeat(about)))
     expect(proxy.connections).toBe(1)
   })
 })
 
-describe.skipIf(missing !== null)(`a node that takes home${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`a node that takes home${skipSuffix(missing)}`, () => {
   it('knows that it was left in order, also when the answer to its commit is lost', async () => {
     const direct = await newDatabase('postgres')
     await newHome(direct)
     const { proxy, url } = await behindProxy(direct)
     const options = homeAt(url)
     const node = await joined(options, 'a')
-    await (await node.open(options, await node.beat(about))).close()
+    await (await node.open(options, await node.heartbeat(about))).close()
     const admin = await connected(direct)
     const { goOn } = await holdTaking(admin)
-    const taking = node.open(options, await node.beat(about))
+    const taking = node.open(options, await node.heartbeat(about))
     await expect.poll(async () => (await admin.query(waiting)).rows).toHaveLength(1)
     proxy.drop()
     await goOn()
@@ -213,62 +213,62 @@ describe.skipIf(missing !== null)(`a node that takes home${because(missing)}`, (
     await newHome(url)
     const options = { ...homeAt(url), databaseWaitMs: 0 }
     const node = await joined(options, 'a')
-    await (await node.open(options, await node.beat(about))).close()
+    await (await node.open(options, await node.heartbeat(about))).close()
     await (await connected(url)).query('begin; select 1 from headrace.headrace_home for update')
-    expect(await codeOf(node.open(options, await node.beat(about)))).toBe('home-taken')
+    expect(await codeOf(node.open(options, await node.heartbeat(about)))).toBe('home-taken')
   })
 })
 
-describe.skipIf(missing !== null)(`an owner that has lost its session${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`an owner that has lost its session${skipSuffix(missing)}`, () => {
   it('counts as alive again, though others looked at its lock when it made a new one', async () => {
     const url = await newDatabase('postgres')
     const options = await newHome(url)
     const [owner, other] = [await joined(options, 'a'), await joined(options, 'b')]
-    const home = await owner.open(options, await owner.beat(about))
+    const home = await owner.open(options, await owner.heartbeat(about))
     onTestFinished(() => home.close())
-    const [admin, looking] = [await connected(url), await connected(url)]
+    const [admin, observer] = [await connected(url), await connected(url)]
     // Other tests use this server as well.
     const here = '(select oid from pg_database where datname = current_database())'
     await admin.query(
       `select pg_terminate_backend(pid) from pg_locks where locktype = 'advisory' and mode = 'ExclusiveLock' and database = ${here}`,
     )
-    await looking.query('begin')
-    const look = `select pg_try_advisory_xact_lock_shared(hashtextextended(owner, 4712)) as free from headrace.headrace_home`
-    await expect.poll(async () => (await looking.query(look)).rows).toEqual([{ free: true }])
-    await owner.beat(about).catch(() => owner.beat(about))
-    await looking.query('commit')
-    await owner.beat(about)
-    expect((await other.beat(about)).ownership?.ended).toBe(false)
+    await observer.query('begin')
+    const lockQuery = `select pg_try_advisory_xact_lock_shared(hashtextextended(owner, 4712)) as free from headrace.headrace_home`
+    await expect.poll(async () => (await observer.query(lockQuery)).rows).toEqual([{ free: true }])
+    await owner.heartbeat(about).catch(() => owner.heartbeat(about))
+    await observer.query('commit')
+    await owner.heartbeat(about)
+    expect((await other.heartbeat(about)).ownership?.ended).toBe(false)
   })
 })
 
-describe.skipIf(missing !== null)(`an owner after a failover that lost its last commit${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`an owner after a failover that lost its last commit${skipSuffix(missing)}`, () => {
   it('drops all that is cached, also what nobody has asked home about since, and does so once', async () => {
     const url = await newDatabase('postgres')
     const options = await newHome(url)
     const owner = await joined(options, 'a')
-    const home = await owner.open(options, await owner.beat(about))
+    const home = await owner.open(options, await owner.heartbeat(about))
     onTestFinished(() => home.close())
-    const { seen } = await owner.stale(null)
+    const { seen } = await owner.invalidatedSince(null)
     await (await home.begin([], [])).commit(recordOf({ outcomes: [outcomeOf(entryOf(1))] }))
-    expect((await owner.stale(seen)).keys).toEqual([])
+    expect((await owner.invalidatedSince(seen)).keys).toEqual([])
     await (await connected(url)).query('update headrace.headrace_home set batch = batch - 1')
-    expect((await owner.stale(seen)).keys).toBeNull()
+    expect((await owner.invalidatedSince(seen)).keys).toBeNull()
     // The cache could not be emptied, and asks as before.
-    const lost = await owner.stale(seen)
+    const lost = await owner.invalidatedSince(seen)
     expect(lost.keys).toBeNull()
-    const next = await owner.stale(lost.seen)
+    const next = await owner.invalidatedSince(lost.seen)
     expect(next.keys).toEqual([])
-    expect((await owner.stale(next.seen)).keys).toEqual([])
+    expect((await owner.invalidatedSince(next.seen)).keys).toEqual([])
     // What was cached after that question may be of batches that this server never had.
-    expect((await owner.stale({ ...next.seen, server: 'the one before' })).keys).toBeNull()
+    expect((await owner.invalidatedSince({ ...next.seen, server: 'the one before' })).keys).toBeNull()
   })
 })
 
-describe.skipIf(missing !== null)(`a node that drains${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`a node that drains${skipSuffix(missing)}`, () => {
   it('goes on with it when its process starts anew, until the node itself does', async () => {
     const options = await newHome()
-    const draining = async (node: SharedHome): Promise<unknown> => (await node.beat(about)).nodes.map((each) => each.draining)
+    const draining = async (node: SharedHome): Promise<unknown> => (await node.heartbeat(about)).nodes.map((each) => each.draining)
     const first = await joined(options, 'a', 'life 1')
     expect(await first.drain('a', true)).toBe(true)
     expect(await draining(first)).toEqual([true])
@@ -277,16 +277,16 @@ describe.skipIf(missing !== null)(`a node that drains${because(missing)}`, () =>
   })
 })
 
-it.skipIf(missing !== null)(`a node leaves a session that is read-only, and gives signs again${because(missing)}`, async () => {
+it.skipIf(missing !== null)(`a node leaves a session that is read-only, and gives signs again${skipSuffix(missing)}`, async () => {
   const direct = await newDatabase('postgres')
   const { proxy, url } = await behindProxy(direct)
   const node = await joined(await newHome(url), 'a')
   const admin = await connected(direct)
   const database = new URL(direct).pathname.slice(1)
-  const said = (): Promise<unknown> => node.beat(about).then(() => 'a sign', String)
+  const heartbeatResult = (): Promise<unknown> => node.heartbeat(about).then(() => 'a sign', String)
   await admin.query(`alter database ${database} set default_transaction_read_only = on`)
   proxy.drop()
-  await expect.poll(said).toMatch(/read-only/)
+  await expect.poll(heartbeatResult).toMatch(/read-only/)
   await admin.query(`alter database ${database} reset default_transaction_read_only`)
-  expect(await said()).toBe('a sign')
+  expect(await heartbeatResult()).toBe('a sign')
 })

@@ -8,27 +8,36 @@
  * That session is also the first to notice a server that has fallen silent, as after
  * a failover: once a new one is answered, the batch waits no longer on an old one.
  */
-import { rowSecurityWords } from '../../connections/postgres/schema.ts'
+import { rowSecurityMessages } from '../../connections/postgres/schema.ts'
 import { randomUUID } from 'node:crypto'
 import type { Row } from '../../databases/contract.ts'
 import type { ParticipantHandle } from '../../databases/participant-contract.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 import { sqlState } from '../../connections/postgres/errors.ts'
-import type { Part } from '../../connections/postgres/pipeline.ts'
+import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { within } from '../../std/async/timeout.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
 import type { Home, HomeOptions } from '../contract.ts'
-import { homeClosed } from '../batch-failures.ts'
-import type { BatchMemory, Census, Life, NodeAbout, NodeRow, SeenBatch, SharedHome, Stale } from '../cluster-contract.ts'
-import { closeSoon, untilItAnswers } from '../servers/recovery.ts'
-import { wentBack } from './fenced-writer.ts'
+import { homeClosedError } from '../batch-failures.ts'
+import type {
+  LastBatchStore,
+  ClusterState,
+  NodeIdentity,
+  NodeInfo,
+  NodeRow,
+  ObservedBatch,
+  SharedHome,
+  Invalidations,
+} from '../cluster-contract.ts'
+import { closeWithTimeout, retryWhileUnavailable } from '../servers/recovery.ts'
+import { lostBatchesError } from './fenced-writer.ts'
 import type { PostgresHome } from './home.ts'
-import { Losses } from './lost-batches.ts'
+import { LostBatchDetector } from './lost-batches.ts'
 import * as sql from './cluster-statements.ts'
-import { mustBeHome, openPostgresHome, refuseOtherHome, type Taker } from './start.ts'
+import { prepareHomeDatabase, openPostgresHome, refuseOtherHome, type Takeover } from './start.ts'
 
 /** One for signs of life, the others for what is asked meanwhile. */
 const connectionsMax = 2
@@ -37,7 +46,7 @@ const silentMsMin = 2_000
 const nameMsMax = 4_000
 const namePauseMs = 200
 /** Longest wait for the answer to a sign of life, in milliseconds. */
-const beatTimeoutMs = 2_000
+const heartbeatTimeoutMs = 2_000
 /** The same for the word that this node leaves: who cannot say it is missed soon. */
 const leaveMsMax = 500
 
@@ -45,115 +54,130 @@ const leaveMsMax = 500
 export async function sharePostgresHome(
   options: HomeOptions,
   handle: ParticipantHandle,
-  life: Life,
-  memory?: BatchMemory,
+  identity: NodeIdentity,
+  lastBatchStore?: LastBatchStore,
 ): Promise<SharedHome> {
   const participant = (await handle.connect({ branchesMax: connectionsMax, app: options.app })) as PostgresParticipant
   try {
     const deadline = performance.now() + options.databaseWaitMs
-    const connection = await untilItAnswers(
+    const connection = await retryWhileUnavailable(
       async () => {
-        await mustBeHome(participant, options)
-        const [found] = await participant.ask([sql.selectOwner()])
+        await prepareHomeDatabase(participant, options)
+        const [found] = await participant.query([sql.selectOwner()])
         refuseOtherHome(participant.name, found?.rows[0], options)
-        return participant.keep()
+        return participant.acquireConnection()
       },
       deadline,
       options,
     )
-    return new PostgresNodes(participant, handle, life, connection, new Losses({ app: options.app, database: participant.name }, memory))
+    return new PostgresCluster(
+      participant,
+      handle,
+      identity,
+      connection,
+      new LostBatchDetector({ app: options.app, database: participant.name }, lastBatchStore),
+    )
   } catch (error) {
-    await closeSoon(participant)
+    await closeWithTimeout(participant)
     throw error
   }
 }
 
 /** An answer after which a cache has nothing of this home up to this batch. */
-interface Emptying {
-  readonly by: SeenBatch
+interface CacheFlush {
+  readonly by: ObservedBatch
   readonly of: PostgresHome | null
   readonly upTo: number
 }
 
-class PostgresNodes implements SharedHome {
+class PostgresCluster implements SharedHome {
   readonly host: string
-  silences = 0
+  timeoutCount = 0
   readonly #participant: PostgresParticipant
   readonly #handle: ParticipantHandle
-  readonly #self: Life
-  readonly #losses: Losses
-  readonly #life = new Lifetime(homeClosed)
+  readonly #identity: NodeIdentity
+  readonly #lossDetector: LostBatchDetector
+  readonly #lifetime = new Lifetime(homeClosedError)
   #connection: PostgresConnection
   /** Resolves when there is another session in place of one that was lost, or whose server takes no writes. */
   #renewing: Promise<void> | null = null
   /** The opening whose lock is to be held here. */
   #owner: string | null = null
-  #isHeld = false
+  #holdsLock = false
   /** As this node opened it last. */
   #home: PostgresHome | null = null
   /** Closes the connections that are silent since this session was; null while it is answered. */
-  #leaveSilent: (() => void) | null = null
+  #closeSuspectConnections: (() => void) | null = null
   /** The last session that fell silent. */
-  #silent: PostgresConnection | null = null
+  #timedOutConnection: PostgresConnection | null = null
   /** Has a cache emptied, since home has lost batches. */
-  #emptying: Emptying | null = null
+  #pendingFlush: CacheFlush | null = null
   /** The last that was done. */
-  #emptied: Emptying | null = null
+  #completedFlush: CacheFlush | null = null
 
-  constructor(participant: PostgresParticipant, handle: ParticipantHandle, life: Life, connection: PostgresConnection, losses: Losses) {
-    this.#losses = losses
+  constructor(
+    participant: PostgresParticipant,
+    handle: ParticipantHandle,
+    identity: NodeIdentity,
+    connection: PostgresConnection,
+    lossDetector: LostBatchDetector,
+  ) {
+    this.#lossDetector = lossDetector
     this.#participant = participant
     this.#handle = handle
-    this.#self = life
+    this.#identity = identity
     this.#connection = connection
     this.host = connection.localAddress ?? '127.0.0.1'
   }
 
-  async join(about: NodeAbout): Promise<void> {
+  async join(info: NodeInfo): Promise<void> {
     const startedAt = performance.now()
-    const { name, life } = this.#self
+    const { name, life: incarnation } = this.#identity
     for (;;) {
-      const [entered = []] = await this.#tell(sql.enter(name, life, this.#stored(about), silentMsMin))
+      const [entered = []] = await this.#queryInSession(sql.upsertNode(name, incarnation, this.#toStoredInfo(info), silentMsMin))
       if (entered.length > 0) return
       if (performance.now() - startedAt > nameMsMax)
         throw new HeadraceError('node-name-taken', `Another node named '${name}' is running on this home. Give this node a different name.`)
-      await pause(namePauseMs, this.#life.signal)
+      await pause(namePauseMs, this.#lifetime.signal)
     }
   }
 
-  async beat(about: NodeAbout): Promise<Census> {
+  async heartbeat(info: NodeInfo): Promise<ClusterState> {
     for (;;) {
       const known = this.#home?.batch ?? 0
-      const hear = this.#losses.asks()
+      const observe = this.#lossDetector.beginCheck()
       // First the sign, then the look: who takes home from this node has seen the one, or is seen by the other.
-      const [present = [], seen = []] = await this.#tell(sql.sign(this.#self.name, this.#self.life, this.#stored(about)), sql.census())
-      if (this.#owner !== null && !this.#isHeld) await this.#hold(this.#owner)
-      const census = await this.#withSubscription(sql.censusIn(seen))
-      if (present.length === 0 || census.ownership === null) await this.#refuseHidden()
-      hear(census)
-      if (present.length === 0) await this.join(about)
-      else if (census.batch < known) return { ...census, lost: wentBack(this.#participant.name, known, census.batch) }
-      else return census
+      const [present = [], stateRows = []] = await this.#queryInSession(
+        sql.heartbeat(this.#identity.name, this.#identity.life, this.#toStoredInfo(info)),
+        sql.clusterState(),
+      )
+      if (this.#owner !== null && !this.#holdsLock) await this.#acquireOwnerLock(this.#owner)
+      const state = await this.#withSubscription(sql.clusterStateIn(stateRows))
+      if (present.length === 0 || state.ownership === null) await this.#refuseHiddenRows()
+      observe(state)
+      if (present.length === 0) await this.join(info)
+      else if (state.batch < known) return { ...state, lost: lostBatchesError(this.#participant.name, known, state.batch) }
+      else return state
     }
   }
 
-  async open(options: HomeOptions, seen: Census): Promise<Home> {
-    this.#life.check()
-    const owner = sql.ownerAfter(seen, randomUUID())
-    await this.#hold(owner)
+  async open(options: HomeOptions, observed: ClusterState): Promise<Home> {
+    this.#lifetime.throwIfClosed()
+    const owner = sql.nextOwnerName(observed, randomUUID())
+    await this.#acquireOwnerLock(owner)
     try {
-      const node = this.#self.name
-      const check: Taker['check'] = (row, sign) => refuseChanged(row, sign, seen, { node, owner })
+      const node = this.#identity.name
+      const check: Takeover['check'] = (row, heartbeat) => refuseChanged(row, heartbeat, observed, { node, owner })
       this.#home = await openPostgresHome(options, this.#handle, {
         node,
         owner,
         check,
-        committed: (batch) => this.#losses.committed(batch),
+        committed: (batch) => this.#lossDetector.committed(batch),
       })
       return this.#home
     } catch (error) {
       // With a session that is lost, its lock is, too.
-      await this.#hold(null).catch(() => undefined)
+      await this.#acquireOwnerLock(null).catch(() => undefined)
       // Somebody has the row of home: another node that takes it, or the owner.
       throw HeadraceError.is(error) && error.code === 'row-locked' ? new HeadraceError('home-taken', undefined, { cause: error }) : error
     }
@@ -163,64 +187,65 @@ class PostgresNodes implements SharedHome {
     // A session more, as whoever opens home needs.
     const participant = await this.#handle.connect({ branchesMax: 1 })
     try {
-      this.#life.check()
-      const wrong = (await this.#life.during(participant.check(true))).find(({ level }) => level === 'error')
-      if (wrong !== undefined) throw new HeadraceError('database-unfit', wrong.message, { details: { database: participant.name } })
+      this.#lifetime.throwIfClosed()
+      const problem = (await this.#lifetime.untilClosed(participant.check(true))).find(({ level }) => level === 'error')
+      if (problem !== undefined) throw new HeadraceError('database-unfit', problem.message, { details: { database: participant.name } })
     } finally {
-      await closeSoon(participant)
+      await closeWithTimeout(participant)
     }
   }
 
   async connectionsLeft(): Promise<number> {
-    const [[row] = []] = await this.#tell(sql.connectionsLeft())
+    const [[row] = []] = await this.#queryInSession(sql.connectionsLeft())
     return Math.max(0, Number(row?.['free']))
   }
 
-  async propose(successor: string): Promise<void> {
-    await this.#ask(sql.propose(successor))
+  async proposeSuccessor(successor: string): Promise<void> {
+    await this.#query(sql.proposeSuccessor(successor))
   }
 
   async drain(name: string, draining: boolean): Promise<boolean> {
-    return (await this.#ask(sql.drain(name, draining))).length > 0
+    return (await this.#query(sql.drain(name, draining))).length > 0
   }
 
-  async forget({ name, beat }: NodeRow): Promise<void> {
-    await this.#ask(sql.forget(name, beat))
+  async removeNode({ name, beat: heartbeatCount }: NodeRow): Promise<void> {
+    await this.#query(sql.removeNode(name, heartbeatCount))
   }
 
-  async stale(since: SeenBatch | null): Promise<Stale> {
+  async invalidatedSince(since: ObservedBatch | null): Promise<Invalidations> {
     // Who comes back with that answer has done as it says.
-    if (since !== null && since === this.#emptying?.by) this.#emptied = this.#emptying
+    if (since !== null && since === this.#pendingFlush?.by) this.#completedFlush = this.#pendingFlush
     const home = this.#home
     const last = home?.batch ?? 0
-    const known = home === this.#emptied?.of && last === this.#emptied.upTo ? 0 : last
-    const stale = sql.staleIn(await this.#ask(sql.staleSince(since?.batch ?? 0)), since)
-    if (stale.seen.batch >= known) return stale
+    const known = home === this.#completedFlush?.of && last === this.#completedFlush.upTo ? 0 : last
+    const invalidations = sql.invalidationsIn(await this.#query(sql.invalidatedSince(since?.batch ?? 0)), since)
+    if (invalidations.seen.batch >= known) return invalidations
     // A cache has more of its own owner's batches than it has asked about. What of them is lost, nobody can tell.
-    this.#emptying = { by: stale.seen, of: home, upTo: last }
-    return { ...stale, keys: null }
+    this.#pendingFlush = { by: invalidations.seen, of: home, upTo: last }
+    return { ...invalidations, keys: null }
   }
 
   close(): Promise<void> {
-    return this.#life.close(async () => {
-      const { name, life } = this.#self
+    return this.#lifetime.close(async () => {
+      const { name, life: incarnation } = this.#identity
       // Behind all that this session was told; and nothing follows it, which would enter the node again.
-      if (this.#self.hasFailed?.() !== true) await within(this.#send(sql.leave(name, life)), leaveMsMax).catch(() => undefined)
+      if (this.#identity.hasFailed?.() !== true)
+        await withTimeout(this.#send(sql.leave(name, incarnation)), leaveMsMax).catch(() => undefined)
       this.#connection.destroy()
-      await closeSoon(this.#participant)
+      await closeWithTimeout(this.#participant)
     })
   }
 
-  async #withSubscription(census: Census): Promise<Census> {
-    if (census.nodes.every(({ about }) => about.challenge !== undefined)) return census
-    const isSubscriber = (await this.#finds(sql.subscribed())) === true && (await this.#finds(sql.subscribing())) !== false
-    return { ...census, isSubscriber }
+  async #withSubscription(state: ClusterState): Promise<ClusterState> {
+    if (state.nodes.every(({ about: info }) => info.challenge !== undefined)) return state
+    const isSubscriber = (await this.#hasRow(sql.subscribed())) === true && (await this.#hasRow(sql.subscribing())) !== false
+    return { ...state, isSubscriber }
   }
 
   /** Whether a catalog has such a row; null when this role may not read it. */
-  async #finds(part: Part): Promise<boolean | null> {
+  async #hasRow(part: PipelineStatement): Promise<boolean | null> {
     try {
-      const [found = []] = await this.#tell(part)
+      const [found = []] = await this.#queryInSession(part)
       return found.length > 0
     } catch (error) {
       if (HeadraceError.is(error) && sqlState(error.cause) === '42501') return null
@@ -228,93 +253,93 @@ class PostgresNodes implements SharedHome {
     }
   }
 
-  #stored(about: NodeAbout): sql.StoredAbout {
-    return { ...about, pooled: this.#connection.greeting.pooled }
+  #toStoredInfo(info: NodeInfo): sql.StoredNodeInfo {
+    return { ...info, pooled: this.#connection.serverInfo.pooled }
   }
 
   /** Throws when row-level security may be the reason why rows are missing. */
-  async #refuseHidden(): Promise<void> {
-    const { own, name } = this.#participant
-    const { hidden } = await this.#life.during(own.access(this.#connection, own.schema))
+  async #refuseHiddenRows(): Promise<void> {
+    const { systemSchema, name } = this.#participant
+    const { hidden } = await this.#lifetime.untilClosed(systemSchema.readAccess(this.#connection, systemSchema.schema))
     if (hidden === null) return
-    const { problem, remedy } = rowSecurityWords(hidden)
-    own.changed()
+    const { problem, remedy } = rowSecurityMessages(hidden)
+    systemSchema.invalidate()
     throw new HeadraceError('engine-unavailable', `PostgreSQL '${name}' ${problem} ${remedy}`, { details: { database: name } })
   }
 
-  async #ask(part: Part): Promise<readonly Row[]> {
-    const [result] = await this.#participant.ask([part])
+  async #query(part: PipelineStatement): Promise<readonly Row[]> {
+    const [result] = await this.#participant.query([part])
     return result?.rows ?? []
   }
 
   /** Over the session that is kept, in this order, and each in a transaction of its own. */
-  async #tell(...parts: readonly Part[]): Promise<readonly Row[][]> {
-    this.#life.check()
+  async #queryInSession(...parts: readonly PipelineStatement[]): Promise<readonly Row[][]> {
+    this.#lifetime.throwIfClosed()
     if (this.#connection.lost !== null || this.#connection.isReadOnly) {
       this.#renewing ??= this.#renew().finally(() => (this.#renewing = null))
       await this.#renewing
-      this.#life.check()
+      this.#lifetime.throwIfClosed()
     }
-    const { own } = this.#participant
-    if (!own.isKnown) await this.#life.during(own.find(this.#connection))
-    const answers = await Promise.all(parts.map((part) => this.#send(part)))
-    this.#leaveSilent?.()
-    this.#leaveSilent = null
-    return answers
+    const { systemSchema } = this.#participant
+    if (!systemSchema.isResolved) await this.#lifetime.untilClosed(systemSchema.resolve(this.#connection))
+    const results = await Promise.all(parts.map((part) => this.#send(part)))
+    this.#closeSuspectConnections?.()
+    this.#closeSuspectConnections = null
+    return results
   }
 
-  async #send(part: Part): Promise<Row[]> {
-    const { own } = this.#participant
+  async #send(part: PipelineStatement): Promise<Row[]> {
+    const { systemSchema } = this.#participant
     try {
-      return (await this.#connection.flight(own.placed([part]), 'call', beatTimeoutMs))[0]?.rows ?? []
+      return (await this.#connection.sendPipeline(systemSchema.qualifyParts([part]), 'call', heartbeatTimeoutMs))[0]?.rows ?? []
     } catch (error) {
-      throw own.judged(error)
+      throw systemSchema.mapError(error)
     }
   }
 
   /** A new session takes the lock again. */
   async #renew(): Promise<void> {
-    if (this.#connection.lost?.code === 'engine-timeout' && this.#connection !== this.#silent) {
-      this.#silent = this.#connection
-      this.silences += 1
-      const doubts = [this.#participant.doubt(), this.#home?.doubt()]
-      this.#leaveSilent = () => {
-        for (const leave of doubts) leave?.()
+    if (this.#connection.lost?.code === 'engine-timeout' && this.#connection !== this.#timedOutConnection) {
+      this.#timedOutConnection = this.#connection
+      this.timeoutCount += 1
+      const closers = [this.#participant.doubt(), this.#home?.markConnectionsSuspect()]
+      this.#closeSuspectConnections = () => {
+        for (const close of closers) close?.()
       }
     }
     this.#connection.release()
-    this.#connection = await this.#life.during(this.#participant.keep(), (late) => late.destroy())
-    if (this.#owner !== null) await this.#hold(this.#owner)
+    this.#connection = await this.#lifetime.untilClosed(this.#participant.acquireConnection(), (late) => late.destroy())
+    if (this.#owner !== null) await this.#acquireOwnerLock(this.#owner)
   }
 
   /** Where others look at the lock in this moment, the next sign of life tries again. */
-  async #hold(owner: string | null): Promise<void> {
+  async #acquireOwnerLock(owner: string | null): Promise<void> {
     this.#owner = owner
-    this.#isHeld = this.#connection.greeting.pooled
-    if (this.#isHeld) return
-    const parts = [sql.dropLocks(), ...(owner === null ? [] : [sql.holdLock(owner)])]
-    const results = await this.#connection.flight(parts, 'call', beatTimeoutMs)
-    this.#isHeld = results[1]?.rows[0]?.['held'] === true
+    this.#holdsLock = this.#connection.serverInfo.pooled
+    if (this.#holdsLock) return
+    const parts = [sql.releaseLocks(), ...(owner === null ? [] : [sql.tryOwnerLock(owner)])]
+    const results = await this.#connection.sendPipeline(parts, 'call', heartbeatTimeoutMs)
+    this.#holdsLock = results[1]?.rows[0]?.['held'] === true
   }
 }
 
 /** Throws 'home-taken' when another node was faster, or the owner that was taken for gone has given a sign. */
 function refuseChanged(
   row: Row | undefined,
-  sign: Row | undefined,
-  { ownership, batch, nodes }: Census,
-  self: Pick<Taker, 'node' | 'owner'>,
+  heartbeat: Row | undefined,
+  { ownership, batch, nodes }: ClusterState,
+  self: Pick<Takeover, 'node' | 'owner'>,
 ): void {
   if (row === undefined && ownership === null) return
   // It has taken home, and the answer was lost.
   if (row?.['owner'] === self.owner) return
-  const beat = nodes.find(({ name }) => name === ownership?.node)?.beat
+  const heartbeatCount = nodes.find(({ name }) => name === ownership?.node)?.beat
   // A node that has left home, or cannot serve it, goes on giving signs.
-  const free = ownership?.node === self.node || ownership?.closed === true || (sign !== undefined && !sql.aboutIn(sign).fit)
+  const free = ownership?.node === self.node || ownership?.closed === true || (heartbeat !== undefined && !sql.nodeInfoIn(heartbeat).fit)
   const same =
     row?.['owner'] === ownership?.owner &&
     Number(row?.['epoch']) === ownership?.epoch &&
     Number(row?.['batch']) === batch &&
-    (free || (sign === undefined ? undefined : Number(sign['beat'])) === beat)
+    (free || (heartbeat === undefined ? undefined : Number(heartbeat['beat'])) === heartbeatCount)
   if (!same) throw new HeadraceError('home-taken')
 }

@@ -1,9 +1,9 @@
 /** What one commit changes in home: its statements, and what they change in the numbers that the owner keeps. */
-import type { Part, Result } from '../../connections/postgres/pipeline.ts'
+import type { PipelineStatement, Result } from '../../connections/postgres/pipeline.ts'
 import type { BatchRecord, DeadLetter, Entry, QueuedEvent } from '../contract.ts'
-import { keptEvent } from '../dead-events.ts'
+import { toStoredEvent } from '../dead-events.ts'
 import * as sql from './statements.ts'
-import type { Turns } from './table-rotation.ts'
+import type { TableRotation } from './table-rotation.ts'
 
 /** Kept in memory, since they are asked for often. */
 export type Counts = {
@@ -13,10 +13,10 @@ export type Counts = {
 }
 
 /** One commit of its own, which has these turns. Nobody else writes to home while `make` runs. */
-export type WriteTurns = (make: (changes: Changes) => Promise<Turns> | Turns) => Promise<void>
+export type WriteRotation = (make: (changes: CommitChanges) => Promise<TableRotation> | TableRotation) => Promise<void>
 
-export class Changes {
-  readonly parts: Part[] = []
+export class CommitChanges {
+  readonly parts: PipelineStatement[] = []
   /** By the place of their statement. */
   readonly #effects = new Map<number, (result: Result) => void>()
   readonly #counts: Counts
@@ -26,30 +26,30 @@ export class Changes {
   }
 
   /** The statements were answered, and are true. */
-  happened(results: readonly Result[]): void {
-    for (const [place, effect] of this.#effects) effect(results[place] as Result)
+  applyResults(results: readonly Result[]): void {
+    for (const [index, effect] of this.#effects) effect(results[index] as Result)
   }
 
   record({ done, parked, blocked, dead, events, positions, setAside = [] }: BatchRecord): void {
-    this.take(parked.map(({ position }) => position))
+    this.removeCommands(parked.map(({ position }) => position))
     this.park(parked)
     // Of several entries for one key the last counts.
     this.#block([...new Map(blocked.map((each) => [each.key, each])).values()])
     if (this.#counts.parked > 0) this.freeKeys([], done)
-    this.take(done)
-    this.bury(dead)
+    this.removeCommands(done)
+    this.addDeadLetters(dead)
     if (events.length + setAside.length > 0) {
-      this.#add(sql.insertEvents(this.#counts.lastEvent + 1, [...events, ...setAside.map(keptEvent)]), () => {
+      this.#add(sql.insertEvents(this.#counts.lastEvent + 1, [...events, ...setAside.map(toStoredEvent)]), () => {
         this.#counts.lastEvent += events.length + setAside.length
         this.#counts.events += events.length
         this.#counts.deadEvents += setAside.length
       })
     }
-    if (positions !== undefined) this.#add(sql.keepPositions(positions))
+    if (positions !== undefined) this.#add(sql.savePositions(positions))
   }
 
   /** Commands that are new to home, or that were taken out by the same commit. */
-  keep(entries: readonly Entry[], parked = false): void {
+  insertCommands(entries: readonly Entry[], parked = false): void {
     if (entries.length === 0) return
     this.#add(sql.insertCommands(entries, parked), () => {
       this.#counts.waiting += entries.length
@@ -60,15 +60,15 @@ export class Changes {
 
   park(entries: readonly Entry[]): void {
     if (entries.length === 0) return
-    this.keep(entries, true)
-    this.#add(sql.blockFor(entries.map(({ key }) => key)), ({ rowCount }) => {
+    this.insertCommands(entries, true)
+    this.#add(sql.blockKeysIfFree(entries.map(({ key }) => key)), ({ rowCount }) => {
       this.#counts.blockedKeys += rowCount ?? 0
     })
   }
 
-  take(positions: readonly number[]): void {
+  removeCommands(positions: readonly number[]): void {
     if (positions.length === 0 || this.#counts.waiting === 0) return
-    this.#add(sql.takeCommands(positions), ({ rows }) => {
+    this.#add(sql.deleteCommands(positions), ({ rows }) => {
       for (const { parked, units } of rows) {
         this.#counts.waiting -= 1
         this.#counts.waitingBytes -= Number(units)
@@ -77,40 +77,40 @@ export class Changes {
     })
   }
 
-  goOn(keys: readonly string[]): void {
+  resumeKeys(keys: readonly string[]): void {
     this.#block(keys.map((key) => ({ key, retryAt: 0 })))
   }
 
   #block(blocked: BatchRecord['blocked']): void {
     if (blocked.length === 0) return
-    this.#add(sql.block(blocked), ({ rows }) => {
+    this.#add(sql.blockKeys(blocked), ({ rows }) => {
       this.#counts.blockedKeys += rows.filter(({ added }) => added === true).length
     })
   }
 
-  /** As `freeEmpty`. */
+  /** As `freeEmptyKeys`. */
   freeKeys(keys: readonly string[], leaving: readonly number[] = []): void {
     if (keys.length + leaving.length === 0) return
-    this.#add(sql.freeEmpty(keys, leaving), ({ rowCount }) => {
+    this.#add(sql.freeEmptyKeys(keys, leaving), ({ rowCount }) => {
       this.#counts.blockedKeys -= rowCount ?? 0
     })
   }
 
-  bury(letters: readonly DeadLetter[]): void {
-    if (letters.length === 0) return
-    this.#add(sql.insertLetters(letters), () => {
-      this.#counts.dead += letters.length
+  addDeadLetters(deadLetters: readonly DeadLetter[]): void {
+    if (deadLetters.length === 0) return
+    this.#add(sql.insertDeadLetters(deadLetters), () => {
+      this.#counts.dead += deadLetters.length
     })
   }
 
-  raise(positions: readonly number[]): void {
-    this.#add(sql.deleteLetters(positions), () => {
+  removeDeadLetters(positions: readonly number[]): void {
+    this.#add(sql.deleteDeadLetters(positions), () => {
       this.#counts.dead -= positions.length
     })
   }
 
-  forgetEvents(numbers: readonly number[]): void {
-    this.#add(sql.forgetEvents(numbers), ({ rows }) => {
+  deleteEvents(numbers: readonly number[]): void {
+    this.#add(sql.deleteEvents(numbers), ({ rows }) => {
       this.#counts.events -= rows.length
     })
   }
@@ -118,25 +118,25 @@ export class Changes {
   /** Each of them changes sides. By a delete and an insert: the account of an app needs no right to update events. */
   markEvents(events: readonly QueuedEvent[]): void {
     if (events.length === 0) return
-    const moreDead = events.reduce((sum, { refusal }) => sum + (refusal ? 1 : -1), 0)
-    this.#add(sql.forgetEvents(events.map(({ n }) => n)))
+    const deadDelta = events.reduce((sum, { refusal }) => sum + (refusal ? 1 : -1), 0)
+    this.#add(sql.deleteEvents(events.map(({ n }) => n)))
     this.#add(sql.reinsertEvents(events), () => {
-      this.#counts.events -= moreDead
-      this.#counts.deadEvents += moreDead
+      this.#counts.events -= deadDelta
+      this.#counts.deadEvents += deadDelta
     })
   }
 
   dropEvent(n: number): void {
-    this.#add(sql.forgetEvents([n]), () => {
+    this.#add(sql.deleteEvents([n]), () => {
       this.#counts.deadEvents -= 1
     })
   }
 
-  add(...parts: readonly Part[]): void {
+  add(...parts: readonly PipelineStatement[]): void {
     for (const part of parts) this.#add(part)
   }
 
-  #add(part: Part, effect?: (result: Result) => void): void {
+  #add(part: PipelineStatement, effect?: (result: Result) => void): void {
     if (effect !== undefined) this.#effects.set(this.parts.length, effect)
     this.parts.push(part)
   }

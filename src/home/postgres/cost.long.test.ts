@@ -1,10 +1,10 @@
 /** A statement about what waits costs what it touches, whatever else waits and whatever the planner believes. Counted in rows. */
 import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
-import type { Part } from '../../connections/postgres/pipeline.ts'
+import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { commitOf, deadOf, entryOf, recordOf } from '../test-support/harness.ts'
-import { Changes } from './commit-changes.ts'
+import { commitOf, deadLetterOf, entryOf, recordOf } from '../test-support/harness.ts'
+import { CommitChanges } from './commit-changes.ts'
 import { opened, store } from './test-support/homes.ts'
 import * as sql from './statements.ts'
 
@@ -21,32 +21,32 @@ const readSoFar = `select sum(pg_stat_get_xact_tuples_returned(oid))::integer as
 const counts = { waiting: 1, waitingBytes: 1, parked: 1, blockedKeys: 1, dead: 1, events: 1, deadEvents: 1, lastEvent: 2 * backlog }
 const some = [1, 2, 3, backlog / 2, backlog]
 
-function partsOf(change: (changes: Changes) => void): Part[] {
-  const changes = new Changes(counts)
+function partsOf(change: (changes: CommitChanges) => void): PipelineStatement[] {
+  const changes = new CommitChanges(counts)
   change(changes)
   return changes.parts
 }
 
-const calls: Record<string, readonly Part[]> = {
+const calls: Record<string, readonly PipelineStatement[]> = {
   'a batch of other keys': [sql.knownAmong(['a', 'b']), ...partsOf((changes) => changes.record(recordOf({})))],
   'a batch of parked commands': partsOf((changes) =>
     changes.record(recordOf({ done: some, parked: [entryOf(4)], blocked: [{ key: 'k', retryAt: 1 }] })),
   ),
-  'commands that are not parked': [sql.waitingPast(0, 10, 1e9)],
+  'commands that are not parked': [sql.waitingAfter(0, 10, 1e9)],
   'commands of due keys': [sql.parkedOf({ keys: ['long-1', 'long-9', 'short-19000', 'none'], keyLimit: 20, limit: 60, bytesMax: 1e9 })],
-  'the oldest command': [sql.oldest()],
+  'the oldest command': [sql.oldestCommand()],
   'a try': [sql.commandsAt(some)],
-  'a list of letters': [sql.letters(backlog / 2, 10), sql.letterAt(7), sql.letterBytes(some)],
+  'a list of letters': [sql.deadLetters(backlog / 2, 10), sql.deadLetterAt(7), sql.deadLetterBytes(some)],
   'a redrive': [
-    sql.lettersAt(some),
-    sql.blockingLetters(['long-1', 'short-19000', 'none'], some),
+    sql.deadLettersAt(some),
+    sql.blockingDeadLetters(['long-1', 'short-19000', 'none'], some),
     ...partsOf((changes) => {
-      changes.raise(some)
-      changes.goOn(['long-1', 'long-9', 'none'])
+      changes.removeDeadLetters(some)
+      changes.resumeKeys(['long-1', 'long-9', 'none'])
       changes.freeKeys(['long-1', 'long-9', 'none'])
     }),
   ],
-  'the relay': [sql.firstEvents(10, backlog / 2), sql.otherEvent(['t'], 100, 200), sql.eventsAt(some), sql.forgetEvents(some)],
+  'the relay': [sql.firstEvents(10, backlog / 2), sql.otherEvent(['t'], 100, 200), sql.eventsAt(some), sql.deleteEvents(some)],
   'events that are set aside': [sql.deadEvents(0, 10)],
 }
 
@@ -73,9 +73,9 @@ async function open() {
     const costly: string[] = []
     for (const [call, parts] of Object.entries(calls)) {
       await run('begin')
-      for (const [index, { text, values, keep }] of parts.entries()) {
+      for (const [index, { text, values, cacheable }] of parts.entries()) {
         const [before] = await run(readSoFar)
-        await client.query({ text, values: [...values], ...(keep && { name: `${call} ${index}` }) })
+        await client.query({ text, values: [...values], ...(cacheable && { name: `${call} ${index}` }) })
         const rows = (await run(readSoFar))[0].rows - before.rows
         if (rows > rowsMax) costly.push(`${call}, statement ${index + 1}: ${rows} rows`)
       }
@@ -144,7 +144,7 @@ describe.skipIf(missing !== null)(`statements about what waits in PostgreSQL${mi
   it('are not needed to count blocked keys, nor to free any in a batch of other keys', async () => {
     const { data, run } = await open()
     const home = await opened(data.open())
-    await commitOf(home, { parked: [entryOf(2)], dead: [deadOf(entryOf(1), true)], blocked: [{ key: 'k', retryAt: null }] })
+    await commitOf(home, { parked: [entryOf(2)], dead: [deadLetterOf(entryOf(1), true)], blocked: [{ key: 'k', retryAt: null }] })
     await run('begin; lock table headrace.headrace_blocked_key')
     await commitOf(home, { position: 3 })
     expect(await home.counts()).toMatchObject({ blockedKeys: 1, parked: 1 })

@@ -1,6 +1,6 @@
 /** All that a home promises, where PostgreSQL is not as usual: behind PgBouncer in transaction mode, with serializable transactions, or silent. */
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest'
-import { because } from '../../../test/crash/disk.ts'
+import { skipSuffix } from '../../../test/crash/disk.ts'
 import { sampledSuite } from '../../../test/support/sampled-suite.ts'
 import { serverMissing, startPgbouncer, type Server } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
@@ -11,7 +11,7 @@ import { newStore, store } from './test-support/homes.ts'
 const withoutPostgres = serverMissing('postgres')
 const missing = withoutPostgres ?? serverMissing('pgbouncer')
 
-describe.skipIf(missing !== null)(`behind PgBouncer${because(missing)}`, { timeout: 120_000 }, () => {
+describe.skipIf(missing !== null)(`behind PgBouncer${skipSuffix(missing)}`, { timeout: 120_000 }, () => {
   const poolers: Server[] = []
   afterAll(async () => {
     for (const pooler of poolers) await pooler.stop()
@@ -29,7 +29,7 @@ describe.skipIf(missing !== null)(`behind PgBouncer${because(missing)}`, { timeo
   )
 })
 
-describe.skipIf(withoutPostgres !== null)(`with serializable transactions${because(withoutPostgres)}`, () => {
+describe.skipIf(withoutPostgres !== null)(`with serializable transactions${skipSuffix(withoutPostgres)}`, () => {
   sampledSuite(8, (runner) =>
     homeConformance(runner, 'serializable', {
       databases: ['left'],
@@ -41,7 +41,7 @@ describe.skipIf(withoutPostgres !== null)(`with serializable transactions${becau
   )
 })
 
-describe.skipIf(withoutPostgres !== null)(`a server that falls silent${because(withoutPostgres)}`, () => {
+describe.skipIf(withoutPostgres !== null)(`a server that falls silent${skipSuffix(withoutPostgres)}`, () => {
   it('while it is counted what waits holds the start no longer than at any other step', { timeout: 30_000 }, async () => {
     const at = await store()
     await (await at.open()).close()

@@ -1,7 +1,7 @@
 /** What a home in PostgreSQL must stand: other owners, lost answers, ended sessions, a server that went back in time. */
 import pg from 'pg'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { because } from '../../../test/crash/disk.ts'
+import { skipSuffix } from '../../../test/crash/disk.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import type { Home } from '../contract.ts'
@@ -9,10 +9,10 @@ import { rowWaitMs } from '../batch-failures.ts'
 import { commitOf, entryOf, outcomeOf, recordOf } from '../test-support/harness.ts'
 import { codeOf } from '../../testing/assertions.ts'
 import { behindProxy, type DatabaseStore, opened, store } from './test-support/homes.ts'
-import { census, staleSince } from './cluster-statements.ts'
+import { clusterState, invalidatedSince } from './cluster-statements.ts'
 import { outcomesById } from './outcome-statements.ts'
-import { moveHome } from './statements.ts'
-import { firstTurns } from './table-rotation.ts'
+import { advanceHome } from './statements.ts'
+import { initialRotation } from './table-rotation.ts'
 
 const missing = serverMissing('postgres')
 
@@ -32,7 +32,7 @@ const idsIn = async (of: DatabaseStore): Promise<unknown[]> => (await of.sql('se
 const outcomesIn = async (of: DatabaseStore): Promise<unknown[]> =>
   (await of.sql('select id from headrace.headrace_outcome_3 order by position')).map(({ id }) => id)
 
-describe.skipIf(missing !== null)(`an owner that another one has followed${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`an owner that another one has followed${skipSuffix(missing)}`, () => {
   it('holds no rows any more, and can write nothing', async () => {
     const at = await store()
     const first = await opened(at.open())
@@ -47,7 +47,7 @@ describe.skipIf(missing !== null)(`an owner that another one has followed${becau
       code: 'fenced',
       message: expect.stringContaining('Another node has started') as string,
     })
-    for (const write of [() => first.append([entryOf(3)]), () => first.trying(1), () => first.probe(), () => put(first, 4)])
+    for (const write of [() => first.append([entryOf(3)]), () => first.recordAttempt(1), () => first.probe(), () => put(first, 4)])
       expect(await codeOf(write())).toBe('fenced')
     // By this an owner without commands hears of it.
     expect(await codeOf(first.prune())).toBe('fenced')
@@ -68,7 +68,7 @@ describe.skipIf(missing !== null)(`an owner that another one has followed${becau
     const second = await opened(at.open())
     await expect.poll(() => at.sql(waiting)).toEqual([])
     await person.query('rollback')
-    expect([await codeOf(second.trying(1)), await writing]).toEqual(['nothing', 'fenced'])
+    expect([await codeOf(second.recordAttempt(1)), await writing]).toEqual(['nothing', 'fenced'])
   })
 
   it('is refused by the commit itself, though its session lives', async () => {
@@ -82,8 +82,8 @@ describe.skipIf(missing !== null)(`an owner that another one has followed${becau
   })
 })
 
-describe.skipIf(missing !== null)(`a commit whose answer is lost${because(missing)}`, () => {
-  for (const [what, way] of [
+describe.skipIf(missing !== null)(`a commit whose answer is lost${skipSuffix(missing)}`, () => {
+  for (const [what, direction] of [
     ['on the way back is known to be true', 'down'],
     ['on the way there is known to be nothing', 'up'],
   ] as const) {
@@ -93,14 +93,14 @@ describe.skipIf(missing !== null)(`a commit whose answer is lost${because(missin
       await put(home, 1)
       const batch = await home.begin(['left'], [])
       await batch.database('left').insertMany('item', [{ id: 'id-2', n: 2, note: null }])
-      proxy.hold(way)
+      proxy.hold(direction)
       const committing = codeOf(batch.commit(recordOf({ position: 2, outcomes: [outcomeOf(entryOf(2))] })))
-      if (way === 'down') await expect.poll(() => idsIn(at)).toHaveLength(2)
+      if (direction === 'down') await expect.poll(() => idsIn(at)).toHaveLength(2)
       else await new Promise((resolve) => setTimeout(resolve, 50))
       proxy.drop()
       proxy.heal()
-      expect(await committing).toBe(way === 'down' ? 'nothing' : 'engine-unavailable')
-      const expected = way === 'down' ? ['id-1', 'id-2'] : ['id-1']
+      expect(await committing).toBe(direction === 'down' ? 'nothing' : 'engine-unavailable')
+      const expected = direction === 'down' ? ['id-1', 'id-2'] : ['id-1']
       expect([await idsIn(at), await outcomesIn(at)]).toEqual([expected, expected])
       expect((await home.counts()).outcomes).toBe(expected.length)
       await put(home, 3)
@@ -130,9 +130,9 @@ describe.skipIf(missing !== null)(`a commit whose answer is lost${because(missin
     const event = { topic: 'placed', key: 'a', id: 'one', headers: '{}', body: '1', at: 1 }
     await commitOf(home, { events: [event, event] })
     const published = (await home.events(10)).map(({ n }) => n)
-    await home.forgetEvents(published.slice(0, 1))
+    await home.deleteEvents(published.slice(0, 1))
     proxy.hold('down')
-    const forgetting = home.forgetEvents(published.slice(1))
+    const forgetting = home.deleteEvents(published.slice(1))
     await expect.poll(() => at.sql('select n from headrace.headrace_event')).toEqual([])
     proxy.drop()
     proxy.heal()
@@ -150,7 +150,7 @@ describe.skipIf(missing !== null)(`a commit whose answer is lost${because(missin
     const epoch = async (): Promise<number> => Number((await at.sql('select epoch from headrace.headrace_home'))[0]?.['epoch'])
     const waits = `select 1 from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`
     /** The code that a call ends with when home raises the epoch for it, and the answer is lost. */
-    const unheard = async (call: () => Promise<unknown>): Promise<string> => {
+    const codeWithLostResponse = async (call: () => Promise<unknown>): Promise<string> => {
       const before = await epoch()
       await admin.query('begin; select 1 from headrace.headrace_home for update')
       const code = codeOf(call())
@@ -167,9 +167,9 @@ describe.skipIf(missing !== null)(`a commit whose answer is lost${because(missin
     proxy.drop()
     // When home answers over a new connection, the batch knows that its own is lost.
     await home.deadLetter(1)
-    expect(await unheard(() => batch.commit(recordOf({ outcomes: [outcomeOf(entryOf(1))] })))).toBe('engine-unavailable')
-    expect(await unheard(() => put(home, 2))).toBe('engine-unavailable')
-    expect(await unheard(() => home.append([entryOf(3)]))).toBe('engine-unavailable')
+    expect(await codeWithLostResponse(() => batch.commit(recordOf({ outcomes: [outcomeOf(entryOf(1))] })))).toBe('engine-unavailable')
+    expect(await codeWithLostResponse(() => put(home, 2))).toBe('engine-unavailable')
+    expect(await codeWithLostResponse(() => home.append([entryOf(3)]))).toBe('engine-unavailable')
     expect(await codeOf(put(home, 4))).toBe('nothing')
     expect([await idsIn(at), await outcomesIn(at)]).toEqual([['id-4'], ['id-4']])
     expect((await home.counts()).waiting).toBe(0)
@@ -204,7 +204,7 @@ describe.skipIf(missing !== null)(`a commit whose answer is lost${because(missin
   })
 })
 
-describe.skipIf(missing !== null)(`a home in PostgreSQL${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`a home in PostgreSQL${skipSuffix(missing)}`, () => {
   it('that went back in time refuses the owner that knows more, and says how much is lost', async () => {
     const at = await store()
     const home = await opened(at.open())
@@ -272,8 +272,8 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${because(missing)}`, () 
     const client = new pg.Client(at.url)
     await client.connect()
     onTestFinished(() => client.end())
-    const held = { owner: '', epoch: 1, batch: 0, position: 0, openMs: 0, turns: firstTurns, tried: null, closed: false }
-    for (const { text, values } of [moveHome(held, held), census(), staleSince(0)]) {
+    const held = { owner: '', epoch: 1, batch: 0, position: 0, openMs: 0, rotation: initialRotation, tried: null, closed: false }
+    for (const { text, values } of [advanceHome(held, held), clusterState(), invalidatedSince(0)]) {
       const { rows } = await client.query(`explain ${text}`, values as string[])
       expect(rows.map((row) => row['QUERY PLAN']).join('\n')).toContain('headrace_home_pkey')
     }
@@ -341,8 +341,8 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${because(missing)}`, () 
     const at = await store()
     const home = await opened(at.open())
     await home.append([entryOf(1, { suspect: true }), entryOf(2, { key: 'other' })])
-    await Promise.all([home.trying(1), home.suspect([2])])
-    expect((await opened(at.open())).tried?.position).toBe(1)
+    await Promise.all([home.recordAttempt(1), home.suspect([2])])
+    expect((await opened(at.open())).lastAttempted?.position).toBe(1)
   })
 
   it('that cannot be counted at the start is closed again', async () => {

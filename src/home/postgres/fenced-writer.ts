@@ -1,7 +1,7 @@
 /**
  * What an owner knows of home, and the commits that it makes under that.
  *
- * The fence (`moveHome`) is in every message that commits. It moves home from the
+ * The fence (`advanceHome`) is in every message that commits. It moves home from the
  * last batch that this owner knows to the next one. So it refuses an owner after
  * whom another one has come, a server that went back in time, since its standby
  * was behind, and a message that comes late.
@@ -14,36 +14,36 @@
  */
 import type { PostgresBranch } from '../../databases/postgres/branch.ts'
 import { deadlineGraceMs } from '../../connections/postgres/connection.ts'
-import type { Part } from '../../connections/postgres/pipeline.ts'
+import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import type { Row } from '../../databases/contract.ts'
-import { holdEpoch } from '../../databases/postgres/epoch-locks.ts'
-import { plain } from '../../databases/postgres/system-tables/statements.ts'
+import { holdEpochLock } from '../../databases/postgres/epoch-locks.ts'
+import { cachedPart } from '../../databases/postgres/system-tables/statements.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { late, within } from '../../std/async/timeout.ts'
-import { answers } from '../batch-failures.ts'
-import type { Changes, Counts } from './commit-changes.ts'
+import { timedOut, withTimeout } from '../../std/async/timeout.ts'
+import { isResponsive } from '../batch-failures.ts'
+import type { CommitChanges, Counts } from './commit-changes.ts'
 import * as sql from './statements.ts'
 
 /** How long home is asked what became of a commit, in milliseconds; then the owner ends, and the next one finds out. */
-const askMsMax = 30_000
-const askBaseMs = 20
-const askPauseMsMax = 1_000
+const resolveMsMax = 30_000
+const retryBaseMs = 20
+const retryMsMax = 1_000
 /** How long it may take to count what waits, in milliseconds: after an outage it is much, and comes from the disk. */
 const countMsMax = 60_000
 /** How often the server is asked meanwhile whether it is there, in milliseconds. */
-const countLookMs = 1_000
+const countProbeMs = 1_000
 /** Longest wait for a commit that may be under way still, in milliseconds; then its session is ended. */
 const lockTimeoutMs = 2_000
 /** Errors by which home is locked for longer. */
-const locked: ReadonlySet<string> = new Set(['sql-busy', 'engine-timeout'])
+const lockedCodes: ReadonlySet<string> = new Set(['sql-busy', 'engine-timeout'])
 /** The name of home's transactions in messages. */
 const gid = 'home'
 
-export interface HoldParts {
+export interface FencedWriterDependencies {
   readonly participant: PostgresParticipant
-  readonly held: sql.HomeRow
+  readonly initialRow: sql.HomeRow
   /** Names the locks of this home among those of the database. */
   readonly lock: number
   readonly statementTimeoutMs: number
@@ -51,57 +51,57 @@ export interface HoldParts {
   readonly committed?: ((batch: number) => void) | undefined
 }
 
-export class Hold {
+export class FencedWriter {
   readonly counts: Counts
-  readonly #parts: HoldParts
+  readonly #dependencies: FencedWriterDependencies
   readonly #openedAt = performance.now()
-  #now: sql.HomeRow
+  #row: sql.HomeRow
   /** The highest epoch that home was asked to have: above that of `now` until it is known whether home has it. */
-  #epochAsked: number
+  #epochRequested: number
   #failure: HeadraceError | null = null
 
-  constructor(parts: HoldParts, counts: Counts) {
-    this.#parts = parts
-    this.#now = parts.held
-    this.#epochAsked = parts.held.epoch
+  constructor(dependencies: FencedWriterDependencies, counts: Counts) {
+    this.#dependencies = dependencies
+    this.#row = dependencies.initialRow
+    this.#epochRequested = dependencies.initialRow.epoch
     this.counts = counts
   }
 
-  get now(): sql.HomeRow {
-    return this.#now
+  get row(): sql.HomeRow {
+    return this.#row
   }
 
   /** The clock that outcomes expire by: no wall clock that jumps makes home forget an id. */
   get openMs(): number {
-    return Math.floor(this.#parts.held.openMs + performance.now() - this.#openedAt)
+    return Math.floor(this.#dependencies.initialRow.openMs + performance.now() - this.#openedAt)
   }
 
   /** Throws 'engine-unavailable' while home does not tell its epoch: nobody is blamed for that, and asking again is safe. */
   async begin(lockTimeoutMs?: number): Promise<PostgresBranch> {
     try {
-      if (this.#epochAsked > this.#now.epoch) await this.#raise()
+      if (this.#epochRequested > this.#row.epoch) await this.#raiseEpoch()
     } catch (error) {
-      this.mustWork()
-      throw unavailable(error as HeadraceError)
+      this.throwIfFailed()
+      throw unavailableError(error as HeadraceError)
     }
     return this.#open(lockTimeoutMs)
   }
 
   /** Commits the changes with what the branch has done. After an error nothing of it is true, but for 'storage-failed'. */
-  async commit(branch: PostgresBranch, changes: Changes, change: Partial<sql.HomeRow>): Promise<void> {
-    const before = this.#now
+  async commit(branch: PostgresBranch, changes: CommitChanges, change: Partial<sql.HomeRow>): Promise<void> {
+    const before = this.#row
     const position = Math.max(before.position, change.position ?? 0)
     const next = { ...before, ...change, position, batch: before.batch + 1, openMs: this.openMs }
     try {
-      const results = await branch.commitWith([...changes.parts, sql.moveHome(before, next)])
-      this.#now = next
-      changes.happened(results)
+      const results = await branch.commitWith([...changes.parts, sql.advanceHome(before, next)])
+      this.#row = next
+      changes.applyResults(results)
     } catch (error) {
       await branch.abort()
-      if (!(await this.#isCommitted(next.batch, error as HeadraceError))) throw nothingKept(error as HeadraceError)
-      this.#now = { ...next, epoch: this.#now.epoch }
+      if (!(await this.#isCommitted(next.batch, error as HeadraceError))) throw unknownAsUnavailable(error as HeadraceError)
+      this.#row = { ...next, epoch: this.#row.epoch }
     }
-    this.#parts.committed?.(next.batch)
+    this.#dependencies.committed?.(next.batch)
   }
 
   /** Nothing goes on after this; returns the first reason. */
@@ -114,18 +114,18 @@ export class Hold {
     return this.#failure !== null
   }
 
-  mustWork(): void {
+  throwIfFailed(): void {
     if (this.#failure !== null) throw this.#failure
   }
 
   #open(lockTimeoutMs?: number): Promise<PostgresBranch> {
-    const { participant, statementTimeoutMs } = this.#parts
+    const { participant, statementTimeoutMs } = this.#dependencies
     return participant.begin({ gid, statementTimeoutMs, lockTimeoutMs })
   }
 
   /** Whether a commit that ended with an error is true. Throws 'fenced' and 'storage-failed', after which this owner must not go on. */
   async #isCommitted(batch: number, error: HeadraceError): Promise<boolean> {
-    const { participant } = this.#parts
+    const { participant } = this.#dependencies
     const unknown = error.code === 'transaction-unknown'
     // A division by zero is the fence's, or one of the app's own.
     const refused = error.details?.['sqlState'] === '22012'
@@ -133,19 +133,20 @@ export class Hold {
     const startedAt = performance.now()
     for (let attempt = 0; ; attempt++) {
       try {
-        const committed = (await this.#raise(batch)) === batch
+        const committed = (await this.#raiseEpoch(batch)) === batch
         // What the statements changed was in the lost answer.
         if (committed) await this.#recount()
         return committed
-      } catch (trouble) {
+      } catch (cause) {
         // 'stopping' would tell that nothing was written.
         const isClosed = this.#failure?.code === 'stopping'
-        if (unknown && isClosed) throw untold(participant.name, 'before home was closed', trouble)
-        this.mustWork()
+        if (unknown && isClosed) throw commitUnknownError(participant.name, 'before home was closed', cause)
+        this.throwIfFailed()
         // Nothing is kept. Whose division it was is not known, and nobody is blamed for it.
-        if (!unknown) throw unavailable(error)
-        if (performance.now() - startedAt > askMsMax) throw this.fail(untold(participant.name, `within ${askMsMax} ms`, trouble))
-        await pause(backoffMs(attempt, askBaseMs, askPauseMsMax))
+        if (!unknown) throw unavailableError(error)
+        if (performance.now() - startedAt > resolveMsMax)
+          throw this.fail(commitUnknownError(participant.name, `within ${resolveMsMax} ms`, cause))
+        await pause(backoffMs(attempt, retryBaseMs, retryMsMax))
       }
     }
   }
@@ -153,28 +154,28 @@ export class Hold {
   /** Events that are published are gone from home, and their numbers must not be given again. */
   async #recount(): Promise<void> {
     const { lastEvent } = this.counts
-    const counts = await countWaiting(this.#parts.participant)
+    const counts = await countWaiting(this.#dependencies.participant)
     Object.assign(this.counts, counts, { lastEvent: Math.max(lastEvent, counts.lastEvent) })
   }
 
   /** Shuts out what this owner has sent and not heard of, and returns the last batch of home: the one that is known, or the one that may be committed. */
-  async #raise(mayBe?: number): Promise<number> {
-    const { participant, lock } = this.#parts
-    const { owner, batch: known, epoch: last } = this.#now
-    const epoch = ++this.#epochAsked
+  async #raiseEpoch(inDoubtBatch?: number): Promise<number> {
+    const { participant, lock } = this.#dependencies
+    const { owner, batch: known, epoch: last } = this.#row
+    const epoch = ++this.#epochRequested
     const branch = await this.#open(lockTimeoutMs)
     try {
-      const [, raised] = await branch.commitWith([holdEpoch(lock, last), sql.raiseEpoch(owner, epoch)])
+      const [, raised] = await branch.commitWith([holdEpochLock(lock, last), sql.raiseEpoch(owner, epoch)])
       const row = raised?.rows[0]
-      if (row === undefined) throw this.fail(followed(participant.name))
+      if (row === undefined) throw this.fail(supersededError(participant.name))
       const batch = Number(row['batch'])
-      if (batch !== known && batch !== mayBe) throw this.fail(wentBack(participant.name, known, batch))
-      await participant.endOlder(lock, epoch)
-      this.#now = { ...this.#now, epoch }
+      if (batch !== known && batch !== inDoubtBatch) throw this.fail(lostBatchesError(participant.name, known, batch))
+      await participant.terminateOlderSessions(lock, epoch)
+      this.#row = { ...this.#row, epoch }
       return batch
     } catch (error) {
       // A message of this owner may have arrived in part: the server waits for the rest, with home locked.
-      if (HeadraceError.is(error) && locked.has(error.code)) await participant.endOlder(lock, last + 1)
+      if (HeadraceError.is(error) && lockedCodes.has(error.code)) await participant.terminateOlderSessions(lock, last + 1)
       throw error
     } finally {
       await branch.abort()
@@ -183,33 +184,33 @@ export class Hold {
 }
 
 /** A commit that was lost, and is known to have changed nothing, may be tried again. */
-function nothingKept(error: HeadraceError): HeadraceError {
-  return error.code === 'transaction-unknown' ? unavailable(error) : error
+function unknownAsUnavailable(error: HeadraceError): HeadraceError {
+  return error.code === 'transaction-unknown' ? unavailableError(error) : error
 }
 
-function untold(name: string, when: string, cause: unknown): HeadraceError {
+function commitUnknownError(name: string, when: string, cause: unknown): HeadraceError {
   return new HeadraceError('storage-failed', `PostgreSQL '${name}' did not report ${when} whether a batch is committed.`, { cause })
 }
 
-function unavailable(error: HeadraceError): HeadraceError {
+function unavailableError(error: HeadraceError): HeadraceError {
   return new HeadraceError('engine-unavailable', error.message, { cause: error })
 }
 
 /** The numbers that are kept in memory. */
 export async function countWaiting(participant: PostgresParticipant): Promise<Counts> {
-  const [counted = {}] = await readWhole(participant, sql.counts())
+  const [counted = {}] = await runLongRead(participant, sql.counts())
   return Object.fromEntries(Object.entries(counted).map(([name, value]) => [name, Number(value)])) as unknown as Counts
 }
 
 /** Runs a statement that reads all that waits, which may take longer than other statements may. */
-export async function readWhole(participant: PostgresParticipant, statement: Part): Promise<Row[]> {
-  const connection = await participant.keep()
+export async function runLongRead(participant: PostgresParticipant, statement: PipelineStatement): Promise<Row[]> {
+  const connection = await participant.acquireConnection()
   try {
-    const parts = [plain('begin'), plain(`set local statement_timeout = ${countMsMax}`), statement, plain('commit')]
-    const counting = connection.flight(participant.own.placed(parts), 'call', countMsMax + deadlineGraceMs)
+    const parts = [cachedPart('begin'), cachedPart(`set local statement_timeout = ${countMsMax}`), statement, cachedPart('commit')]
+    const counting = connection.sendPipeline(participant.systemSchema.qualifyParts(parts), 'call', countMsMax + deadlineGraceMs)
     // Only a server that is there gets all that time.
-    while ((await within(counting, countLookMs)) === late)
-      if (!(await answers(participant)) && connection.pending > 0)
+    while ((await withTimeout(counting, countProbeMs)) === timedOut)
+      if (!(await isResponsive(participant)) && connection.pending > 0)
         throw new HeadraceError('engine-unavailable', `PostgreSQL '${participant.name}' has stopped responding.`)
     return (await counting)[2]?.rows ?? []
   } catch (error) {
@@ -221,11 +222,11 @@ export async function readWhole(participant: PostgresParticipant, statement: Par
   }
 }
 
-function followed(name: string): HeadraceError {
+function supersededError(name: string): HeadraceError {
   return new HeadraceError('fenced', `Another node has started on PostgreSQL '${name}' and applies the commands now. This node must stop.`)
 }
 
-export function wentBack(name: string, known: number, found: number): HeadraceError {
+export function lostBatchesError(name: string, known: number, found: number): HeadraceError {
   return new HeadraceError(
     'fenced',
     `PostgreSQL '${name}' ends at batch ${found}, but batch ${known} was committed and acknowledged. The database was restored, or a standby that was behind took over. All batches after batch ${found} are lost, and the next owner continues from that batch.`,

@@ -5,7 +5,7 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { describe, expect, it, onTestFinished } from 'vitest'
-import { because } from '../../../test/crash/disk.ts'
+import { skipSuffix } from '../../../test/crash/disk.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { postgres } from '../../databases/postgres/database.ts'
 import type { HomeOptions } from '../contract.ts'
@@ -20,7 +20,7 @@ const missing = serverMissing('postgres')
 const endBytes = 15
 
 /** A way to the server that ends for one connection, or for all of them, in the middle of the message that has this text. */
-async function breakingWay(at: DatabaseStore, all: boolean) {
+async function truncatingProxy(at: DatabaseStore, all: boolean) {
   let text: string | null = null
   let isBroken = false
   const lost = new Set<Socket>()
@@ -55,14 +55,14 @@ async function breakingWay(at: DatabaseStore, all: boolean) {
   }
 }
 
-describe.skipIf(missing !== null)(`a commit that has arrived in part${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`a commit that has arrived in part${skipSuffix(missing)}`, () => {
   it('keeps the next owner from home for seconds only', async () => {
     const at = await store()
-    const way = await breakingWay(at, true)
-    const home = await at.openWith({ statementTimeoutMs: 1_000 }, { url: way.url, connectTimeoutMs: 5_000 })
-    way.breakAt('update headrace.headrace_home')
+    const proxy = await truncatingProxy(at, true)
+    const home = await at.openWith({ statementTimeoutMs: 1_000 }, { url: proxy.url, connectTimeoutMs: 5_000 })
+    proxy.breakAt('update headrace.headrace_home')
     void codeOf(home.append([entryOf(1)]))
-    await way.broken()
+    await proxy.broken()
     const next = await opened(at.openWith({ databaseWaitMs: 0 }))
     expect((await next.counts()).waiting).toBe(0)
     await next.append([entryOf(1)])
@@ -71,13 +71,13 @@ describe.skipIf(missing !== null)(`a commit that has arrived in part${because(mi
 
   it('keeps another node from home for seconds only', async () => {
     const at = await store()
-    const way = await breakingWay(at, true)
-    const home = await at.openWith({ statementTimeoutMs: 1_000 }, { url: way.url, connectTimeoutMs: 5_000 })
+    const proxy = await truncatingProxy(at, true)
+    const home = await at.openWith({ statementTimeoutMs: 1_000 }, { url: proxy.url, connectTimeoutMs: 5_000 })
     const batch = await home.begin(['left'], [])
     await batch.database('left').insertMany('item', [{ id: 'lost', n: 1, note: null }])
-    way.breakAt('update headrace.headrace_home')
+    proxy.breakAt('update headrace.headrace_home')
     void codeOf(batch.commit(recordOf({ outcomes: [outcomeOf(entryOf(1))] })))
-    await way.broken()
+    await proxy.broken()
     const options: HomeOptions = {
       app: 'unit',
       dataDir: '.',
@@ -92,16 +92,16 @@ describe.skipIf(missing !== null)(`a commit that has arrived in part${because(mi
     onTestFinished(() => node.close())
     const about = { host: '127.0.0.1', port: 1, url: null, version: '0', commands: [], seen: 0, fit: true }
     await node.join(about)
-    await opened(node.open(options, await node.beat(about)))
+    await opened(node.open(options, await node.heartbeat(about)))
     expect(await at.items('left')).toEqual([])
     void home.close()
   })
 
   it('keeps its own owner from home for seconds only', async () => {
     const at = await store()
-    const way = await breakingWay(at, false)
-    const home = await opened(at.openWith({}, { url: way.url }))
-    way.breakAt('update headrace.headrace_home')
+    const proxy = await truncatingProxy(at, false)
+    const home = await opened(at.openWith({}, { url: proxy.url }))
+    proxy.breakAt('update headrace.headrace_home')
     expect(await codeOf(home.append([entryOf(1)]))).toBe('engine-unavailable')
     await home.append([entryOf(1)])
     expect((await home.counts()).waiting).toBe(1)
@@ -110,10 +110,10 @@ describe.skipIf(missing !== null)(`a commit that has arrived in part${because(mi
   it('keeps nobody from home for long when it was to take it', async () => {
     const at = await store()
     await (await at.open()).close()
-    const way = await breakingWay(at, true)
-    way.breakAt('successor = null')
-    const lost = codeOf(at.openWith({ databaseWaitMs: 0 }, { url: way.url, connectTimeoutMs: 5_000 }))
-    await way.broken()
+    const proxy = await truncatingProxy(at, true)
+    proxy.breakAt('successor = null')
+    const lost = codeOf(at.openWith({ databaseWaitMs: 0 }, { url: proxy.url, connectTimeoutMs: 5_000 }))
+    await proxy.broken()
     await opened(at.openWith({ databaseWaitMs: 0 }))
     expect(await lost).not.toBe('nothing')
   })

@@ -1,12 +1,12 @@
 import { describe, it } from 'vitest'
-import { because } from '../../../test/crash/disk.ts'
+import { skipSuffix } from '../../../test/crash/disk.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { homeConformance } from '../test-support/conformance.ts'
 import { newStore } from './test-support/homes.ts'
 
 const missing = serverMissing('postgres')
 
-describe.skipIf(missing !== null)(`home in PostgreSQL${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`home in PostgreSQL${skipSuffix(missing)}`, () => {
   // Each case has its own database, and mostly waits for the server.
   homeConformance({ describe, it: it.concurrent }, 'one PostgreSQL database', { databases: ['left'], create: () => newStore() })
 })

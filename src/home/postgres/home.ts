@@ -7,57 +7,65 @@
  */
 import type { Row } from '../../databases/contract.ts'
 import type { PostgresBranch } from '../../databases/postgres/branch.ts'
-import { holdEpoch } from '../../databases/postgres/epoch-locks.ts'
+import { holdEpochLock } from '../../databases/postgres/epoch-locks.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { Permits } from '../../std/async/semaphore.ts'
-import { within } from '../../std/async/timeout.ts'
+import { Semaphore } from '../../std/async/semaphore.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
 import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
 import {
   type Batch,
   type BlockedKey,
   type DeadLetter,
   type Entry,
-  type HeldCleanUp,
+  type BlockedCleanup,
   type Home,
   type HomeCounts,
   type HomeOptions,
   type KnownId,
-  type LetterPage,
+  type DeadLetterPage,
   noCounts,
   type ParkedPage,
   type QueuedEvent,
-  type Redriven,
+  type RedriveResult,
   type StoredOutcome,
 } from '../contract.ts'
-import { planRedrive, sortOut } from '../stored-commands.ts'
-import { answers, homeClosed, orAway, orBusy, readPatiently, rowWaitMs, unlessClosed } from '../batch-failures.ts'
-import { closeSoon } from '../servers/recovery.ts'
+import { planRedrive, splitNewAndKnown } from '../stored-commands.ts'
+import {
+  isResponsive,
+  homeClosedError,
+  timeoutAsUnavailable,
+  lockAsBusy,
+  readWithRetry,
+  rowWaitMs,
+  zeroIfClosed,
+} from '../batch-failures.ts'
+import { closeWithTimeout } from '../servers/recovery.ts'
 import { PostgresBatch } from './batch.ts'
-import { Changes, type WriteTurns } from './commit-changes.ts'
-import { Expiry } from './expiry.ts'
-import { type Hold, readWhole } from './fenced-writer.ts'
+import { CommitChanges, type WriteRotation } from './commit-changes.ts'
+import { OutcomeExpiry } from './expiry.ts'
+import { type FencedWriter, runLongRead } from './fenced-writer.ts'
 import { writePages } from './id-pages.ts'
-import { holdTable } from './outcome-statements.ts'
-import { type Ask, outcomesOf, PostgresOutcomes } from './outcomes.ts'
+import { lockTableForWrite } from './outcome-statements.ts'
+import { type RunQuery, outcomesOf, PostgresOutcomes } from './outcomes.ts'
 import { locatorReader } from './load-fingerprints.ts'
 import * as sql from './statements.ts'
-import { countOf } from './table-rotation.ts'
+import { outcomeCountOf } from './table-rotation.ts'
 
 /** How often the owner looks for a segment that lacks its pages of ids, in milliseconds. */
 const pagesEveryMs = 1_000
 
 /** What the start found (start.ts). */
-export interface Found {
+export interface StartState {
   readonly participant: PostgresParticipant
   readonly identity: string
   readonly lock: number
-  readonly hold: Hold
+  readonly writer: FencedWriter
   readonly interrupted: boolean
-  readonly tried: Entry | null
+  readonly lastAttempted: Entry | null
 }
 
 export class PostgresHome implements Home {
@@ -65,54 +73,54 @@ export class PostgresHome implements Home {
   readonly redone = 0
   readonly shared = true
   readonly interrupted: boolean
-  readonly tried: Entry | null
+  readonly lastAttempted: Entry | null
   readonly #participant: PostgresParticipant
   readonly #names: ReadonlySet<string>
   readonly #statementTimeoutMs: number
   readonly #lock: number
-  readonly #hold: Hold
-  readonly #turn = new Permits(1)
-  readonly #life = new Lifetime(homeClosed)
+  readonly #writer: FencedWriter
+  readonly #writeLock = new Semaphore(1)
+  readonly #lifetime = new Lifetime(homeClosedError)
   readonly #outcomes: PostgresOutcomes
-  readonly #expiry: Expiry
-  readonly #ask: Ask = (parts) => this.#read(...parts)
+  readonly #expiry: OutcomeExpiry
+  readonly #runQuery: RunQuery = (parts) => this.#read(...parts)
   #batch: Batch | null = null
 
-  constructor({ participant, identity, lock, hold, interrupted, tried }: Found, options: HomeOptions) {
+  constructor({ participant, identity, lock, writer, interrupted, lastAttempted }: StartState, options: HomeOptions) {
     const { app, databases, outcomeRetentionMs: retentionMs, statementTimeoutMs } = options
-    this.firstPosition = hold.now.position + 1
+    this.firstPosition = writer.row.position + 1
     this.interrupted = interrupted
-    this.tried = tried
+    this.lastAttempted = lastAttempted
     this.#participant = participant
     this.#names = new Set(databases.map(({ name }) => name))
     this.#statementTimeoutMs = statementTimeoutMs
     this.#lock = lock
-    this.#hold = hold
-    this.#outcomes = new PostgresOutcomes(identity, hold.now.turns)
-    const [life, outcomes] = [this.#life, this.#outcomes]
-    const write: WriteTurns = (make) => this.#write(async (changes) => ({ result: undefined, turns: await make(changes) }))
-    this.#expiry = new Expiry({ app, participant, hold, outcomes, retentionMs, read: this.#ask, write })
-    const source = { app, identity, participant, hold, life }
-    detach(this.#whileItWorks(outcomes.load(locatorReader(source), () => life.during(new Promise(setImmediate)))))
-    life.every(pagesEveryMs, 'idle', () => this.#whileItWorks(writePages({ ...source, outcomes, write })))
+    this.#writer = writer
+    this.#outcomes = new PostgresOutcomes(identity, writer.row.rotation)
+    const [lifetime, outcomes] = [this.#lifetime, this.#outcomes]
+    const write: WriteRotation = (build) => this.#write(async (changes) => ({ result: undefined, rotation: await build(changes) }))
+    this.#expiry = new OutcomeExpiry({ app, participant, writer, outcomes, retentionMs, read: this.#runQuery, write })
+    const source = { app, identity, participant, writer, lifetime }
+    detach(this.#runInBackground(outcomes.load(locatorReader(source), () => lifetime.untilClosed(new Promise(setImmediate)))))
+    lifetime.every(pagesEveryMs, 'idle', () => this.#runInBackground(writePages({ ...source, outcomes, write })))
   }
 
   /** Work beside the batches ends with home. */
-  async #whileItWorks(work: Promise<void>): Promise<void> {
+  async #runInBackground(work: Promise<void>): Promise<void> {
     try {
       await work
     } catch (error) {
-      if (!this.#life.isOver && !this.#hold.hasFailed) throw error
+      if (!this.#lifetime.isClosed && !this.#writer.hasFailed) throw error
     }
   }
 
   /** The last one that is known to be committed. */
   get batch(): number {
-    return this.#hold.now.batch
+    return this.#writer.row.batch
   }
 
   /** Returns what closes the connections that wait, and have heard nothing from now until then. */
-  doubt(): () => void {
+  markConnectionsSuspect(): () => void {
     return this.#participant.doubt()
   }
 
@@ -120,11 +128,11 @@ export class PostgresHome implements Home {
     const position = entries.reduce((highest, entry) => Math.max(highest, entry.position), 0)
     const known = await this.#write(async (changes) => {
       const ids = entries.map(({ id }) => id)
-      const outcomes = await this.#outcomes.find(ids, this.#ask)
+      const outcomes = await this.#outcomes.find(ids, this.#runQuery)
       const [waiting] = await this.#read(sql.knownAmong(ids))
       const known = sql.knownIn(waiting)
-      const sorted = sortOut(entries, { decided: (id) => outcomes.get(id), waiting: (id) => known.get(id) })
-      changes.keep(sorted.fresh.filter(({ suspect }) => !suspect))
+      const sorted = splitNewAndKnown(entries, { decided: (id) => outcomes.get(id), waiting: (id) => known.get(id) })
+      changes.insertCommands(sorted.fresh.filter(({ suspect }) => !suspect))
       changes.park(sorted.fresh.filter(({ suspect }) => suspect))
       crashPoint('append.before-commit')
       return { result: sorted.known, position }
@@ -134,7 +142,7 @@ export class PostgresHome implements Home {
   }
 
   async read({ after, limit, bytesMax }: Parameters<Home['read']>[0]): Promise<Entry[]> {
-    const [rows] = await this.#read(sql.waitingPast(after, limit, bytesMax))
+    const [rows] = await this.#read(sql.waitingAfter(after, limit, bytesMax))
     return sql.entriesIn(rows)
   }
 
@@ -144,93 +152,97 @@ export class PostgresHome implements Home {
   }
 
   suspect(positions: readonly number[]): Promise<void> {
-    return this.#change(positions, (entry) => ({ ...entry, suspect: true }))
+    return this.#updateCommands(positions, (entry) => ({ ...entry, suspect: true }))
   }
 
-  trying(position: number): Promise<void> {
-    return this.#change([position], (entry) => ({ ...entry, attempts: entry.attempts + 1 }), { tried: position })
+  recordAttempt(position: number): Promise<void> {
+    return this.#updateCommands([position], (entry) => ({ ...entry, attempts: entry.attempts + 1 }), { tried: position })
   }
 
-  excuse(position: number): Promise<void> {
-    return this.#change([position], (entry) => ({ ...entry, attempts: Math.max(0, entry.attempts - 1), kills: entry.kills + 1 }), {
+  recordKill(position: number): Promise<void> {
+    return this.#updateCommands([position], (entry) => ({ ...entry, attempts: Math.max(0, entry.attempts - 1), kills: entry.kills + 1 }), {
       tried: null,
     })
   }
 
   async begin(_databases: readonly string[], ids: readonly string[], mayDefer = false): Promise<Batch> {
-    this.#life.check()
-    await this.#turn.take()
+    this.#lifetime.throwIfClosed()
+    await this.#writeLock.acquire()
     let branch: PostgresBranch | null = null
     try {
-      this.#hold.mustWork()
-      branch = await this.#hold.begin(rowWaitMs)
-      const mine = branch
+      this.#writer.throwIfFailed()
+      branch = await this.#writer.begin(rowWaitMs)
+      const ownBranch = branch
       const known = await this.#lookUp(branch, ids, mayDefer)
-      this.#life.check()
+      this.#lifetime.throwIfClosed()
       this.#batch = new PostgresBatch({
         participant: this.#participant,
         names: this.#names,
         branch,
         ...known,
         commit: async (record) => {
-          const changes = new Changes(this.#hold.counts)
-          const { parts, turns } = this.#outcomes.insert(this.#hold.now.turns, record.outcomes, this.#hold.openMs)
+          const changes = new CommitChanges(this.#writer.counts)
+          const { parts, rotation } = this.#outcomes.insert(this.#writer.row.rotation, record.outcomes, this.#writer.openMs)
           changes.add(...parts)
           changes.record(record)
-          if (record.stale.length > 0) changes.add(sql.insertStale(this.#hold.now.batch + 1, record.stale))
+          if (record.stale.length > 0) changes.add(sql.insertInvalidations(this.#writer.row.batch + 1, record.stale))
           crashPoint('commit.before-decision')
-          await this.#hold.commit(mine, changes, { position: record.position, tried: null, turns })
+          await this.#writer.commit(ownBranch, changes, { position: record.position, tried: null, rotation })
           crashPoint('commit.after-decision')
-          return { version: this.#hold.now.batch, shown: null }
+          return { version: this.#writer.row.batch, visible: null }
         },
         ended: () => {
           this.#batch = null
-          this.#turn.give()
+          this.#writeLock.release()
         },
       })
       return this.#batch
     } catch (error) {
       await branch?.abort()
-      this.#turn.give()
-      throw orBusy(error)
+      this.#writeLock.release()
+      throw lockAsBusy(error)
     }
   }
 
   /** The first message of a batch, and further ones where that cannot ask for all outcomes. */
   async #lookUp(branch: PostgresBranch, ids: readonly string[], mayDefer: boolean): Promise<Pick<Batch, 'outcomes' | 'waiting'>> {
-    const { now, counts } = this.#hold
-    const ahead = [holdEpoch(this.#lock, now.epoch), holdTable(now.turns.current), ...(counts.waiting > 0 ? [sql.knownAmong(ids)] : [])]
+    const { row, counts } = this.#writer
+    const pendingParts = [
+      holdEpochLock(this.#lock, row.epoch),
+      lockTableForWrite(row.rotation.current),
+      ...(counts.waiting > 0 ? [sql.knownAmong(ids)] : []),
+    ]
     let waiting: readonly Row[] = []
-    const ask: Ask = async (parts) => {
-      const first = ahead.splice(0)
-      const answers = (await branch.ask([...first, ...parts])).map(({ rows }) => rows)
-      if (first.length > 2) waiting = answers[2] ?? []
-      return answers.slice(first.length)
+    const runQuery: RunQuery = async (parts) => {
+      const first = pendingParts.splice(0)
+      const results = (await branch.query([...first, ...parts])).map(({ rows }) => rows)
+      if (first.length > 2) waiting = results[2] ?? []
+      return results.slice(first.length)
     }
-    const outcomes = await this.#outcomes.find(ids, ask)
-    if (mayDefer && ahead.length === 2) branch.askLater(ahead)
-    else if (ahead.length > 0) await ask([])
+    const outcomes = await this.#outcomes.find(ids, runQuery)
+    if (mayDefer && pendingParts.length === 2) branch.deferStatements(pendingParts)
+    else if (pendingParts.length > 0) await runQuery([])
     return { outcomes, waiting: new Map([...sql.knownIn(waiting)].map(([id, { position: _, ...known }]) => [id, known])) }
   }
 
   async outcomes(ids: readonly string[]): Promise<Map<string, StoredOutcome>> {
-    this.#hold.mustWork()
-    return this.#outcomes.find(ids, this.#ask)
+    this.#writer.throwIfFailed()
+    return this.#outcomes.find(ids, this.#runQuery)
   }
 
   async waitingAmong(ids: readonly string[]): Promise<Map<string, KnownId>> {
-    this.#hold.mustWork()
-    if (this.#hold.counts.waiting === 0) return new Map()
+    this.#writer.throwIfFailed()
+    if (this.#writer.counts.waiting === 0) return new Map()
     const [rows] = await this.#read(sql.knownAmong(ids))
     return new Map([...sql.knownIn(rows)].map(([id, { position: _, ...known }]) => [id, known]))
   }
 
   async counts(): Promise<HomeCounts> {
-    this.#hold.mustWork()
-    const { lastEvent: _, ...kept } = this.#hold.counts
-    const counts = { ...noCounts, ...kept, outcomes: countOf(this.#hold.now.turns) }
+    this.#writer.throwIfFailed()
+    const { lastEvent: _, ...cached } = this.#writer.counts
+    const counts = { ...noCounts, ...cached, outcomes: outcomeCountOf(this.#writer.row.rotation) }
     if (counts.waiting === 0) return counts
-    const [first] = await this.#read(sql.oldest())
+    const [first] = await this.#read(sql.oldestCommand())
     return { ...counts, oldestAcceptedAt: sql.entriesIn(first)[0]?.acceptedAt ?? null }
   }
 
@@ -240,99 +252,99 @@ export class PostgresHome implements Home {
   }
 
   blockedKeys(): Promise<BlockedKey[]> {
-    return readPatiently(async () => {
-      this.#hold.mustWork()
-      return this.#hold.counts.blockedKeys === 0 ? [] : sql.blockedIn(await readWhole(this.#participant, sql.blockedKeys()))
+    return readWithRetry(async () => {
+      this.#writer.throwIfFailed()
+      return this.#writer.counts.blockedKeys === 0 ? [] : sql.blockedIn(await runLongRead(this.#participant, sql.blockedKeys()))
     })
   }
 
-  async deadLetters({ after, limit, bytesMax }: LetterPage): Promise<DeadLetter[]> {
-    const [rows] = await this.#read(sql.letters(after, limit, bytesMax))
-    return sql.lettersIn(rows)
+  async deadLetters({ after, limit, bytesMax }: DeadLetterPage): Promise<DeadLetter[]> {
+    const [rows] = await this.#read(sql.deadLetters(after, limit, bytesMax))
+    return sql.deadLettersIn(rows)
   }
 
-  async letterBytes(positions: readonly number[]): Promise<Map<number, number>> {
-    const [rows] = await this.#read(sql.letterBytes(positions))
+  async deadLetterBytes(positions: readonly number[]): Promise<Map<number, number>> {
+    const [rows] = await this.#read(sql.deadLetterBytes(positions))
     return new Map(rows.map(({ position, bytes }) => [Number(position), Number(bytes)]))
   }
 
   async deadLetter(position: number): Promise<DeadLetter | null> {
-    const [rows] = await this.#read(sql.letterAt(position))
-    return sql.lettersIn(rows)[0] ?? null
+    const [rows] = await this.#read(sql.deadLetterAt(position))
+    return sql.deadLettersIn(rows)[0] ?? null
   }
 
-  redrive(positions: readonly number[], wanted: (letter: DeadLetter) => boolean = () => true): Promise<Redriven[]> {
+  redrive(positions: readonly number[], wanted: (deadLetter: DeadLetter) => boolean = () => true): Promise<RedriveResult[]> {
     return this.#write(async (changes) => {
-      const letters = sql.lettersIn((await this.#read(sql.lettersAt(positions)))[0]).filter(wanted)
-      if (letters.length === 0) return { result: [] }
-      const ids = letters.map(({ id }) => id)
-      const keys = letters.map(({ key }) => key)
-      const leaving = letters.map(({ position }) => position)
-      const hits = await this.#outcomes.hits(ids, this.#ask)
-      const [waiting, blocking] = await this.#read(sql.knownAmong(ids), sql.blockingLetters(keys, leaving))
+      const deadLetters = sql.deadLettersIn((await this.#read(sql.deadLettersAt(positions)))[0]).filter(wanted)
+      if (deadLetters.length === 0) return { result: [] }
+      const ids = deadLetters.map(({ id }) => id)
+      const keys = deadLetters.map(({ key }) => key)
+      const leaving = deadLetters.map(({ position }) => position)
+      const hits = await this.#outcomes.findHits(ids, this.#runQuery)
+      const [waiting, blocking] = await this.#read(sql.knownAmong(ids), sql.blockingDeadLetters(keys, leaving))
       const known = sql.knownIn(waiting)
-      const { ends, parked, goOn } = planRedrive(letters, {
+      const { results, parked, resumedKeys } = planRedrive(deadLetters, {
         outcomes: outcomesOf(hits),
         waits: (id) => known.has(id),
         blocking: sql.blockingIn(blocking),
       })
-      const again = new Set(parked.map(({ id }) => id))
-      changes.add(...this.#outcomes.forget(hits.filter(({ outcome }) => again.has(outcome.id))))
-      changes.raise(leaving)
+      const parkedIds = new Set(parked.map(({ id }) => id))
+      changes.add(...this.#outcomes.deleteStatements(hits.filter(({ outcome }) => parkedIds.has(outcome.id))))
+      changes.removeDeadLetters(leaving)
       changes.park(parked)
-      changes.goOn(goOn)
-      if (parked.length < letters.length) changes.freeKeys(goOn)
-      return { result: ends }
+      changes.resumeKeys(resumedKeys)
+      if (parked.length < deadLetters.length) changes.freeKeys(resumedKeys)
+      return { result: results }
     })
   }
 
   drop(position: number): Promise<{ readonly key: string; readonly blocked: boolean } | null> {
     return this.#write(async (changes) => {
-      const letter = await this.deadLetter(position)
-      return { result: letter === null ? null : { key: letter.key, blocked: await this.#drop(changes, letter) } }
+      const deadLetter = await this.deadLetter(position)
+      return { result: deadLetter === null ? null : { key: deadLetter.key, blocked: await this.#drop(changes, deadLetter) } }
     })
   }
 
   /** Returns whether the key was blocked by the letter alone, and goes on. */
-  async #drop(changes: Changes, { position, key, blocks }: DeadLetter): Promise<boolean> {
-    changes.raise([position])
-    if (!blocks || (await this.#read(sql.blockingLetters([key], [position])))[0].length > 0) return false
-    changes.goOn([key])
+  async #drop(changes: CommitChanges, { position, key, blocks }: DeadLetter): Promise<boolean> {
+    changes.removeDeadLetters([position])
+    if (!blocks || (await this.#read(sql.blockingDeadLetters([key], [position])))[0].length > 0) return false
+    changes.resumeKeys([key])
     changes.freeKeys([key])
     return true
   }
 
   async events(limit: number, after = 0): Promise<QueuedEvent[]> {
-    this.#hold.mustWork()
-    if (this.#hold.counts.events + this.#hold.counts.deadEvents === 0) return []
+    this.#writer.throwIfFailed()
+    if (this.#writer.counts.events + this.#writer.counts.deadEvents === 0) return []
     const [rows] = await this.#read(sql.firstEvents(limit, after))
     return sql.eventsIn(rows)
   }
 
-  async passEvents(topics: readonly string[], after: number, spanMax: number): Promise<number> {
-    const last = Math.min(after + spanMax, this.#hold.counts.lastEvent)
+  async skipEvents(topics: readonly string[], after: number, spanMax: number): Promise<number> {
+    const last = Math.min(after + spanMax, this.#writer.counts.lastEvent)
     const [[other]] = await this.#read(sql.otherEvent(topics, after, last))
     return Math.max(after, other === undefined ? last : Number(other['n']) - 1)
   }
 
-  forgetEvents(numbers: readonly number[]): Promise<void> {
+  deleteEvents(numbers: readonly number[]): Promise<void> {
     return this.#write(async (changes) => {
-      changes.forgetEvents(numbers)
+      changes.deleteEvents(numbers)
       return { result: undefined }
     })
   }
 
   markEvents(events: readonly QueuedEvent[]): Promise<number> {
     return this.#write(async (changes) => {
-      const marked = sql.markable(events, (await this.#read(sql.eventsAt(events.map(({ n }) => n))))[0])
+      const marked = sql.eventsToMark(events, (await this.#read(sql.eventsAt(events.map(({ n }) => n))))[0])
       changes.markEvents(marked)
       return { result: marked.length }
     })
   }
 
   async deadEvents({ after, limit }: { readonly after: number; readonly limit: number }): Promise<DeadItem[]> {
-    this.#hold.mustWork()
-    if (this.#hold.counts.deadEvents === 0) return []
+    this.#writer.throwIfFailed()
+    if (this.#writer.counts.deadEvents === 0) return []
     const [rows] = await this.#read(sql.deadEvents(after, limit))
     return sql.deadEventsIn(rows)
   }
@@ -350,37 +362,37 @@ export class PostgresHome implements Home {
     return this.#write(async () => ({ result: undefined }))
   }
 
-  answers(): Promise<boolean> {
-    return answers(this.#participant)
+  isResponsive(): Promise<boolean> {
+    return isResponsive(this.#participant)
   }
 
   async isOwned(): Promise<boolean> {
-    const results = await this.#participant.ask([sql.ownedBy(this.#hold.now.owner)]).catch(() => [])
+    const results = await this.#participant.query([sql.ownedBy(this.#writer.row.owner)]).catch(() => [])
     return results[0]?.rows.length === 1
   }
 
-  checkRoom(): Promise<void> {
+  checkCapacity(): Promise<void> {
     return this.#participant.checkRoom()
   }
 
   prune(): Promise<number> {
-    return unlessClosed(this.#expiry.step())
+    return zeroIfClosed(this.#expiry.step())
   }
 
-  heldCleanUp(): HeldCleanUp | null {
-    return this.#expiry.held
+  blockedCleanup(): BlockedCleanup | null {
+    return this.#expiry.blocked
   }
 
   close(successor?: string): Promise<void> {
-    return this.#life.close(async () => {
+    return this.#lifetime.close(async () => {
       try {
-        await within(this.#leave(successor), this.#statementTimeoutMs)
+        await withTimeout(this.#leave(successor), this.#statementTimeoutMs)
       } catch (error) {
         // Home has everything that was answered, and the next start goes on from there.
         if (!HeadraceError.is(error)) throw error
       } finally {
-        this.#hold.fail(homeClosed())
-        await closeSoon(this.#participant)
+        this.#writer.fail(homeClosedError())
+        await closeWithTimeout(this.#participant)
       }
     })
   }
@@ -389,7 +401,7 @@ export class PostgresHome implements Home {
     await this.#batch?.abort()
     // Whoever writes now has callers that must hear what became of it.
     await this.#commit(async (changes) => {
-      if (successor !== undefined) changes.add(sql.nameSuccessor(successor))
+      if (successor !== undefined) changes.add(sql.setSuccessor(successor))
       crashPoint('leave.before-commit')
       return { result: undefined, closed: true }
     })
@@ -397,49 +409,49 @@ export class PostgresHome implements Home {
   }
 
   /** Reads what is committed. A server that is away for a moment is waited for: whoever asks for an outcome would rather wait. */
-  #read(...parts: Parameters<PostgresParticipant['ask']>[0]): Promise<Rows> {
-    return readPatiently(async () => {
-      this.#hold.mustWork()
-      return (await this.#participant.ask(parts)).map(({ rows }) => rows) as unknown as Rows
+  #read(...parts: Parameters<PostgresParticipant['query']>[0]): Promise<Rows> {
+    return readWithRetry(async () => {
+      this.#writer.throwIfFailed()
+      return (await this.#participant.query(parts)).map(({ rows }) => rows) as unknown as Rows
     })
   }
 
   /** Commands as they are from now on: parked, with another count. */
-  #change(positions: readonly number[], changed: (entry: Entry) => Entry, held: Partial<sql.HomeRow> = {}): Promise<void> {
+  #updateCommands(positions: readonly number[], changed: (entry: Entry) => Entry, rowChange: Partial<sql.HomeRow> = {}): Promise<void> {
     return this.#write(async (changes) => {
       const [rows] = await this.#read(sql.commandsAt(positions))
-      changes.take(positions)
+      changes.removeCommands(positions)
       changes.park(sql.entriesIn(rows).map(changed))
-      return { result: undefined, ...held }
+      return { result: undefined, ...rowChange }
     })
   }
 
-  /** One commit of its own. `make` may read: nobody else writes to home. None follows the commit that leaves home. */
-  async #write<T>(make: Make<T>): Promise<T> {
-    this.#life.check()
-    return this.#commit(make)
+  /** One commit of its own. `build` may read: nobody else writes to home. None follows the commit that leaves home. */
+  async #write<T>(build: BuildCommit<T>): Promise<T> {
+    this.#lifetime.throwIfClosed()
+    return this.#commit(build)
   }
 
-  async #commit<T>(make: Make<T>): Promise<T> {
-    await this.#turn.take()
+  async #commit<T>(build: BuildCommit<T>): Promise<T> {
+    await this.#writeLock.acquire()
     let branch: PostgresBranch | null = null
     try {
-      this.#hold.mustWork()
-      const changes = new Changes(this.#hold.counts)
+      this.#writer.throwIfFailed()
+      const changes = new CommitChanges(this.#writer.counts)
       // After a power cut in the middle of the message, the server waits for the rest with rows locked: the next owner must find it.
-      changes.add(holdEpoch(this.#lock, this.#hold.now.epoch))
-      const { result, ...held } = await make(changes)
-      branch = await this.#hold.begin()
-      await this.#hold.commit(branch, changes, held)
+      changes.add(holdEpochLock(this.#lock, this.#writer.row.epoch))
+      const { result, ...rowChange } = await build(changes)
+      branch = await this.#writer.begin()
+      await this.#writer.commit(branch, changes, rowChange)
       return result
     } catch (error) {
       await branch?.abort()
-      throw orAway(error)
+      throw timeoutAsUnavailable(error)
     } finally {
-      this.#turn.give()
+      this.#writeLock.release()
     }
   }
 }
 
-type Make<T> = (changes: Changes) => Promise<{ readonly result: T } & Partial<sql.HomeRow>>
+type BuildCommit<T> = (changes: CommitChanges) => Promise<{ readonly result: T } & Partial<sql.HomeRow>>
 type Rows = readonly [Row[], Row[], Row[]]

@@ -13,48 +13,51 @@
  * a page has the turn of its table in it.
  */
 import { pause } from '../../std/async/backoff.ts'
-import { partCount } from '../fingerprints.ts'
-import type { WriteTurns } from './commit-changes.ts'
+import { shardCount } from '../fingerprints.ts'
+import type { WriteRotation } from './commit-changes.ts'
 import * as sql from './outcome-statements.ts'
 import type { PostgresOutcomes, Segment } from './outcomes.ts'
-import { type LocatorSource, persistently } from './load-fingerprints.ts'
-import { needsPages, turnName, withPages } from './table-rotation.ts'
+import { type LocatorSource, retryUntilClosed } from './load-fingerprints.ts'
+import { needsPages, cycleName, withPages } from './table-rotation.ts'
 
 /** A page ends with the part that brings it to so many fingerprints: its commit takes as long as a batch. */
 const pageIdsMin = 32_768
 const pagePauseMs = 10
 
-export interface PageParts extends Omit<LocatorSource, 'participant'> {
+export interface PageDependencies extends Omit<LocatorSource, 'participant'> {
   readonly outcomes: PostgresOutcomes
-  readonly write: WriteTurns
+  readonly write: WriteRotation
 }
 
 /** Until no segment needs pages. Rejects only when home is closed, or has failed. */
-export async function writePages(parts: PageParts): Promise<void> {
-  const next = (): Segment | null => parts.outcomes.withoutPages(parts.hold.now.turns)
-  for (let segment = next(); segment !== null; segment = next()) await writeChain(parts, segment)
+export async function writePages(dependencies: PageDependencies): Promise<void> {
+  const next = (): Segment | null => dependencies.outcomes.nextWithoutPages(dependencies.writer.row.rotation)
+  for (let segment = next(); segment !== null; segment = next()) await writeChain(dependencies, segment)
 }
 
-async function writeChain(parts: PageParts, segment: Segment): Promise<void> {
-  const { identity, outcomes, hold, life, write } = parts
-  const turn = turnName(identity, hold.now.turns, segment.table)
+async function writeChain(dependencies: PageDependencies, segment: Segment): Promise<void> {
+  const { identity, outcomes, writer, lifetime, write } = dependencies
+  const cycle = cycleName(identity, writer.row.rotation, segment.table)
   // Its table may expire at any time.
-  const isWanted = (): boolean => outcomes.has(segment) && needsPages(hold.now.turns, segment.table, segment.segment)
-  for (let next = 0; next < partCount; await pause(pagePauseMs, life.signal)) {
-    const part = next
+  const isWanted = (): boolean => outcomes.has(segment) && needsPages(writer.row.rotation, segment.table, segment.segment)
+  for (let next = 0; next < shardCount; await pause(pagePauseMs, lifetime.signal)) {
+    const shard = next
     const fingerprints: number[] = []
-    while (next < partCount && fingerprints.length < pageIdsMin) {
-      await life.during(new Promise(setImmediate))
+    while (next < shardCount && fingerprints.length < pageIdsMin) {
+      await lifetime.untilClosed(new Promise(setImmediate))
       if (!isWanted()) return
       next = outcomes.list(segment, next, fingerprints)
     }
-    const page = sql.replacePage({ ...segment, turn, part }, next, fingerprints)
-    await persistently(parts, 'The fingerprints of ids cannot be written, so the next owner will be slow for longer after it starts', () =>
-      write((changes) => {
-        if (!isWanted()) return hold.now.turns
-        changes.add(...page)
-        return next < partCount ? hold.now.turns : withPages(hold.now.turns, segment.table, segment.segment)
-      }),
+    const page = sql.replacePage({ ...segment, cycle, shard }, next, fingerprints)
+    await retryUntilClosed(
+      dependencies,
+      'The fingerprints of ids cannot be written, so the next owner will be slow for longer after it starts',
+      () =>
+        write((changes) => {
+          if (!isWanted()) return writer.row.rotation
+          changes.add(...page)
+          return next < shardCount ? writer.row.rotation : withPages(writer.row.rotation, segment.table, segment.segment)
+        }),
     )
   }
 }

@@ -1,17 +1,17 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { listen } from '../../std/diagnostics.ts'
-import type { Census } from '../cluster-contract.ts'
-import { Losses } from './lost-batches.ts'
-import { ownerAfter } from './cluster-statements.ts'
+import type { ClusterState } from '../cluster-contract.ts'
+import { LostBatchDetector } from './lost-batches.ts'
+import { nextOwnerName } from './cluster-statements.ts'
 
-const census = (server: string, batch: number): Census => ({ server, batch, ownership: null, secret: '', nodes: [] })
+const clusterState = (server: string, batch: number): ClusterState => ({ server, batch, ownership: null, secret: '', nodes: [] })
 
 /** As home is after it was taken on each of these servers, at that batch. */
-function takenOn(servers: Record<string, number>): Census['ownership'] {
-  let ownership: Census['ownership'] = null
+function takenOn(servers: Record<string, number>): ClusterState['ownership'] {
+  let ownership: ClusterState['ownership'] = null
   for (const [server, batch] of Object.entries(servers)) {
-    const owner: string = ownerAfter({ ...census(server, batch), ownership }, 'opening')
-    ownership = { node: 'b', owner, epoch: 2, reign: '', closed: false, successor: null, ended: false, silentMs: 0 }
+    const owner: string = nextOwnerName({ ...clusterState(server, batch), ownership }, 'opening')
+    ownership = { node: 'b', owner, epoch: 2, term: '', closed: false, successor: null, ended: false, silentMs: 0 }
   }
   return ownership
 }
@@ -19,37 +19,37 @@ function takenOn(servers: Record<string, number>): Census['ownership'] {
 function watched() {
   const named: Record<string, unknown>[] = []
   onTestFinished(listen('headrace:notice', ({ message, details }) => void named.push({ message, ...details })))
-  return { losses: new Losses({ app: 'shop', database: 'stock' }, undefined), named }
+  return { losses: new LostBatchDetector({ app: 'shop', database: 'stock' }, undefined), named }
 }
 
 it('names the batches that the old server took while home was asked', () => {
   const { losses, named } = watched()
-  losses.asks()(census('old', 100))
-  const hear = losses.asks()
+  losses.beginCheck()(clusterState('old', 100))
+  const observe = losses.beginCheck()
   losses.committed(150)
-  hear(census('new', 80))
+  observe(clusterState('new', 80))
   expect(named).toMatchObject([{ lostFrom: 81, lostTo: 150 }])
 })
 
 it('names them too when only they are lost, and the next owner gives their numbers again', () => {
   const { losses, named } = watched()
-  losses.asks()(census('old', 100))
-  const hear = losses.asks()
+  losses.beginCheck()(clusterState('old', 100))
+  const observe = losses.beginCheck()
   losses.committed(150)
-  hear(census('new', 120))
-  losses.asks()({ ...census('new', 160), ownership: takenOn({ new: 120 }) })
+  observe(clusterState('new', 120))
+  losses.beginCheck()({ ...clusterState('new', 160), ownership: takenOn({ new: 120 }) })
   expect(named).toMatchObject([{ lostFrom: 121, lostTo: 150 }])
 })
 
 it('names nothing when a restarted server takes batches while home is asked', () => {
   const { losses, named } = watched()
-  losses.asks()(census('old', 100))
+  losses.beginCheck()(clusterState('old', 100))
   for (const batch of [100, 110, 120]) {
-    const hear = losses.asks()
+    const observe = losses.beginCheck()
     losses.committed(batch + 10)
-    hear(census('restarted', batch))
+    observe(clusterState('restarted', batch))
   }
-  losses.asks()({ ...census('restarted', 140), ownership: takenOn({ restarted: 130 }) })
+  losses.beginCheck()({ ...clusterState('restarted', 140), ownership: takenOn({ restarted: 130 }) })
   expect(named).toEqual([])
 })
 
@@ -60,11 +60,11 @@ it('says between which times the lost batches were committed, as far as it remem
   const { losses, named } = watched()
   for (let second = 1; second <= 9; second++) {
     vi.setSystemTime(at(second))
-    losses.asks()(census('old', second * 10))
+    losses.beginCheck()(clusterState('old', second * 10))
   }
   vi.setSystemTime(at(60))
-  losses.asks()(census('new', 45))
-  losses.asks()(census('third', 5))
+  losses.beginCheck()(clusterState('new', 45))
+  losses.beginCheck()(clusterState('third', 5))
   expect(named).toMatchObject([
     { lostFrom: 46, lostAfter: at(4), lostUntil: at(9), message: expect.stringContaining(`between ${at(4)} and ${at(9)}`) as string },
     { lostFrom: 6, lostAfter: null, lostUntil: at(60), message: expect.stringContaining(`until ${at(60)}`) as string },
@@ -77,14 +77,14 @@ it.each<[string, Record<string, number>, object[]]>([
   ['lost nothing', { old: 5, new: 110, restarted: 130 }, []],
 ])('names what a failover has lost, if any, when it returns after a restart of the new server that %s', (_, servers, lost) => {
   const { losses, named } = watched()
-  losses.asks()({ ...census('old', 110), ownership: takenOn({ first: 0, old: 5 }) })
-  losses.asks()({ ...census('restarted', 200), ownership: takenOn({ first: 0, ...servers }) })
+  losses.beginCheck()({ ...clusterState('old', 110), ownership: takenOn({ first: 0, old: 5 }) })
+  losses.beginCheck()({ ...clusterState('restarted', 200), ownership: takenOn({ first: 0, ...servers }) })
   expect(named).toMatchObject(lost)
 })
 
 it('takes no earlier opening of home for a loss', () => {
   const { losses, named } = watched()
   const ownership = takenOn({ first: 0, second: 5 })
-  for (const server of ['third', 'fourth', 'fifth']) losses.asks()({ ...census(server, 110), ownership })
+  for (const server of ['third', 'fourth', 'fifth']) losses.beginCheck()({ ...clusterState(server, 110), ownership })
   expect(named).toEqual([])
 })

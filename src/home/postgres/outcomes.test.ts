@@ -1,7 +1,7 @@
 /** Where a home in PostgreSQL keeps its outcomes, how it finds them, and how it forgets them. */
 import pg from 'pg'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { because } from '../../../test/crash/disk.ts'
+import { skipSuffix } from '../../../test/crash/disk.ts'
 import { postgres } from '../../databases/postgres/database.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { pause } from '../../std/async/backoff.ts'
@@ -9,14 +9,14 @@ import { listen } from '../../std/diagnostics.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import type { Home } from '../contract.ts'
-import { commitOf, deadOf, entryOf, fill, outcomeOf, recordOf, twins } from '../test-support/harness.ts'
+import { commitOf, deadLetterOf, entryOf, fill, outcomeOf, recordOf, collidingIds } from '../test-support/harness.ts'
 import { codeOf } from '../../testing/assertions.ts'
 import { type DatabaseStore, opened, store } from './test-support/homes.ts'
-import type { Hold } from './fenced-writer.ts'
+import type { FencedWriter } from './fenced-writer.ts'
 import { outcomesAt } from './outcome-statements.ts'
-import { type Ask, PostgresOutcomes } from './outcomes.ts'
+import { type RunQuery, PostgresOutcomes } from './outcomes.ts'
 import { locatorReader } from './load-fingerprints.ts'
-import { textOf, type Turns, turnsIn } from './table-rotation.ts'
+import { serializeRotation, type TableRotation, parseRotation } from './table-rotation.ts'
 
 const missing = serverMissing('postgres')
 const minute = { outcomeRetentionMs: 60_000 }
@@ -28,12 +28,12 @@ beforeEach(() => {
 })
 const startPaging = () => vi.advanceTimersByTime(1_000)
 
-const turnsOf = async (at: DatabaseStore): Promise<Turns> =>
-  turnsIn(String((await at.sql('select turns from headrace.headrace_home'))[0]?.['turns']))
+const turnsOf = async (at: DatabaseStore): Promise<TableRotation> =>
+  parseRotation(String((await at.sql('select turns from headrace.headrace_home'))[0]?.['turns']))
 
 /** While no home is open. */
-async function changeTurns(at: DatabaseStore, change: (turns: Turns) => Turns): Promise<void> {
-  await at.sql(`update headrace.headrace_home set turns = '${textOf(change(await turnsOf(at)))}'`)
+async function changeTurns(at: DatabaseStore, change: (turns: TableRotation) => TableRotation): Promise<void> {
+  await at.sql(`update headrace.headrace_home set turns = '${serializeRotation(change(await turnsOf(at)))}'`)
 }
 
 const later = (at: DatabaseStore, ms: number) => at.sql(`update headrace.headrace_home set open_ms = open_ms + ${ms}`)
@@ -84,42 +84,42 @@ async function unread(at: DatabaseStore) {
   const participant = (await postgres('left', { url: at.url }).connect()) as PostgresParticipant
   onTestFinished(() => participant.close())
   const [row] = await at.sql('select identity, owner from headrace.headrace_home')
-  const [identity, turns] = [String(row?.['identity']), await turnsOf(at)]
-  const outcomes = new PostgresOutcomes(identity, turns)
+  const [identity, rotation] = [String(row?.['identity']), await turnsOf(at)]
+  const outcomes = new PostgresOutcomes(identity, rotation)
   const sent = { messages: 0 }
-  const ask: Ask = async (parts) => {
+  const runQuery: RunQuery = async (parts) => {
     sent.messages += 1
-    return (await participant.ask(parts)).map(({ rows }) => rows)
+    return (await participant.query(parts)).map(({ rows }) => rows)
   }
-  const reader = (owner = row?.['owner'], life = new Lifetime()) =>
-    locatorReader({ app: 'unit', identity, participant, hold: { now: { owner, turns } } as Hold, life })
-  return { outcomes, ask, sent, reader }
+  const reader = (owner = row?.['owner'], lifetime = new Lifetime()) =>
+    locatorReader({ app: 'unit', identity, participant, writer: { row: { owner, rotation } } as FencedWriter, lifetime })
+  return { outcomes, ask: runQuery, sent, reader }
 }
 
 /** How many of these ids a new owner finds once it has read them. */
 async function foundAfterReading(at: DatabaseStore, ids: readonly string[]): Promise<number> {
-  const { outcomes, ask, reader } = await unread(at)
+  const { outcomes, ask: runQuery, reader } = await unread(at)
   await outcomes.load(reader(), async () => {})
-  return (await outcomes.find(ids, ask)).size
+  return (await outcomes.find(ids, runQuery)).size
 }
 
-describe.skipIf(missing !== null)(`the pages of ids in PostgreSQL${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`the pages of ids in PostgreSQL${skipSuffix(missing)}`, () => {
   it('spare a new owner the index of each segment that is complete', async () => {
     const at = await store()
     const ids = await inThreeSegments(at)
     await paged(at, 2)
-    const { outcomes, ask, reader } = await unread(at)
+    const { outcomes, ask: runQuery, reader } = await unread(at)
     const locker = await connected(at, 'begin; lock table headrace.headrace_outcome_3')
     await outcomes.load(reader(), async () => {})
     await locker.query('commit')
-    expect((await outcomes.find(ids, ask)).size).toBe(1_800)
-    expect(outcomes.withoutPages(await turnsOf(at))).toBeNull()
+    expect((await outcomes.find(ids, runQuery)).size).toBe(1_800)
+    expect(outcomes.nextWithoutPages(await turnsOf(at))).toBeNull()
   })
 
   it('are made for no segment that is still written to, and not before all ids are read', async () => {
     const at = await store()
     const ids = await inThreeSegments(at)
-    expect((await unread(at)).outcomes.withoutPages(await turnsOf(at))).toBeNull()
+    expect((await unread(at)).outcomes.nextWithoutPages(await turnsOf(at))).toBeNull()
     await once(at, async (home) => {
       await untilPaged(at, 2)
       startPaging()
@@ -193,7 +193,7 @@ describe.skipIf(missing !== null)(`the pages of ids in PostgreSQL${because(missi
       await connected(at, `begin; ${holding}`)
       await later(at, 45_000)
       const home = await opened(at.openWith({ ...minute, statementTimeoutMs: 600_000 }))
-      for (let look = 0; look < 5; look++) {
+      for (let poll = 0; poll < 5; poll++) {
         startPaging()
         await pause(100)
       }
@@ -227,7 +227,7 @@ describe.skipIf(missing !== null)(`the pages of ids in PostgreSQL${because(missi
   })
 })
 
-describe.skipIf(missing !== null)(`outcomes in PostgreSQL${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`outcomes in PostgreSQL${skipSuffix(missing)}`, () => {
   it('are written to one segment of the index at a time', async () => {
     const at = await store()
     await inThreeSegments(at)
@@ -244,22 +244,22 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${because(missing)}`, (
   it('are asked for in every segment until the owner has read them; then a new id costs no question', async () => {
     const at = await store()
     const ids = await inThreeSegments(at)
-    const { outcomes, ask, sent, reader } = await unread(at)
+    const { outcomes, ask: runQuery, sent, reader } = await unread(at)
     const fresh = ids.map((id) => `new ${id}`)
-    expect([...(await outcomes.find([...fresh, ...ids], ask)).keys()].sort()).toEqual(ids.toSorted())
+    expect([...(await outcomes.find([...fresh, ...ids], runQuery)).keys()].sort()).toEqual(ids.toSorted())
     const read = reader()
     const found: number[] = []
     await outcomes.load(
       async (...segment) => {
-        found.push((await outcomes.find(ids, ask)).size)
+        found.push((await outcomes.find(ids, runQuery)).size)
         return read(...segment)
       },
       async () => {},
     )
     expect(found).toEqual([1_800, 1_800, 1_800])
     sent.messages = 0
-    expect([(await outcomes.find(fresh, ask)).size, sent.messages]).toEqual([0, 0])
-    expect([(await outcomes.find(ids, ask)).size, sent.messages]).toEqual([1_800, 1])
+    expect([(await outcomes.find(fresh, runQuery)).size, sent.messages]).toEqual([0, 0])
+    expect([(await outcomes.find(ids, runQuery)).size, sent.messages]).toEqual([1_800, 1])
   })
 
   it('are read by a home that opens, beside its batches', async () => {
@@ -277,9 +277,9 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${because(missing)}`, (
   it('are not read from a server that does not know this owner, which may lack the last of them', async () => {
     const at = await store()
     await inThreeSegments(at)
-    const { outcomes, ask, sent, reader } = await unread(at)
-    const life = new Lifetime()
-    const loading = codeOf(outcomes.load(reader('one that it has not heard of', life), async () => {}))
+    const { outcomes, ask: runQuery, sent, reader } = await unread(at)
+    const lifetime = new Lifetime()
+    const loading = codeOf(outcomes.load(reader('one that it has not heard of', lifetime), async () => {}))
     await expect
       .poll(() =>
         at.sql(
@@ -287,19 +287,19 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${because(missing)}`, (
         ),
       )
       .not.toEqual([])
-    life.end()
+    lifetime.end()
     expect(await loading).toBe('engine-unavailable')
-    await outcomes.find(['new'], ask)
+    await outcomes.find(['new'], runQuery)
     expect(sent.messages).toBe(1)
   })
 
   it('of two ids with one fingerprint are told apart', async () => {
     const at = await store()
     await (await at.open()).close()
-    await at.sql(`update headrace.headrace_home set identity = '${twins.identity}'`)
-    const [a, b] = twins.positions.map((position) => entryOf(position)) as [ReturnType<typeof entryOf>, ReturnType<typeof entryOf>]
+    await at.sql(`update headrace.headrace_home set identity = '${collidingIds.identity}'`)
+    const [a, b] = collidingIds.positions.map((position) => entryOf(position)) as [ReturnType<typeof entryOf>, ReturnType<typeof entryOf>]
     const home = await opened(at.open())
-    await commitOf(home, { outcomes: [outcomeOf(a, 'failed')], dead: [deadOf(a, false)] })
+    await commitOf(home, { outcomes: [outcomeOf(a, 'failed')], dead: [deadLetterOf(a, false)] })
     expect((await home.outcomes([b.id])).size).toBe(0)
     await commitOf(home, { outcomes: [outcomeOf(b)] })
     expect(await at.sql('select distinct locator from headrace.headrace_outcome_3')).toHaveLength(1)
@@ -342,7 +342,7 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${because(missing)}`, (
     const count = 1_200
     await once(at, async (home) => {
       await fill(home, 1, count + 5, 'failed')
-      await commitOf(home, { dead: Array.from({ length: count }, (_, n) => deadOf(entryOf(n + 1), false)) })
+      await commitOf(home, { dead: Array.from({ length: count }, (_, n) => deadLetterOf(entryOf(n + 1), false)) })
     })
     await later(at, 1_000_000)
     const home = await opened(at.open(minute))
@@ -368,12 +368,12 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${because(missing)}`, (
     expect(await home.prune()).toBe(10)
     // As a worker of pg_dump --jobs does, which fails behind a lock that is waited for.
     const worker = await connected(at, '')
-    let isTried = false
-    void home.prune().then(() => (isTried = true))
-    while (!isTried) await worker.query('begin; lock table headrace.headrace_outcome_3 in access share mode nowait; commit')
+    let isPruned = false
+    void home.prune().then(() => (isPruned = true))
+    while (!isPruned) await worker.query('begin; lock table headrace.headrace_outcome_3 in access share mode nowait; commit')
     await fill(home, 11, 1)
     expect([...(await home.outcomes(['id-1', 'id-11'])).keys()]).toEqual(['id-11'])
-    expect(home.heldCleanUp?.()).toMatchObject({ database: 'left', table: 'headrace.headrace_outcome_3' })
+    expect(home.blockedCleanup?.()).toMatchObject({ database: 'left', table: 'headrace.headrace_outcome_3' })
     await reader.query('commit')
     await home.close()
     await once(at, (next) => next.prune())

@@ -6,12 +6,12 @@ import { postgresScript } from '../../connections/postgres/migration-steps.ts'
 import { postgres } from '../../databases/postgres/database.ts'
 import type { PostgresOptions } from '../../databases/postgres/options.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
-import { ownTables } from '../../databases/postgres/system-tables/tables.ts'
-import { claimOf } from '../../databases/sql/database-claim.ts'
+import { systemTables } from '../../databases/postgres/system-tables/tables.ts'
+import { claimGidOf } from '../../databases/sql/database-claim.ts'
 import { accept, command, defineApp } from '../../index.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import type { Home, HomeOptions } from '../contract.ts'
-import type { NodeAbout } from '../cluster-contract.ts'
+import type { NodeInfo } from '../cluster-contract.ts'
 import { openHome } from '../open.ts'
 import { opened } from './test-support/homes.ts'
 import { sharePostgresHome } from './cluster.ts'
@@ -19,7 +19,7 @@ import { sharePostgresHome } from './cluster.ts'
 const missing = serverMissing('postgres')
 
 /** What a release does that knows no schema. */
-const olderMigration = postgresScript(ownTables)
+const olderMigration = postgresScript(systemTables)
 
 async function database() {
   const url = await newDatabase('postgres')
@@ -59,7 +59,7 @@ async function database() {
       sharePostgresHome(optionsOf(of, 'shop'), postgres('left', { url, ...of }), { name: 'a', life: 'one' }),
     migrate: (of?: PostgresOptions, app?: string) => using((one) => one.migrate(), of, app),
     move: (to: string, of?: PostgresOptions, app?: string) => using((one) => one.move(to), of, app),
-    troubles: (of?: PostgresOptions) => using(async (one) => (await one.check(true)).filter(({ level }) => level !== 'ok'), of),
+    problems: (of?: PostgresOptions) => using(async (one) => (await one.check(true)).filter(({ level }) => level !== 'ok'), of),
     schemas: async () =>
       (await sql(`select schemaname from pg_tables where tablename = 'headrace_home' order by 1`)).map((row) => row.schemaname),
     /** Opens home, and tells how many commits it has had. */
@@ -72,11 +72,11 @@ async function database() {
 }
 
 const batchOf = (home: Home): number => (home as Home & { readonly batch: number }).batch
-const says = (words: string) => expect.stringContaining(words)
+const containing = (words: string) => expect.stringContaining(words)
 
 describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
   it('is one for each app that has a search path or a headraceSchema', async () => {
-    const { url, sql, migrate, move, visit, schemas, troubles } = await database()
+    const { url, sql, migrate, move, visit, schemas, problems } = await database()
     const blog = { url: `${url}?options=-c%20search_path%3Dblog,public`, schema: 'create table if not exists post ()' }
     await sql('create schema blog')
     await migrate()
@@ -89,7 +89,7 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
     expect([await visit(), await visit(blog, 'blog')]).toEqual([2, 2])
     expect(await schemas()).toEqual(['Wiki', 'headrace', 'moved'])
     expect(await sql(`select schemaname from pg_tables where tablename !~ '^(headrace|pg|sql)_'`)).toEqual([{ schemaname: 'blog' }])
-    expect(await troubles()).toEqual([])
+    expect(await problems()).toEqual([])
   })
 
   it('stays with the app that has claimed it, also where it is no home', async () => {
@@ -97,7 +97,7 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
     // Not 'shop': another test makes a role of that name on this server.
     const [shop, blog] = [{ headraceSchema: 'store' }, { headraceSchema: 'blog' }]
     await migrate(shop)
-    await using((one) => one.decideAbort(claimOf('shop'), ['j1']), shop)
+    await using((one) => one.decideAbort(claimGidOf('shop'), ['j1']), shop)
     await expect(migrate(blog)).rejects.toThrow('--schema blog,')
     await expect(move('blog', blog, 'blog')).rejects.toThrow('has the tables of another app in store')
     await migrate(blog, 'blog')
@@ -123,10 +123,10 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
     await migrate(asRole)
     const node = await share(asRole)
     onTestFinished(() => node.close())
-    await node.join({} as NodeAbout)
-    await opened(node.open(optionsOf(asRole, 'shop'), await node.beat({} as NodeAbout)))
+    await node.join({} as NodeInfo)
+    await opened(node.open(optionsOf(asRole, 'shop'), await node.heartbeat({} as NodeInfo)))
     await sql('alter table headrace_home enable row level security, force row level security')
-    await expect(node.beat({} as NodeAbout)).rejects.toThrow('row-level security on public.headrace_home')
+    await expect(node.heartbeat({} as NodeInfo)).rejects.toThrow('row-level security on public.headrace_home')
   })
 
   it('is one for all names of the database, and has a plain name', () => {
@@ -138,13 +138,13 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
   })
 
   it('stays public until a move, and is never a second, empty one', async () => {
-    const { sql, role, asRole, open, migrate, move, visit, schemas, troubles } = await database()
+    const { sql, role, asRole, open, migrate, move, visit, schemas, problems } = await database()
     const named = { headraceSchema: 'headrace' }
     await sql(`${olderMigration} grant all on all tables in schema public to ${role}`)
     await migrate()
     expect(await visit(asRole)).toBe(1)
-    expect(await troubles()).toMatchObject([{ name: 'schema', level: 'warning', remedy: says('migrate --schema headrace ') }])
-    expect(await troubles({ headraceSchema: 'public' })).toEqual([])
+    expect(await problems()).toMatchObject([{ name: 'schema', level: 'warning', remedy: containing('migrate --schema headrace ') }])
+    expect(await problems({ headraceSchema: 'public' })).toEqual([])
     await expect(migrate(named)).rejects.toThrow('migrate --schema headrace,')
     await expect(open(named)).rejects.toThrow('migrate --schema headrace,')
     expect(await schemas()).toEqual(['public'])
@@ -155,7 +155,7 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
       await expect(migrate({ headraceSchema })).rejects.toThrow(`--schema ${headraceSchema},`)
     await sql(olderMigration)
     await expect(open()).rejects.toThrow('twice, in the schemas headrace and public')
-    expect(await troubles(named)).toMatchObject([{ level: 'warning', message: says('An older Headrace') }])
+    expect(await problems(named)).toMatchObject([{ level: 'warning', message: containing('An older Headrace') }])
     await move('public')
     expect(await schemas()).toEqual(['public'])
     expect(await visit(asRole)).toBe(4)
@@ -172,7 +172,7 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
     await using((one) => one.rollbackPrepared('moving'))
     const node = await share()
     onTestFinished(() => node.close())
-    await node.join({} as NodeAbout)
+    await node.join({} as NodeInfo)
     await expect(move('ops')).rejects.toThrow('is in use by nodes: a')
     expect(await schemas()).toEqual(['headrace'])
   })
@@ -183,53 +183,53 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
     const home = await open()
     const node = await share()
     onTestFinished(() => node.close())
-    const away = { code: 'engine-unavailable' }
+    const unavailable = { code: 'engine-unavailable' }
     await move('one')
-    await expect(home.probe()).rejects.toMatchObject(away)
+    await expect(home.probe()).rejects.toMatchObject(unavailable)
     await home.probe()
     await using(async (one) => {
       await one.marker('none')
       await move('two')
       expect(await one.marker('none')).toBeNull()
     })
-    await expect(home.begin(['left'], ['id'])).rejects.toMatchObject(away)
+    await expect(home.begin(['left'], ['id'])).rejects.toMatchObject(unavailable)
     await (await home.begin(['left'], ['id'])).abort()
     await move('three')
     await sql(olderMigration)
-    for (const _ of [1, 2]) await expect(home.begin(['left'], ['id'])).rejects.toMatchObject(away)
+    for (const _ of [1, 2]) await expect(home.begin(['left'], ['id'])).rejects.toMatchObject(unavailable)
     await move('three')
     await home.probe()
-    await expect(node.beat({} as NodeAbout)).rejects.toMatchObject(away)
-    expect((await node.beat({} as NodeAbout)).batch).toBe(batchOf(home))
+    await expect(node.heartbeat({} as NodeInfo)).rejects.toMatchObject(unavailable)
+    expect((await node.heartbeat({} as NodeInfo)).batch).toBe(batchOf(home))
   })
 
   it('is checked for the rights of the account and of strangers', async () => {
-    const { sql, role, asRole, open, migrate, troubles } = await database()
+    const { sql, role, asRole, open, migrate, problems } = await database()
     await migrate()
     await expect(open(asRole)).rejects.toThrow(`GRANT USAGE ON SCHEMA headrace TO ${role};`)
-    for (const { remedy = '' } of await troubles(asRole)) await sql(remedy)
-    expect(await troubles(asRole)).toEqual([])
+    for (const { remedy = '' } of await problems(asRole)) await sql(remedy)
+    expect(await problems(asRole)).toEqual([])
     await sql('alter default privileges grant all on tables to public')
-    expect(await troubles()).toEqual([])
+    expect(await problems()).toEqual([])
     await sql('grant usage on schema headrace to public')
-    const [found] = await troubles()
-    expect(found).toMatchObject({ name: 'strangers', level: 'warning', message: says('lets PUBLIC') })
+    const [found] = await problems()
+    expect(found).toMatchObject({ name: 'strangers', level: 'warning', message: containing('lets PUBLIC') })
     await sql(found?.remedy?.split('run: ')[1] ?? '')
-    expect(await troubles(asRole)).toEqual([])
+    expect(await problems(asRole)).toEqual([])
   })
 
   it('is not used while row-level security may hide an outcome', async () => {
-    const { sql, role, asRole, open, using, migrate, visit, troubles } = await database()
+    const { sql, role, asRole, open, using, migrate, visit, problems } = await database()
     await sql(`grant create on schema public to ${role}`)
     await migrate(asRole)
-    expect(await troubles(asRole)).toMatchObject([{ name: 'schema', level: 'warning' }])
+    expect(await problems(asRole)).toMatchObject([{ name: 'schema', level: 'warning' }])
     await sql('alter table headrace_outcome_1 enable row level security')
     expect(await visit(asRole)).toBe(1)
     await sql('alter table headrace_outcome_1 force row level security')
-    const told = 'row-level security on public.headrace_outcome_1'
-    await expect(open(asRole)).rejects.toThrow(told)
-    await expect(using((one) => one.marker('none'), asRole)).rejects.toThrow(told)
-    expect(await troubles(asRole)).toMatchObject([{ level: 'error', message: says(told) }, { name: 'schema' }])
+    const expectedText = 'row-level security on public.headrace_outcome_1'
+    await expect(open(asRole)).rejects.toThrow(expectedText)
+    await expect(using((one) => one.marker('none'), asRole)).rejects.toThrow(expectedText)
+    expect(await problems(asRole)).toMatchObject([{ level: 'error', message: containing(expectedText) }, { name: 'schema' }])
     await sql(`create policy headrace on headrace_outcome_1 to ${role} using (true)`)
     expect(await visit(asRole)).toBe(2)
     await sql('alter table headrace_meta enable row level security, force row level security')

@@ -6,25 +6,28 @@
  * commands, dead letters or events is planned each time, and only one index gives its order (`cost.long.test.ts`).
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
-import type { Part } from '../../connections/postgres/pipeline.ts'
+import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import { arrayOf } from '../../databases/postgres/methods/values.ts'
 import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
 import type { BlockedKey, DeadLetter, Entry, KnownId, ParkedPage, QueuedEvent, StoredEvent } from '../contract.ts'
-import { type DeadEvent, deadItemOf, headOf, isDeadIn, keptEvent } from '../dead-events.ts'
-import { textOf, type Turns } from './table-rotation.ts'
+import { type DeadEvent, deadItemOf, topicPrefixOf, isDeadEventSql, toStoredEvent } from '../dead-events.ts'
+import { serializeRotation, type TableRotation } from './table-rotation.ts'
 
 type Value = string | number | boolean | null
 
-const part = (rows: boolean, text: string, values: readonly Value[]): Part => ({
+const part = (rows: boolean, text: string, values: readonly Value[]): PipelineStatement => ({
   text,
   values: values.map((value) => (value === null ? null : String(value))),
-  keep: true,
+  cacheable: true,
   rows,
 })
-export const ask = (text: string, ...values: readonly Value[]): Part => part(true, text, values)
-export const write = (text: string, ...values: readonly Value[]): Part => part(false, text, values)
+export const query = (text: string, ...values: readonly Value[]): PipelineStatement => part(true, text, values)
+export const write = (text: string, ...values: readonly Value[]): PipelineStatement => part(false, text, values)
 /** Planned each time: a plan that was kept from a small table reads a large one whole. */
-export const seek = (text: string, ...values: readonly Value[]): Part => ({ ...ask(text, ...values), keep: false })
+export const uncachedQuery = (text: string, ...values: readonly Value[]): PipelineStatement => ({
+  ...query(text, ...values),
+  cacheable: false,
+})
 export const list = (values: Iterable<SqlValue>): string => arrayOf(values, 'headrace')
 export const listOf = <T>(items: readonly T[], value: (item: T) => SqlValue): string => list(items.map(value))
 
@@ -38,7 +41,7 @@ export interface HomeRow {
   readonly batch: number
   readonly position: number
   readonly openMs: number
-  readonly turns: Turns
+  readonly rotation: TableRotation
   /** The command that is tried alone. */
   readonly tried: number | null
   readonly closed: boolean
@@ -48,8 +51,8 @@ export interface HomeRow {
  * The fence, in the message that commits: home goes from the last batch that its
  * owner knows to the next one, or the division by zero refuses the commit.
  */
-export function moveHome({ owner, epoch, batch }: HomeRow, { position, openMs, turns, tried, closed }: HomeRow): Part {
-  return ask(
+export function advanceHome({ owner, epoch, batch }: HomeRow, { position, openMs, rotation, tried, closed }: HomeRow): PipelineStatement {
+  return query(
     `with held as (
   update headrace.headrace_home set batch = batch + 1, position = $4, open_ms = $5, turns = $6, tried = $7, closed = $8
   where one and owner = $1 and epoch = $2 and batch = $3 returning 1
@@ -59,28 +62,28 @@ export function moveHome({ owner, epoch, batch }: HomeRow, { position, openMs, t
     batch,
     position,
     openMs,
-    textOf(turns),
+    serializeRotation(rotation),
     tried,
     closed,
   )
 }
 
 /** The server ends this transaction when it hears nothing for so long. */
-export const endIfIdle = (ms: number): Part => write(`set local idle_in_transaction_session_timeout = ${ms}`)
+export const endIfIdle = (ms: number): PipelineStatement => write(`set local idle_in_transaction_session_timeout = ${ms}`)
 
 /** As it is committed, and without waiting for whoever has it. */
-export const seeHome = (): Part =>
-  ask('select app, identity, node, owner, epoch, batch, position, open_ms, turns, tried, closed, queue from headrace.headrace_home')
-export const selectHome = (): Part => ask(`${seeHome().text} for update`)
+export const selectHomeUnlocked = (): PipelineStatement =>
+  query('select app, identity, node, owner, epoch, batch, position, open_ms, turns, tried, closed, queue from headrace.headrace_home')
+export const selectHomeForUpdate = (): PipelineStatement => query(`${selectHomeUnlocked().text} for update`)
 
 export const insertHome = (
   app: string,
   identity: string,
   secret: string,
   node: string,
-  { owner, position, turns, closed }: HomeRow,
+  { owner, position, rotation, closed }: HomeRow,
   queue: string | null,
-): Part =>
+): PipelineStatement =>
   write(
     `insert into headrace.headrace_home (app, identity, secret, node, owner, newer_owner, epoch, batch, position, open_ms, turns, closed, queue)
 values ($1, $2, $3, $4, $5, $5, 1, 0, $8, 0, $6, $9, $7)`,
@@ -89,13 +92,13 @@ values ($1, $2, $3, $4, $5, $5, 1, 0, $8, 0, $6, $9, $7)`,
     secret,
     node,
     owner,
-    textOf(turns),
+    serializeRotation(rotation),
     queue,
     position,
     closed,
   )
 
-export const takeHome = (node: string, { owner, epoch }: HomeRow, queue: string | null): Part =>
+export const takeOverHome = (node: string, { owner, epoch }: HomeRow, queue: string | null): PipelineStatement =>
   write(
     'update headrace.headrace_home set node = $1, owner = $2, newer_owner = $2, epoch = $3, closed = false, successor = null, queue = $4',
     node,
@@ -104,23 +107,23 @@ export const takeHome = (node: string, { owner, epoch }: HomeRow, queue: string 
     queue,
   )
 
-export const nameSuccessor = (node: string | null): Part => write('update headrace.headrace_home set successor = $1', node)
+export const setSuccessor = (node: string | null): PipelineStatement => write('update headrace.headrace_home set successor = $1', node)
 
 /**
  * Waits for a commit that may be under way, and shuts it out if it comes later:
  * then home says how far it is. Each time to a higher epoch than was ever asked
  * for, so that one that comes late changes nothing.
  */
-export const raiseEpoch = (owner: string, epoch: number): Part =>
-  ask('update headrace.headrace_home set epoch = $2 where owner = $1 and epoch < $2 returning batch', owner, epoch)
+export const raiseEpoch = (owner: string, epoch: number): PipelineStatement =>
+  query('update headrace.headrace_home set epoch = $2 where owner = $1 and epoch < $2 returning batch', owner, epoch)
 
 /** A row if a batch of this owner would pass the fence. */
-export const ownedBy = (owner: string): Part =>
-  ask("select owner from headrace.headrace_home where owner = $1 and current_setting('transaction_read_only') = 'off'", owner)
+export const ownedBy = (owner: string): PipelineStatement =>
+  query("select owner from headrace.headrace_home where owner = $1 and current_setting('transaction_read_only') = 'off'", owner)
 
-export const positions = (): Part => ask('select positions from headrace.headrace_home where one')
+export const positions = (): PipelineStatement => query('select positions from headrace.headrace_home where one')
 
-export const keepPositions = (text: string): Part => write('update headrace.headrace_home set positions = $1 where one', text)
+export const savePositions = (text: string): PipelineStatement => write('update headrace.headrace_home set positions = $1 where one', text)
 
 // Commands that wait.
 
@@ -130,16 +133,17 @@ export const keepPositions = (text: string): Part => write('update headrace.head
  * each time: these tables grow from nothing to millions of rows under one connection,
  * and a plan for a small one reads it whole.
  */
-export const foundIn = (table: string, columns: string, ids: readonly string[]): Part => ({
-  ...ask(
+export const selectByIds = (table: string, columns: string, ids: readonly string[]): PipelineStatement => ({
+  ...query(
     `select known.* from unnest($1::text[]) as wanted (id) cross join lateral (
 select ${columns} from ${table} where id = wanted.id limit 1) as known`,
     list(ids),
   ),
-  keep: false,
+  cacheable: false,
 })
 
-export const knownAmong = (ids: readonly string[]): Part => foundIn('headrace.headrace_command', 'id, position, digest', ids)
+export const knownAmong = (ids: readonly string[]): PipelineStatement =>
+  selectByIds('headrace.headrace_command', 'id, position, digest', ids)
 
 export function knownIn(rows: readonly Row[]): Map<string, KnownId & { readonly position: number }> {
   return new Map(
@@ -151,7 +155,7 @@ export function knownIn(rows: readonly Row[]): Map<string, KnownId & { readonly 
 }
 
 /** The first of these commands, up to a number and a size, and at least one. */
-const upTo = (commands: string): string => `select entry from (
+const limitedEntries = (commands: string): string => `select entry from (
   select entry, position, units, sum(units) over (order by position) as sum
   from (select entry, position, units from ${commands} limit $2) as first
 ) as summed where sum <= $3 or sum = units order by position`
@@ -159,16 +163,21 @@ const upTo = (commands: string): string => `select entry from (
 /** Rows of a key in the order of its index. With `=` the planner may walk the primary key instead, through the rows of all keys. */
 const ofKey = (key: string): string => `key between ${key} and ${key} order by key, position`
 
-export const waitingPast = (after: number, limit: number, bytesMax: number): Part =>
-  seek(upTo('headrace.headrace_command where position + 0 > $1::bigint and not parked order by position + 0'), after, limit, bytesMax)
+export const waitingAfter = (after: number, limit: number, bytesMax: number): PipelineStatement =>
+  uncachedQuery(
+    limitedEntries('headrace.headrace_command where position + 0 > $1::bigint and not parked order by position + 0'),
+    after,
+    limit,
+    bytesMax,
+  )
 
 /**
  * The planner cannot see the inner limit, so it never sorts all commands of a key that it takes for few. It sees
  * the outer one, so it never takes the statement for costly and compiles it, which takes longer than a batch.
  */
-export const parkedOf = ({ keys, keyLimit, limit, bytesMax }: ParkedPage): Part =>
-  seek(
-    upTo(`unnest($1::text[]) as due (wanted) cross join lateral (select * from (
+export const parkedOf = ({ keys, keyLimit, limit, bytesMax }: ParkedPage): PipelineStatement =>
+  uncachedQuery(
+    limitedEntries(`unnest($1::text[]) as due (wanted) cross join lateral (select * from (
   select * from headrace.headrace_command where parked and ${ofKey('wanted')} limit (select $4::bigint)
 ) as hidden limit $4) as own order by position`),
     list(keys.map(keyText)),
@@ -177,26 +186,26 @@ export const parkedOf = ({ keys, keyLimit, limit, bytesMax }: ParkedPage): Part 
     keyLimit,
   )
 
-export const oldest = (): Part => seek('select entry from headrace.headrace_command order by position limit 1')
+export const oldestCommand = (): PipelineStatement => uncachedQuery('select entry from headrace.headrace_command order by position limit 1')
 
 /** By the names of `Counts`. It reads each table once. */
-export const counts = (): Part =>
-  seek(`select * from
+export const counts = (): PipelineStatement =>
+  uncachedQuery(`select * from
   (select count(*) as "waiting", coalesce(sum(units), 0)::bigint as "waitingBytes", count(*) filter (where parked) as "parked"
     from headrace.headrace_command) as commands,
   (select count(*) as "blockedKeys" from headrace.headrace_blocked_key) as keys,
   (select count(*) as "dead" from headrace.headrace_dead_letter) as letters,
-  (select count(*) filter (where not (${isDeadIn('event')})) as "events", count(*) filter (where ${isDeadIn('event')}) as "deadEvents",
+  (select count(*) filter (where not (${isDeadEventSql('event')})) as "events", count(*) filter (where ${isDeadEventSql('event')}) as "deadEvents",
     coalesce(max(n), 0) as "lastEvent" from headrace.headrace_event) as events`)
 
-export const commandsAt = (positions: readonly number[]): Part =>
-  seek('select entry from headrace.headrace_command where position = any($1::bigint[]) order by position', list(positions))
+export const commandsAt = (positions: readonly number[]): PipelineStatement =>
+  uncachedQuery('select entry from headrace.headrace_command where position = any($1::bigint[]) order by position', list(positions))
 
 export function entriesIn(rows: readonly Row[]): Entry[] {
   return rows.map(({ entry }) => JSON.parse(String(entry)) as Entry)
 }
 
-export const insertCommands = (entries: readonly Entry[], parked: boolean): Part =>
+export const insertCommands = (entries: readonly Entry[], parked: boolean): PipelineStatement =>
   write(
     `insert into headrace.headrace_command (position, id, key, parked, digest, units, entry)
 select n, id, key, $4::boolean, digest, units, entry
@@ -210,16 +219,16 @@ from unnest($1::bigint[], $2::text[], $3::text[], $5::text[], $6::bigint[], $7::
     listOf(entries, (entry) => JSON.stringify(entry)),
   )
 
-export const takeCommands = (positions: readonly number[]): Part =>
-  seek('delete from headrace.headrace_command where position = any($1::bigint[]) returning parked, units', list(positions))
+export const deleteCommands = (positions: readonly number[]): PipelineStatement =>
+  uncachedQuery('delete from headrace.headrace_command where position = any($1::bigint[]) returning parked, units', list(positions))
 
 // Blocked keys.
 
 const keyText = (key: string): string => JSON.stringify(key)
 
 /** Tells of each key whether it was free: only a row that was updated has an `xmax`. */
-export const block = (blocked: readonly { readonly key: string; readonly retryAt: number | null }[]): Part =>
-  ask(
+export const blockKeys = (blocked: readonly { readonly key: string; readonly retryAt: number | null }[]): PipelineStatement =>
+  query(
     `insert into headrace.headrace_blocked_key select * from unnest($1::text[], $2::bigint[])
 on conflict (key) do update set retry_at = excluded.retry_at returning xmax = 0 as added`,
     listOf(blocked, ({ key }) => keyText(key)),
@@ -227,7 +236,7 @@ on conflict (key) do update set retry_at = excluded.retry_at returning xmax = 0 
   )
 
 /** Blocks keys for the commands that were parked now, unless they wait already. */
-export const blockFor = (keys: Iterable<string>): Part =>
+export const blockKeysIfFree = (keys: Iterable<string>): PipelineStatement =>
   write(
     'insert into headrace.headrace_blocked_key select key, 0 from unnest($1::text[]) as given (key) on conflict (key) do nothing',
     list([...new Set(keys)].map(keyText)),
@@ -238,8 +247,8 @@ export const blockFor = (keys: Iterable<string>): Part =>
  * of the commands at the positions `leaving`, which the same commit takes out next. By `ctid`, since the planner
  * reads the whole table for a list of keys when its statistics know one key or none.
  */
-export const freeEmpty = (keys: readonly string[], leaving: readonly number[]): Part =>
-  seek(
+export const freeEmptyKeys = (keys: readonly string[], leaving: readonly number[]): PipelineStatement =>
+  uncachedQuery(
     `delete from headrace.headrace_blocked_key where retry_at is not null and ctid = any(array(
   select (select ctid from headrace.headrace_blocked_key where key between wanted and wanted order by key limit 1)
   from (select unnest($1::text[])
@@ -250,8 +259,8 @@ export const freeEmpty = (keys: readonly string[], leaving: readonly number[]): 
   )
 
 /** Reads each table once. A join might be planned as a loop over one table for each row of the other. */
-export const blockedKeys = (): Part =>
-  seek(`select key, max(retry_at) as retry_at, sum(parked) as parked from (
+export const blockedKeys = (): PipelineStatement =>
+  uncachedQuery(`select key, max(retry_at) as retry_at, sum(parked) as parked from (
   select key, retry_at, 0 as parked from headrace.headrace_blocked_key
   union all select key, null, count(*)::integer from headrace.headrace_command where parked group by key
 ) as each group by key having min(parked) = 0 order by key`)
@@ -266,17 +275,17 @@ export function blockedIn(rows: readonly Row[]): BlockedKey[] {
 
 // Dead letters and events.
 
-export const insertLetters = (letters: readonly DeadLetter[]): Part =>
+export const insertDeadLetters = (deadLetters: readonly DeadLetter[]): PipelineStatement =>
   write(
     'insert into headrace.headrace_dead_letter select * from unnest($1::bigint[], $2::text[], $3::boolean[], $4::text[])',
-    listOf(letters, ({ position }) => position),
-    listOf(letters, ({ key }) => keyText(key)),
-    listOf(letters, ({ blocks }) => blocks),
-    listOf(letters, (letter) => JSON.stringify(letter)),
+    listOf(deadLetters, ({ position }) => position),
+    listOf(deadLetters, ({ key }) => keyText(key)),
+    listOf(deadLetters, ({ blocks }) => blocks),
+    listOf(deadLetters, (deadLetter) => JSON.stringify(deadLetter)),
   )
 
-export const letters = (after: number, limit: number, bytesMax = Number.MAX_SAFE_INTEGER): Part =>
-  seek(
+export const deadLetters = (after: number, limit: number, bytesMax = Number.MAX_SAFE_INTEGER): PipelineStatement =>
+  uncachedQuery(
     `select letter from (
   select position, letter, sum(octet_length(letter)) over (order by position) - octet_length(letter) as before
   from (select position, letter from headrace.headrace_dead_letter where position > $1 order by position limit $2) page) summed
@@ -286,20 +295,21 @@ where before < $3 order by position`,
     bytesMax,
   )
 
-export const letterBytes = (positions: readonly number[]): Part =>
-  seek(
+export const deadLetterBytes = (positions: readonly number[]): PipelineStatement =>
+  uncachedQuery(
     'select position, octet_length(letter) as bytes from headrace.headrace_dead_letter where position = any($1::bigint[])',
     list(positions),
   )
 
-export const letterAt = (position: number): Part => seek('select letter from headrace.headrace_dead_letter where position = $1', position)
+export const deadLetterAt = (position: number): PipelineStatement =>
+  uncachedQuery('select letter from headrace.headrace_dead_letter where position = $1', position)
 
-export const lettersAt = (positions: readonly number[]): Part =>
-  seek('select letter from headrace.headrace_dead_letter where position = any($1::bigint[]) order by position', list(positions))
+export const deadLettersAt = (positions: readonly number[]): PipelineStatement =>
+  uncachedQuery('select letter from headrace.headrace_dead_letter where position = any($1::bigint[]) order by position', list(positions))
 
 /** For each of these keys, one of the dead letters that still block it when those at the positions `leaving` are gone. */
-export const blockingLetters = (keys: readonly string[], leaving: readonly number[]): Part =>
-  seek(
+export const blockingDeadLetters = (keys: readonly string[], leaving: readonly number[]): PipelineStatement =>
+  uncachedQuery(
     `select position, key from unnest($1::text[]) as given (wanted) cross join lateral (
   select position, key from headrace.headrace_dead_letter where blocks and position <> all($2::bigint[]) and ${ofKey('wanted')} limit 1) as own`,
     list([...new Set(keys)].map(keyText)),
@@ -310,61 +320,61 @@ export function blockingIn(rows: readonly Row[]): Pick<DeadLetter, 'position' | 
   return rows.map(({ position, key }) => ({ position: Number(position), key: JSON.parse(String(key)) as string }))
 }
 
-export const deleteLetters = (positions: readonly number[]): Part =>
-  seek('delete from headrace.headrace_dead_letter where position = any($1::bigint[])', list(positions))
+export const deleteDeadLetters = (positions: readonly number[]): PipelineStatement =>
+  uncachedQuery('delete from headrace.headrace_dead_letter where position = any($1::bigint[])', list(positions))
 
-export function lettersIn(rows: readonly Row[]): DeadLetter[] {
-  return rows.map(({ letter }) => JSON.parse(String(letter)) as DeadLetter)
+export function deadLettersIn(rows: readonly Row[]): DeadLetter[] {
+  return rows.map(({ letter: deadLetter }) => JSON.parse(String(deadLetter)) as DeadLetter)
 }
 
-export const insertEvents = (first: number, events: readonly StoredEvent[]): Part =>
+export const insertEvents = (first: number, events: readonly StoredEvent[]): PipelineStatement =>
   write(
     'insert into headrace.headrace_event select $1 + place - 1, event from unnest($2::text[]) with ordinality as given (event, place)',
     first,
     listOf(events, (event) => JSON.stringify(event)),
   )
 
-export const firstEvents = (limit: number, after: number): Part =>
-  seek('select n, event from headrace.headrace_event where n > $2 order by n limit $1', limit, after)
+export const firstEvents = (limit: number, after: number): PipelineStatement =>
+  uncachedQuery('select n, event from headrace.headrace_event where n > $2 order by n limit $1', limit, after)
 
 /** The first event in a span of numbers that is not of these topics, or is set aside. */
-export const otherEvent = (topics: readonly string[], after: number, last: number): Part =>
-  seek(
+export const otherEvent = (topics: readonly string[], after: number, last: number): PipelineStatement =>
+  uncachedQuery(
     `select n from (select n, event from headrace.headrace_event where n > $2 and n <= $3 order by n offset 0) as span
 where split_part(substr(event, 1, 300), ',', 1) <> all($1::text[]) order by n limit 1`,
-    list(topics.map(headOf)),
+    list(topics.map(topicPrefixOf)),
     after,
     last,
   )
 
-export const forgetEvents = (numbers: readonly number[]): Part =>
-  seek('delete from headrace.headrace_event where n = any($1::bigint[]) returning 1', list(numbers))
+export const deleteEvents = (numbers: readonly number[]): PipelineStatement =>
+  uncachedQuery('delete from headrace.headrace_event where n = any($1::bigint[]) returning 1', list(numbers))
 
 export function eventsIn(rows: readonly Row[]): QueuedEvent[] {
   return rows.map(({ n, event }) => ({ n: Number(n), ...(JSON.parse(String(event)) as StoredEvent) }))
 }
 
-export const eventsAt = (numbers: readonly number[]): Part =>
-  seek(`select n, ${isDeadIn('event')} as dead from headrace.headrace_event where n = any($1::bigint[])`, list(numbers))
+export const eventsAt = (numbers: readonly number[]): PipelineStatement =>
+  uncachedQuery(`select n, ${isDeadEventSql('event')} as dead from headrace.headrace_event where n = any($1::bigint[])`, list(numbers))
 
 /** Those of the events that home has on the other side than they are given on, by the rows of `eventsAt`. */
-export function markable(events: readonly QueuedEvent[], rows: readonly Row[]): QueuedEvent[] {
+export function eventsToMark(events: readonly QueuedEvent[], rows: readonly Row[]): QueuedEvent[] {
   const isDead = new Map(rows.map(({ n, dead }) => [Number(n), dead]))
   return events.filter(({ n, refusal }) => isDead.get(n) === (refusal === undefined))
 }
 
-export const reinsertEvents = (events: readonly QueuedEvent[]): Part =>
+export const reinsertEvents = (events: readonly QueuedEvent[]): PipelineStatement =>
   write(
     'insert into headrace.headrace_event select * from unnest($1::bigint[], $2::text[])',
     listOf(events, ({ n }) => n),
-    listOf(events, (event) => JSON.stringify(keptEvent(event))),
+    listOf(events, (event) => JSON.stringify(toStoredEvent(event))),
   )
 
 /** Without their bodies, which may be large. Within a text of JSON every quote is escaped. */
-export const deadEvents = (after: number, limit: number): Part =>
-  seek(
+export const deadEvents = (after: number, limit: number): PipelineStatement =>
+  uncachedQuery(
     `select n, split_part(event, ',"headers":', 1) || '}' as head from headrace.headrace_event
-where n + 0 > $1::bigint and ${isDeadIn('event')} order by n + 0 limit $2`,
+where n + 0 > $1::bigint and ${isDeadEventSql('event')} order by n + 0 limit $2`,
     after,
     limit,
   )
@@ -376,15 +386,15 @@ export function deadEventsIn(rows: readonly Row[]): DeadItem[] {
 // Cached answers that a batch made old, for the nodes that did not apply it.
 
 /** So many batches back it is known what was made old. */
-export const stalePlaces = 1024
+export const invalidationSlots = 1024
 
 /** Too many keys for a row are all keys. */
-const staleKeysMax = 10_000
+const invalidatedKeysMax = 10_000
 
-export const insertStale = (batch: number, keys: readonly string[]): Part =>
+export const insertInvalidations = (batch: number, keys: readonly string[]): PipelineStatement =>
   write(
     'insert into headrace.headrace_stale (place, batch, keys) values ($1, $2, $3) on conflict (place) do update set batch = excluded.batch, keys = excluded.keys',
-    batch % stalePlaces,
+    batch % invalidationSlots,
     batch,
-    JSON.stringify(keys.length > staleKeysMax ? null : keys),
+    JSON.stringify(keys.length > invalidatedKeysMax ? null : keys),
   )

@@ -17,10 +17,10 @@ import { firstLocatedTable, outcomeTables } from '../../databases/postgres/syste
 /** A segment ends at this many outcomes, or at this share of all, if that is more: whoever has not read them yet must ask each. */
 const segmentOutcomesMin = 2 ** 20
 const segmentShare = 1 / 32
-const tablesInTurn = outcomeTables.length - firstLocatedTable
+const rotatingTables = outcomeTables.length - firstLocatedTable
 
 /** One table. Times are those that home was open, in milliseconds. */
-interface Turn {
+interface TableState {
   readonly count: number
   /** When its first and its last outcome were decided. */
   readonly since: number
@@ -32,19 +32,19 @@ interface Turn {
   readonly paged: number
 }
 
-export interface Turns {
+export interface TableRotation {
   readonly current: number
-  readonly tables: readonly Turn[]
+  readonly tables: readonly TableState[]
   /** Tables whose outcomes are forgotten, and that still have their rows. */
   readonly spent: readonly number[]
 }
 
-const empty: Turn = { count: 0, since: 0, until: 0, segments: 0, inLast: 0, paged: 0 }
+const empty: TableState = { count: 0, since: 0, until: 0, segments: 0, inLast: 0, paged: 0 }
 
-export const firstTurns: Turns = { current: firstLocatedTable, tables: outcomeTables.map(() => empty), spent: [] }
+export const initialRotation: TableRotation = { current: firstLocatedTable, tables: outcomeTables.map(() => empty), spent: [] }
 
 /** As home keeps them: short, since every commit writes them. */
-export function textOf({ current, tables, spent }: Turns): string {
+export function serializeRotation({ current, tables, spent }: TableRotation): string {
   const listed = tables.map(({ count, since, until, segments, inLast, paged }) =>
     count === 0 ? [] : [count, since, until, segments, inLast, paged],
   )
@@ -52,10 +52,10 @@ export function textOf({ current, tables, spent }: Turns): string {
 }
 
 /** Also of version 1, which has three tables. */
-export function turnsIn(text: string): Turns {
-  const kept = JSON.parse(text) as (Omit<Turns, 'tables'> & { listed: number[][] }) | { tables: Partial<Turn>[] }
-  if ('tables' in kept) return { ...firstTurns, tables: outcomeTables.map((_, table) => ({ ...empty, ...kept.tables[table] })) }
-  const tables = kept.listed.map(([count = 0, since = 0, until = 0, segments = 0, inLast = 0, paged = 0]) => ({
+export function parseRotation(text: string): TableRotation {
+  const stored = JSON.parse(text) as (Omit<TableRotation, 'tables'> & { listed: number[][] }) | { tables: Partial<TableState>[] }
+  if ('tables' in stored) return { ...initialRotation, tables: outcomeTables.map((_, table) => ({ ...empty, ...stored.tables[table] })) }
+  const tables = stored.listed.map(([count = 0, since = 0, until = 0, segments = 0, inLast = 0, paged = 0]) => ({
     count,
     since,
     until,
@@ -63,74 +63,76 @@ export function turnsIn(text: string): Turns {
     inLast,
     paged,
   }))
-  return { current: kept.current, spent: kept.spent, tables }
+  return { current: stored.current, spent: stored.spent, tables }
 }
 
 /** After so many outcomes more in the current table. They are all in its last segment then. */
-export function withMore(turns: Turns, more: number, openMs: number): Turns {
-  if (more === 0) return turns
-  const { count, since, segments, inLast, paged } = turns.tables[turns.current] as Turn
-  const begins = count === 0 || inLast >= Math.max(segmentOutcomesMin, countOf(turns) * segmentShare)
-  const turn = {
-    count: count + more,
+export function withOutcomes(rotation: TableRotation, added: number, openMs: number): TableRotation {
+  if (added === 0) return rotation
+  const { count, since, segments, inLast, paged } = rotation.tables[rotation.current] as TableState
+  const startsSegment = count === 0 || inLast >= Math.max(segmentOutcomesMin, outcomeCountOf(rotation) * segmentShare)
+  const state = {
+    count: count + added,
     since: count === 0 ? openMs : since,
     until: openMs,
-    segments: begins ? segments + 1 : segments,
-    inLast: begins ? more : inLast + more,
+    segments: startsSegment ? segments + 1 : segments,
+    inLast: startsSegment ? added : inLast + added,
     paged,
   }
-  return { ...turns, tables: turns.tables.with(turns.current, turn) }
+  return { ...rotation, tables: rotation.tables.with(rotation.current, state) }
 }
 
-export const lastSegment = ({ current, tables }: Turns): number => (tables[current] as Turn).segments - 1
+export const lastSegment = ({ current, tables }: TableRotation): number => (tables[current] as TableState).segments - 1
 
-export const hasPages = ({ tables }: Turns, table: number, segment: number): boolean => segment < (tables[table] as Turn).paged
+export const hasPages = ({ tables }: TableRotation, table: number, segment: number): boolean =>
+  segment < (tables[table] as TableState).paged
 
 /** Whether a segment is the next of its table to get pages: nothing is added to it any more. */
-export function needsPages({ current, tables }: Turns, table: number, segment: number): boolean {
-  const { segments, paged } = tables[table] as Turn
+export function needsPages({ current, tables }: TableRotation, table: number, segment: number): boolean {
+  const { segments, paged } = tables[table] as TableState
   return segment === paged && segment < segments - (table === current ? 1 : 0)
 }
 
-export function withPages(turns: Turns, table: number, segment: number): Turns {
-  return { ...turns, tables: turns.tables.with(table, { ...(turns.tables[table] as Turn), paged: segment + 1 }) }
+export function withPages(rotation: TableRotation, table: number, segment: number): TableRotation {
+  return { ...rotation, tables: rotation.tables.with(table, { ...(rotation.tables[table] as TableState), paged: segment + 1 }) }
 }
 
 /** Of the outcomes that a table has now: no other turn of the table has this name, in no home. */
-export const turnName = (identity: string, { tables }: Turns, table: number): string => `${identity} ${(tables[table] as Turn).since}`
+export const cycleName = (identity: string, { tables }: TableRotation, table: number): string =>
+  `${identity} ${(tables[table] as TableState).since}`
 
-const after = (table: number, steps: number): number => firstLocatedTable + ((table - firstLocatedTable + steps) % tablesInTurn)
+const tableAfter = (table: number, steps: number): number => firstLocatedTable + ((table - firstLocatedTable + steps) % rotatingTables)
 
 /** The tables that have outcomes, the oldest first. */
-export function inUse({ current, tables }: Turns): (Turn & { readonly table: number })[] {
-  const all = tables.map((turn, table) => ({ ...turn, table }))
-  const inTurn = Array.from({ length: tablesInTurn }, (_, step) => all[after(current, step + 1)] as (typeof all)[number])
-  return [...all.slice(0, firstLocatedTable).sort((a, b) => a.until - b.until), ...inTurn].filter(({ count }) => count > 0)
+export function tablesInUse({ current, tables }: TableRotation): (TableState & { readonly table: number })[] {
+  const all = tables.map((state, table) => ({ ...state, table }))
+  const rotating = Array.from({ length: rotatingTables }, (_, step) => all[tableAfter(current, step + 1)] as (typeof all)[number])
+  return [...all.slice(0, firstLocatedTable).sort((a, b) => a.until - b.until), ...rotating].filter(({ count }) => count > 0)
 }
 
 /** The oldest table, if its outcomes are all past their retention. The current one is written to, and has its turn first. */
-export function expired(turns: Turns, openMs: number, retentionMs: number): number | null {
-  const [oldest] = inUse(turns)
-  return oldest !== undefined && oldest.table !== turns.current && oldest.until <= openMs - retentionMs ? oldest.table : null
+export function expiredTable(rotation: TableRotation, openMs: number, retentionMs: number): number | null {
+  const [oldest] = tablesInUse(rotation)
+  return oldest !== undefined && oldest.table !== rotation.current && oldest.until <= openMs - retentionMs ? oldest.table : null
 }
 
-export function withSpent(turns: Turns, table: number): Turns {
-  return { ...turns, tables: turns.tables.with(table, empty), spent: [...turns.spent, table] }
+export function withSpent(rotation: TableRotation, table: number): TableRotation {
+  return { ...rotation, tables: rotation.tables.with(table, empty), spent: [...rotation.spent, table] }
 }
 
-export function emptied(turns: Turns, table: number): Turns {
-  return { ...turns, spent: turns.spent.filter((each) => each !== table) }
+export function withTruncated(rotation: TableRotation, table: number): TableRotation {
+  return { ...rotation, spent: rotation.spent.filter((each) => each !== table) }
 }
 
 /** The next table becomes the current one, when that has had its time and the next one is empty; null otherwise. */
-export function turned(turns: Turns, openMs: number, retentionMs: number): Turns | null {
-  const { current, tables, spent } = turns
-  const { count, since } = tables[current] as Turn
-  const next = after(current, 1)
-  const isDue = count > 0 && openMs - since >= retentionMs / (tablesInTurn - 1)
-  return isDue && tables[next]?.count === 0 && !spent.includes(next) ? { ...turns, current: next } : null
+export function rotateIfDue(rotation: TableRotation, openMs: number, retentionMs: number): TableRotation | null {
+  const { current, tables, spent } = rotation
+  const { count, since } = tables[current] as TableState
+  const next = tableAfter(current, 1)
+  const isDue = count > 0 && openMs - since >= retentionMs / (rotatingTables - 1)
+  return isDue && tables[next]?.count === 0 && !spent.includes(next) ? { ...rotation, current: next } : null
 }
 
-export function countOf({ tables }: Turns): number {
+export function outcomeCountOf({ tables }: TableRotation): number {
   return tables.reduce((sum, { count }) => sum + count, 0)
 }

@@ -1,12 +1,12 @@
 /** A home in PostgreSQL with the tables of 0.2.0. */
 import { randomUUID } from 'node:crypto'
 import { describe, expect, it } from 'vitest'
-import { because } from '../../../test/crash/disk.ts'
+import { skipSuffix } from '../../../test/crash/disk.ts'
 import { postgres } from '../../databases/postgres/database.ts'
-import { firstHomeTableRights } from '../../databases/postgres/system-tables/home-tables.ts'
-import { tableRights } from '../../databases/sql/system-tables.ts'
+import { homeTablePrivilegesV1 } from '../../databases/postgres/system-tables/home-tables.ts'
+import { tablePrivileges } from '../../databases/sql/system-tables.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { commitOf, deadOf, entryOf, fill } from '../test-support/harness.ts'
+import { commitOf, deadLetterOf, entryOf, fill } from '../test-support/harness.ts'
 import { codeOf } from '../../testing/assertions.ts'
 import { type DatabaseStore, opened, store } from './test-support/homes.ts'
 
@@ -23,7 +23,7 @@ async function olderTakes(at: DatabaseStore): Promise<void> {
 async function ofVersion1(): Promise<DatabaseStore> {
   const at = await store()
   const home = await at.open()
-  await commitOf(home, { position: 6, dead: [1, 4].map((position) => deadOf(entryOf(position), false)) })
+  await commitOf(home, { position: 6, dead: [1, 4].map((position) => deadLetterOf(entryOf(position), false)) })
   await home.close()
   const tables = [100_000, 0, 10_000].map((until) => ({ count: until === 0 ? 0 : 3, since: 0, until }))
   await at.sql(`
@@ -37,7 +37,7 @@ async function ofVersion1(): Promise<DatabaseStore> {
   return at
 }
 
-describe.skipIf(missing !== null)(`a home of version 1${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`a home of version 1${skipSuffix(missing)}`, () => {
   it('is upgraded by a start, and its outcomes are found, redriven and forgotten as new ones are', async () => {
     const at = await ofVersion1()
     const home = await opened(at.open({ outcomeRetentionMs: 60_000 }))
@@ -72,8 +72,8 @@ describe.skipIf(missing !== null)(`a home of version 1${because(missing)}`, () =
   it('is refused for an account that does not own it, which has its rights on the new tables after headrace migrate', async () => {
     const at = await ofVersion1()
     const account = `app_${randomUUID().slice(0, 8)}`
-    const grants = Object.entries({ ...tableRights, ...firstHomeTableRights }).map(
-      ([table, rights]) => `grant ${rights} on headrace.${table} to ${account}`,
+    const grants = Object.entries({ ...tablePrivileges, ...homeTablePrivilegesV1 }).map(
+      ([table, privileges]) => `grant ${privileges} on headrace.${table} to ${account}`,
     )
     await at.sql([`create role ${account} login`, `grant usage on schema headrace to ${account}`, ...grants].join(';'))
     const url = new URL(at.url)
@@ -81,10 +81,10 @@ describe.skipIf(missing !== null)(`a home of version 1${because(missing)}`, () =
     await expect(at.openWith({}, { url: url.href })).rejects.toThrow('Run headrace migrate with the account that owns them')
 
     // Beside a home elsewhere, the database needs no upgrade.
-    const beside = await postgres('left', { url: url.href }).connect()
-    await (await beside.begin({ gid: 'one', statementTimeoutMs: 10_000 })).abort()
-    expect((await beside.check()).filter(({ level }) => level === 'error')).toEqual([])
-    await beside.close()
+    const otherParticipant = await postgres('left', { url: url.href }).connect()
+    await (await otherParticipant.begin({ gid: 'one', statementTimeoutMs: 10_000 })).abort()
+    expect((await otherParticipant.check()).filter(({ level }) => level === 'error')).toEqual([])
+    await otherParticipant.close()
 
     const admin = await postgres('left', { url: at.url }).connect()
     await admin.migrate()

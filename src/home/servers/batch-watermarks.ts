@@ -22,7 +22,7 @@ export interface NotedBatch {
 }
 
 /** The epoch comes first: a home that was restored gives the numbers of its lost batches again. */
-export const inOrder = (a: NotedBatch, b: NotedBatch): number => a.epoch - b.epoch || a.batch - b.batch
+export const compareBatches = (a: NotedBatch, b: NotedBatch): number => a.epoch - b.epoch || a.batch - b.batch
 
 export class BatchNotes {
   readonly #prefix: string

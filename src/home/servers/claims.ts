@@ -2,8 +2,8 @@
 import type { ParticipantHandle } from '../../databases/participant-contract.ts'
 import type { HomeOptions } from '../contract.ts'
 import { isOnServer } from '../file-locations.ts'
-import { claimOf, claimPrefix } from '../../databases/sql/database-claim.ts'
-import { claimsMax, closeSoon, deploymentOf, untilItAnswers } from './recovery.ts'
+import { claimGidOf, claimPrefix } from '../../databases/sql/database-claim.ts'
+import { claimsMax, closeWithTimeout, deploymentOf, retryWhileUnavailable } from './recovery.ts'
 
 /**
  * Whether the servers of the app belong to the home of this identity; null when
@@ -12,24 +12,24 @@ import { claimsMax, closeSoon, deploymentOf, untilItAnswers } from './recovery.t
 export async function serversBelongTo(identity: string, options: HomeOptions): Promise<boolean | null> {
   const deadline = performance.now() + options.databaseWaitMs
   const deployment = deploymentOf(identity)
-  let answer: false | null = null
+  let result: false | null = null
   for (const server of options.databases.filter(isOnServer)) {
     const owners = await ownersOf(server, options, deadline)
-    if (owners.get(claimOf(options.app)) === deployment) return true
-    if (owners.has(claimOf(options.app))) answer = false
+    if (owners.get(claimGidOf(options.app)) === deployment) return true
+    if (owners.has(claimGidOf(options.app))) result = false
     // The app had another name.
     else if ([...owners.values()].includes(deployment)) return true
   }
-  return answer
+  return result
 }
 
 /** The deployment of each claim. */
 async function ownersOf(server: ParticipantHandle, options: HomeOptions, deadline: number): Promise<Map<string, string | undefined>> {
   const participant = await server.connect({ branchesMax: 1 })
   try {
-    const claims = await untilItAnswers(() => participant.decisions(claimPrefix, claimsMax), deadline, options)
+    const claims = await retryWhileUnavailable(() => participant.decisions(claimPrefix, claimsMax), deadline, options)
     return new Map(claims.map(({ gid, participants: [owner] }) => [gid, owner]))
   } finally {
-    await closeSoon(participant)
+    await closeWithTimeout(participant)
   }
 }

@@ -2,7 +2,7 @@
 import pg from 'pg'
 import { expect, it, onTestFinished } from 'vitest'
 import { z } from 'zod'
-import { heard, started, temporaryFolder } from '../../../test/support/apps.ts'
+import { collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { postgres } from '../../databases/postgres/database.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { accept, command, defineApp } from '../../index.ts'
@@ -12,7 +12,7 @@ import { TcpProxy } from '../../testing/tcp-proxy.ts'
 const longer = { timeout: 30_000 }
 const schema = 'create table if not exists step (n integer primary key, at_ms bigint not null)'
 
-async function ask(url: string, sql: string): Promise<number[]> {
+async function queryNumbers(url: string, sql: string): Promise<number[]> {
   const client = new pg.Client(url)
   await client.connect()
   const { rows } = await client.query(sql)
@@ -26,11 +26,11 @@ it.skipIf(serverMissing('postgres') !== null).each(['goes on', 'is idle', 'is st
   async (afterwards) => {
     const primary = await startPostgres()
     onTestFinished(() => primary.stop())
-    const way = await TcpProxy.to(primary.port)
-    onTestFinished(() => way.close())
+    const proxy = await TcpProxy.to(primary.port)
+    onTestFinished(() => proxy.close())
     const databases = {
       file: sqlite('file', { schema }),
-      server: postgres('server', { url: `postgres://postgres@127.0.0.1:${way.port}/postgres`, schema }),
+      server: postgres('server', { url: `postgres://postgres@127.0.0.1:${proxy.port}/postgres`, schema }),
     }
     const participant = await databases.server.connect()
     await participant.migrate()
@@ -44,16 +44,17 @@ it.skipIf(serverMissing('postgres') !== null).each(['goes on', 'is idle', 'is st
         return accept()
       },
     })
-    const notices = heard('headrace:notice')
+    const notices = collectEvents('headrace:notice')
     const named = () => notices.flatMap(({ details }) => (details?.['lostTo'] === undefined ? [] : [details]))
     const dataDir = temporaryFolder()
-    const start = () => started(defineApp({ name: 'steps', commands: [step], dataDir }))
+    const start = () => startForTest(defineApp({ name: 'steps', commands: [step], dataDir }))
     let app = await start()
     let steps = 0
     const take = async (times: number): Promise<void> => {
       for (let each = 0; each < times; each++) await app.submit(step, { n: ++steps })
     }
-    const dropped = () => expect.poll(() => ask(primary.url, 'select count(*) as n from headrace.headrace_branch'), longer).toEqual([0])
+    const dropped = () =>
+      expect.poll(() => queryNumbers(primary.url, 'select count(*) as n from headrace.headrace_branch'), longer).toEqual([0])
 
     // A restart loses nothing.
     await take(3)
@@ -63,17 +64,17 @@ it.skipIf(serverMissing('postgres') !== null).each(['goes on', 'is idle', 'is st
 
     const standby = await startPostgres({ follows: primary })
     onTestFinished(() => standby.stop())
-    await ask(standby.url, 'select pg_promote(false)::int as n')
-    await expect.poll(() => ask(standby.url, 'select pg_is_in_recovery()::int as n'), longer).toEqual([0])
-    const kept = steps
+    await queryNumbers(standby.url, 'select pg_promote(false)::int as n')
+    await expect.poll(() => queryNumbers(standby.url, 'select pg_is_in_recovery()::int as n'), longer).toEqual([0])
+    const replicated = steps
     await take(5)
     if (afterwards !== 'is started anew') await dropped()
-    const times = await ask(primary.url, `select at_ms as n from step where n >= ${kept} order by step.n`)
+    const times = await queryNumbers(primary.url, `select at_ms as n from step where n >= ${replicated} order by step.n`)
     expect(named()).toEqual([])
 
     await primary.kill()
     if (afterwards === 'is started anew') await app.stop()
-    way.leadTo(standby.port)
+    proxy.leadTo(standby.port)
     if (afterwards === 'is started anew') app = await start()
     if (afterwards === 'goes on') await expect.poll(() => take(1).then(() => 'answered', String), longer).toBe('answered')
     await expect.poll(named, longer).toMatchObject([{ database: 'server' }])

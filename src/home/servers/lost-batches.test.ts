@@ -1,13 +1,13 @@
 /** A server beside home that loses batches: what the log names. The server is in memory; lost-batches.long.test.ts has a real failover. */
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import { heard } from '../../../test/support/apps.ts'
-import { cleanUp, commit, crash, newFolder, opened, Remote } from '../../../test/support/server-homes.ts'
+import { collectEvents } from '../../../test/support/apps.ts'
+import { cleanUp, commit, crash, newFolder, openTestHome, RemoteDatabase } from '../../../test/support/server-homes.ts'
 import { useSteppedClock } from '../../../test/support/stepped-clock.ts'
 import type { Exchange } from '../../databases/sql/system-tables.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { BatchNotes, pageMax } from './batch-watermarks.ts'
 import type { DecidingHome, Home } from '../contract.ts'
-import { spareNotedMarkers } from './lost-batches.ts'
+import { protectNotedMarkers } from './lost-batches.ts'
 import { deploymentOf } from './recovery.ts'
 import { recordOf } from '../test-support/harness.ts'
 
@@ -17,13 +17,13 @@ afterEach(cleanUp)
 const soon = { interval: 5 }
 
 function site() {
-  let looks = 0
+  let comparisons = 0
   const hooks = { beforeExchange: (_drops: readonly string[]): void => {} }
-  const remote: Remote = new Remote('a', (participant) => {
+  const remote: RemoteDatabase = new RemoteDatabase('a', (participant) => {
     const forget = participant.forget.bind(participant)
     return Object.assign(participant, {
       async marked(gids: readonly string[]) {
-        looks += 1
+        comparisons += 1
         // It fails for a client that is dead.
         await participant.marker('none')
         return gids.filter((gid) => markers.get(gid) === 'committed')
@@ -39,7 +39,7 @@ function site() {
     })
   })
   const { markers, decisions, prepared } = remote.store
-  const notices = heard('headrace:notice')
+  const notices = collectEvents('headrace:notice')
   let number = 0
   return {
     remote,
@@ -50,12 +50,12 @@ function site() {
       for (let each = 0; each < batches; each++) ({ version } = await commit(home, [remote], ++number))
       return version
     },
-    open: async (dataDir: string) => (await opened({ dataDir, remotes: [remote] })) as DecidingHome,
+    open: async (dataDir: string) => (await openTestHome({ dataDir, remotes: [remote] })) as DecidingHome,
     named: () => notices.filter(({ level }) => level === 'error').map(({ message, details }) => ({ message, ...details })),
     dropped: () => expect.poll(() => markers.size, soon).toBe(0),
-    looked: (times = 1) => {
-      const before = looks
-      return expect.poll(() => looks, soon).toBeGreaterThanOrEqual(before + times)
+    compared: (times = 1) => {
+      const before = comparisons
+      return expect.poll(() => comparisons, soon).toBeGreaterThanOrEqual(before + times)
     },
     /** Returns what puts Headrace's tables back as they are now. */
     standby(): () => void {
@@ -76,9 +76,9 @@ async function withStandby() {
   const made = site()
   const dataDir = newFolder()
   const home = await made.open(dataDir)
-  const kept = await made.write(home, 2)
+  const replicated = await made.write(home, 2)
   await made.dropped()
-  return { ...made, dataDir, home, kept, failOver: made.standby() }
+  return { ...made, dataDir, home, replicated, failOver: made.standby() }
 }
 
 test('nothing is named while the server has all, and one row stays on each side through stops and kills', async () => {
@@ -97,7 +97,7 @@ test('nothing is named while the server has all, and one row stays on each side 
 })
 
 test.each(['stopped', 'killed'])('lost batches are named once, although later ones are there, and the app is %s at once', async (end) => {
-  const { remote, write, open, named, dropped, home, dataDir, kept, failOver } = await withStandby()
+  const { remote, write, open, named, dropped, home, dataDir, replicated, failOver } = await withStandby()
   await write(home, 3)
   await dropped()
   const last = await write(home, 2)
@@ -107,13 +107,13 @@ test.each(['stopped', 'killed'])('lost batches are named once, although later on
   const next = await open(end === 'stopped' ? dataDir : crash(dataDir, [remote]))
   await write(next, 1)
   await next.close()
-  expect(named()).toMatchObject([{ database: 'a', lostFrom: kept + 1, lostTo: last, lostAfter: expect.any(String) }])
+  expect(named()).toMatchObject([{ database: 'a', lostFrom: replicated + 1, lostTo: last, lostAfter: expect.any(String) }])
 })
 
 test.each(['in peace', 'without its server', 'by a kill'])(
   'a loss is named by the next start, and by no later one, when the app has ended %s',
   async (end) => {
-    const { remote, write, open, named, home, dataDir, kept, failOver } = await withStandby()
+    const { remote, write, open, named, home, dataDir, replicated, failOver } = await withStandby()
     const last = await write(home, 3)
     if (end === 'without its server') remote.kill()
     if (end !== 'by a kill') await home.close()
@@ -121,37 +121,37 @@ test.each(['in peace', 'without its server', 'by a kill'])(
     failOver()
     for (let starts = 0; starts < 2; starts++) {
       const next = await open(folder)
-      expect(named()).toMatchObject([{ lostFrom: kept + 1, lostTo: last }])
+      expect(named()).toMatchObject([{ lostFrom: replicated + 1, lostTo: last }])
       await next.close()
     }
   },
 )
 
 test('batches that a start has recovered are named when they are lost later', async () => {
-  const { remote, write, open, named, dropped, home, dataDir, kept, failOver } = await withStandby()
+  const { remote, write, open, named, dropped, home, dataDir, replicated, failOver } = await withStandby()
   const last = await write(home, 3)
   const next = await open(crash(dataDir, [remote]))
   await dropped()
   failOver()
   await write(next, 1)
-  await expect.poll(named, soon).toMatchObject([{ lostFrom: kept + 1, lostTo: last }])
+  await expect.poll(named, soon).toMatchObject([{ lostFrom: replicated + 1, lostTo: last }])
 })
 
 test('a failover between the look and the exchange hides nothing', async () => {
-  const { hooks, write, named, home, kept, failOver } = await withStandby()
+  const { hooks, write, named, home, replicated, failOver } = await withStandby()
   const last = await write(home, 1)
   hooks.beforeExchange = failOver
-  await expect.poll(named, soon).toMatchObject([{ lostFrom: kept + 1, lostTo: last }])
+  await expect.poll(named, soon).toMatchObject([{ lostFrom: replicated + 1, lostTo: last }])
 })
 
 test('a loss is named once while the watermark cannot be moved', async () => {
-  const { hooks, write, named, looked, home, failOver } = await withStandby()
+  const { hooks, write, named, compared, home, failOver } = await withStandby()
   await write(home, 1)
   failOver()
   hooks.beforeExchange = () => {
     throw new HeadraceError('disk-full')
   }
-  await looked(5)
+  await compared(5)
   expect(named()).toHaveLength(1)
 })
 
@@ -175,14 +175,14 @@ test('a copy of home and a later one of the server match when no batch came betw
 })
 
 test('a home that was restored alone is named as the one that has lost, and its next batches are watched', async () => {
-  const { write, open, named, standby, home, dataDir, kept } = await withStandby()
+  const { write, open, named, standby, home, dataDir, replicated } = await withStandby()
   const backup = crash(dataDir, [])
   const last = await write(home, 20)
   await home.close()
   const restored = await open(backup)
   const lost = {
     message: expect.stringMatching(/^Home has lost batches .* are resent, they are applied again/),
-    lostFrom: kept + 1,
+    lostFrom: replicated + 1,
     lostTo: last,
   }
   expect(named()).toMatchObject([lost])
@@ -249,12 +249,12 @@ test('an owner leaves the watermark alone when a copy of its home has taken the 
 })
 
 test('a server that takes no writes may still catch up', async () => {
-  const { remote, write, named, standby, dropped, looked, home, failOver } = await withStandby()
+  const { remote, write, named, standby, dropped, compared, home, failOver } = await withStandby()
   await write(home, 2)
   const catchUp = standby()
   failOver()
   remote.fault = (call) => (call === 'forget' ? 'refused' : null)
-  await looked(2)
+  await compared(2)
   catchUp()
   remote.fault = () => null
   await dropped()
@@ -276,18 +276,18 @@ test('markers that were dropped, with an answer that was lost, are not missed', 
 test('a batch between its two phases is named when the server loses it, and not before', async () => {
   const { remote, write, open, named, dropped } = site()
   const home = await open(newFolder())
-  const kept = await write(home, 1)
+  const replicated = await write(home, 1)
   remote.fault = (call) => (call === 'commitPrepared' ? 'refused' : null)
   const last = await write(home, 1)
   await dropped()
   expect(named()).toEqual([])
   remote.store.prepared.clear()
   remote.fault = () => null
-  await expect.poll(named, soon).toMatchObject([{ lostFrom: kept + 1, lostTo: last }])
+  await expect.poll(named, soon).toMatchObject([{ lostFrom: replicated + 1, lostTo: last }])
 })
 
 test('a batch that a standby has only prepared is named when recovery has undone it', async () => {
-  const { remote, write, open, named, standby, home, dataDir, kept } = await withStandby()
+  const { remote, write, open, named, standby, home, dataDir, replicated } = await withStandby()
   let failOver = (): void => {}
   remote.fault = (call) => {
     if (call === 'commitPrepared') failOver = standby()
@@ -297,7 +297,7 @@ test('a batch that a standby has only prepared is named when recovery has undone
   await home.close()
   failOver()
   await open(dataDir)
-  expect(named()).toMatchObject([{ lostFrom: kept + 1, lostTo: last }])
+  expect(named()).toMatchObject([{ lostFrom: replicated + 1, lostTo: last }])
 })
 
 test('markers that a person forgets while the app is down are dropped by the next start, and not missed', async () => {
@@ -305,7 +305,7 @@ test('markers that a person forgets while the app is down are dropped by the nex
   await write(home, 2)
   remote.kill()
   const [gids, participant] = [[...markers.keys()], await remote.handle.connect()]
-  spareNotedMarkers(participant, deploymentOf(home.identity), home.decisions)
+  protectNotedMarkers(participant, deploymentOf(home.identity), home.decisions)
   await home.decisions.forget(gids)
   await participant.forget(gids)
   await open(crash(dataDir, [remote]))

@@ -2,18 +2,18 @@
  * The start of a node over databases on servers: it makes them its own, and ends
  * what earlier starts left behind, before it takes a command.
  */
-import { claimOf } from '../../databases/sql/database-claim.ts'
-import { tell } from '../../std/diagnostics.ts'
+import { claimGidOf } from '../../databases/sql/database-claim.ts'
+import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError, isTlsFailure } from '../../std/errors/errors.ts'
 import type { DecidingHome, HomeOptions } from '../contract.ts'
 import type { Decision, PartitionEpoch, Participant } from '../../databases/participant-contract.ts'
-import { insist, isPassing } from '../../std/async/retry.ts'
-import { unless, within } from '../../std/async/timeout.ts'
+import { retry, isRetryable } from '../../std/async/retry.ts'
+import { withAbort, withTimeout } from '../../std/async/timeout.ts'
 import type { Coordinator } from '../../transaction/coordinator-contract.ts'
 
 /** First and longest pause before a database that is away is asked again, in milliseconds. */
-const askBaseMs = 50
-const askMaxMs = 1_000
+const retryBaseMs = 50
+const retryMsMax = 1_000
 /** Longest wait for connections to close that have nothing to finish, in milliseconds. */
 const closeMsMax = 500
 /** Checks in a row that find an error, until a database is unfit. */
@@ -37,10 +37,10 @@ export const journalNoteOf = (identity: string): string => `journal_${deployment
 export const outcomesMaxNote = 'journal_outcomes_max'
 
 /** A row of that kind. */
-export const noteOf = (gid: string, words: readonly string[]): Decision => ({
+export const noteOf = (gid: string, values: readonly string[]): Decision => ({
   gid,
   verdict: 'abort',
-  participants: words,
+  participants: values,
   decidedAt: Date.now(),
 })
 
@@ -50,14 +50,14 @@ export async function takeOver(coordinator: Coordinator, home: Pick<DecidingHome
   const { name: deployment, participants } = coordinator.deployment
   const epoch: PartitionEpoch = { deployment, partition: 0, epoch: home.epoch }
   const refused = new AbortController()
-  const over = AbortSignal.any([refused.signal, ...(options.stopping === undefined ? [] : [options.stopping])])
-  const patient = <T>(call: () => Promise<T>): Promise<T> =>
-    untilItAnswers(call, startedAt + options.databaseWaitMs, { ...options, stopping: over })
+  const stopped = AbortSignal.any([refused.signal, ...(options.stopping === undefined ? [] : [options.stopping])])
+  const withRetry = <T>(call: () => Promise<T>): Promise<T> =>
+    retryWhileUnavailable(call, startedAt + options.databaseWaitMs, { ...options, stopping: stopped })
   try {
-    await Promise.all([...participants.values()].map((participant) => patient(() => claim(participant, options, deployment))))
-    await patient(async () => {
-      const { away, waiting } = await coordinator.recover()
-      const [why] = Object.values(away)
+    await Promise.all([...participants.values()].map((participant) => withRetry(() => claim(participant, options, deployment))))
+    await withRetry(async () => {
+      const { away: unavailable, waiting } = await coordinator.recover()
+      const [why] = Object.values(unavailable)
       if (why !== undefined) throw why
       if (waiting.length > 0)
         throw new HeadraceError(
@@ -65,7 +65,7 @@ export async function takeOver(coordinator: Coordinator, home: Pick<DecidingHome
           `${waiting.length} transactions from an earlier start are still in doubt: ${waiting[0]}.`,
         )
     })
-    await Promise.all([...participants.values()].map((participant) => patient(() => participant.raiseEpochs([epoch], true))))
+    await Promise.all([...participants.values()].map((participant) => withRetry(() => participant.raiseEpochs([epoch], true))))
     return epoch
   } catch (error) {
     refused.abort()
@@ -75,7 +75,7 @@ export async function takeOver(coordinator: Coordinator, home: Pick<DecidingHome
 
 async function claim(participant: Participant, options: HomeOptions, deployment: string): Promise<void> {
   const { name } = participant
-  const [owner] = (await participant.decideAbort(claimOf(options.app), [deployment])).participants
+  const [owner] = (await participant.decideAbort(claimGidOf(options.app), [deployment])).participants
   if (owner !== deployment) {
     throw new HeadraceError(
       'database-claimed',
@@ -83,50 +83,55 @@ async function claim(participant: Participant, options: HomeOptions, deployment:
       { details: { database: name, owner, home: deployment } },
     )
   }
-  await mustBeFit(participant, options.app, async () => void (await participant.decision(claimOf(options.app))))
+  await checkPrerequisites(participant, options.app, async () => void (await participant.decision(claimGidOf(options.app))))
 }
 
 /**
  * Throws 'database-unfit' with what would fail later; warnings go to the log.
- * `again` throws when the database has gone away since it was asked last.
+ * `checkReachable` throws when the database has gone away since it was asked last.
  */
-export async function mustBeFit(participant: Participant, app: string, again: () => Promise<void>, asHome = false): Promise<void> {
+export async function checkPrerequisites(
+  participant: Participant,
+  app: string,
+  checkReachable: () => Promise<void>,
+  asHome = false,
+): Promise<void> {
   const { name } = participant
   let findings = await participant.check(asHome)
   // A connection that is lost during the check is a finding, too.
   for (let checks = 1; checks < checksMax && findings.some(({ level }) => level === 'error'); checks++) {
-    await again()
+    await checkReachable()
     findings = await participant.check(asHome)
   }
   for (const { level, message, remedy = '' } of findings) {
     if (level === 'ok') continue
     const text = `Database '${name}': ${message} ${remedy}`.trimEnd()
     if (level === 'error') {
-      await again()
+      await checkReachable()
       throw new HeadraceError('database-unfit', text, { details: { database: name } })
     }
-    tell('headrace:notice', () => ({ app, level: 'warn', message: text }))
+    publish('headrace:notice', () => ({ app, level: 'warn', message: text }))
   }
 }
 
 /** A server that is silent is not waited for. */
-export async function closeSoon(participant: Pick<Participant, 'close'>): Promise<void> {
-  await within(participant.close(), closeMsMax)
+export async function closeWithTimeout(participant: Pick<Participant, 'close'>): Promise<void> {
+  await withTimeout(participant.close(), closeMsMax)
 }
 
 /** What a database that is there has answered: to ask again changes nothing. */
-const answers: ReadonlySet<string> = new Set(['epoch-outdated', 'home-taken'])
+const permanentCodes: ReadonlySet<string> = new Set(['epoch-outdated', 'home-taken'])
 
 /** Asks a database that may be away, until a deadline, or until the signal aborts. Whoever calls ends what is under way then. */
-export function untilItAnswers<T>(
+export function retryWhileUnavailable<T>(
   call: () => Promise<T>,
   deadline: number,
   { stopping: signal, isRestart }: Pick<HomeOptions, 'stopping' | 'isRestart'>,
 ): Promise<T> {
-  const passes = (error: unknown): boolean =>
-    isPassing(error) && !answers.has(error.code) && (!isTlsFailure(error) || isRestart === true) && performance.now() < deadline
+  const shouldRetry = (error: unknown): boolean =>
+    isRetryable(error) && !permanentCodes.has(error.code) && (!isTlsFailure(error) || isRestart === true) && performance.now() < deadline
   // A database that is silent holds nobody up who is to stop.
-  return insist(() => unless(call(), signal, stoppedEarly), { passes, signal, baseMs: askBaseMs, maxMs: askMaxMs })
+  return retry(() => withAbort(call(), signal, stoppedEarly), { shouldRetry, signal, baseMs: retryBaseMs, maxMs: retryMsMax })
 }
 
 function stoppedEarly(): never {

@@ -13,8 +13,8 @@ const down = new HeadraceError('engine-unavailable', 'It is down.')
 
 /** Each probe hangs until the test settles it, unless `respond` does. */
 function monitored(respond: (probe: Deferred<void>) => void = () => {}, hasRecentWrite = () => false) {
-  const life = new Lifetime()
-  onTestFinished(() => life.end())
+  const lifetime = new Lifetime()
+  onTestFinished(() => lifetime.end())
   const probes: Deferred<void>[] = []
   const send = (): Promise<void> => {
     const probe = deferred<void>()
@@ -22,29 +22,29 @@ function monitored(respond: (probe: Deferred<void>) => void = () => {}, hasRecen
     respond(probe)
     return probe.promise
   }
-  const monitor = new ServerMonitor('a', send, life)
+  const monitor = new ServerMonitor('a', send, lifetime)
   monitor.hasRecentWrite = hasRecentWrite
-  return { life, monitor, probes }
+  return { life: lifetime, monitor, probes }
 }
 
 it('retries a suspect server in one loop, and stops at close', async () => {
-  const { life, monitor, probes } = monitored((probe) => probe.reject(down))
+  const { life: lifetime, monitor, probes } = monitored((probe) => probe.reject(down))
   monitor.markSuspect()
   await pass(10_000)
   // A pause takes 50 to 100 ms.
   expect(probes.length).toBeGreaterThan(100)
   expect(probes.length).toBeLessThan(150)
-  expect(monitor.checkup.reason).toBe('It is down.')
+  expect(monitor.healthProbe.reason).toBe('It is down.')
   await expect(monitor.check()).rejects.toMatchObject({ message: 'It is down.', details: { away: 'a' } })
-  life.end()
+  lifetime.end()
   await pass(0)
   expect(vi.getTimerCount()).toBe(0)
 })
 
 it('does not retry a probe that fails after close', async () => {
-  const { life, monitor, probes } = monitored()
+  const { life: lifetime, monitor, probes } = monitored()
   monitor.markSuspect()
-  life.end()
+  lifetime.end()
   probes[0]?.reject(down)
   await pass(1_000)
   expect(probes).toHaveLength(1)
@@ -63,28 +63,28 @@ it('ignores the success of a probe that began before the batch failed', async ()
 it('sees a recovery while an earlier probe still hangs, and ignores the late failure of that probe', async () => {
   const { monitor, probes } = monitored()
   await pass(3_000)
-  expect(monitor.checkup.reason).toBe("The database 'a' does not respond.")
+  expect(monitor.healthProbe.reason).toBe("The database 'a' does not respond.")
   monitor.markSuspect()
   probes[1]?.resolve()
   await monitor.check()
   probes[0]?.reject(down)
   await pass(0)
-  expect([monitor.checkup.reason, monitor.checkup.error]).toEqual([null, undefined])
+  expect([monitor.healthProbe.reason, monitor.healthProbe.error]).toEqual([null, undefined])
   await monitor.check()
 })
 
 it('reports a server without free connections only when no batches are written', async () => {
-  const crowded = new HeadraceError('engine-unavailable', 'Too many connections.', { details: { sqlState: '53300' } })
+  const outOfConnections = new HeadraceError('engine-unavailable', 'Too many connections.', { details: { sqlState: '53300' } })
   let isWriting = true
   const { monitor } = monitored(
-    (probe) => probe.reject(crowded),
+    (probe) => probe.reject(outOfConnections),
     () => isWriting,
   )
   await pass(5_000)
-  expect(monitor.checkup.reason).toBeNull()
+  expect(monitor.healthProbe.reason).toBeNull()
   isWriting = false
   await pass(3_000)
-  expect(monitor.checkup.reason).toBe('Too many connections.')
+  expect(monitor.healthProbe.reason).toBe('Too many connections.')
   isWriting = true
   monitor.markSuspect()
   await expect(monitor.check()).rejects.toMatchObject({ details: { away: 'a' } })

@@ -4,13 +4,13 @@ import {
   cleanUp,
   commit,
   crash,
-  decidedIn,
-  heal,
+  hasOutcome,
+  healers,
   idsInFile,
   newFolder,
-  opened,
-  put,
-  Remote,
+  openTestHome,
+  beginInsert,
+  RemoteDatabase,
   recordFor,
   withCommit,
 } from '../../../test/support/server-homes.ts'
@@ -21,19 +21,22 @@ import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { DecidingHome, Home } from '../contract.ts'
 import { codeOf } from '../../testing/assertions.ts'
-import { claimOf } from '../../databases/sql/database-claim.ts'
+import { claimGidOf } from '../../databases/sql/database-claim.ts'
 
 /** The ids that the file and each of the servers show. */
-const idsIn = (dataDir: string, remotes: readonly Remote[]): unknown[][] => [idsInFile(dataDir), ...remotes.map((remote) => remote.ids())]
+const idsIn = (dataDir: string, remotes: readonly RemoteDatabase[]): unknown[][] => [
+  idsInFile(dataDir),
+  ...remotes.map((remote) => remote.ids()),
+]
 
 beforeEach(() => useSteppedClock(20))
 afterEach(cleanUp)
 
 describe('a commit over home and servers', () => {
   test('is true in all of them, and nothing is kept about it', async () => {
-    const [dataDir, remotes] = [newFolder(), [new Remote('a'), new Remote('b')]]
-    const home = await opened({ dataDir, remotes })
-    for (const number of [1, 2, 3]) expect((await commit(home, remotes, number)).shown).toBeNull()
+    const [dataDir, remotes] = [newFolder(), [new RemoteDatabase('a'), new RemoteDatabase('b')]]
+    const home = await openTestHome({ dataDir, remotes })
+    for (const number of [1, 2, 3]) expect((await commit(home, remotes, number)).visible).toBeNull()
     const all = ['id-1', 'id-2', 'id-3']
     expect(idsIn(dataDir, remotes)).toEqual([all, all, all])
     expect(remotes[0]?.store.markers.size).toBe(3)
@@ -41,20 +44,20 @@ describe('a commit over home and servers', () => {
     for (const { store } of remotes) {
       expect([...store.markers]).toEqual([])
       expect([...store.prepared]).toEqual([])
-      expect([...store.decisions.keys()]).toEqual([claimOf('unit')])
+      expect([...store.decisions.keys()]).toEqual([claimGidOf('unit')])
     }
   })
 
   test('is true in none of them when one does not prepare', async () => {
-    const [dataDir, remotes] = [newFolder(), [new Remote('a'), new Remote('b')] as const]
-    const home = await opened({ dataDir, remotes })
+    const [dataDir, remotes] = [newFolder(), [new RemoteDatabase('a'), new RemoteDatabase('b')] as const]
+    const home = await openTestHome({ dataDir, remotes })
     for (const fault of ['refused', 'lost-before', 'lost-after'] as const) {
-      const batch = await put(home, remotes, 1)
+      const batch = await beginInsert(home, remotes, 1)
       remotes[1].fault = (call) => (call === 'prepare' ? fault : null)
       expect(['engine-unavailable', 'sql-busy']).toContain(await codeOf(batch.commit(recordFor(1))))
       remotes[1].fault = () => null
       expect(idsIn(dataDir, remotes), fault).toEqual([[], [], []])
-      expect(await decidedIn(home, 1)).toBe(false)
+      expect(await hasOutcome(home, 1)).toBe(false)
       for (const { store } of remotes) expect([...store.prepared]).toEqual([])
     }
     await commit(home, remotes, 1)
@@ -62,22 +65,22 @@ describe('a commit over home and servers', () => {
   })
 
   test('goes on with phase 2 until every database confirms', async () => {
-    const [dataDir, remotes] = [newFolder(), [new Remote('a'), new Remote('b')] as const]
-    const home = await opened({ dataDir, remotes })
+    const [dataDir, remotes] = [newFolder(), [new RemoteDatabase('a'), new RemoteDatabase('b')] as const]
+    const home = await openTestHome({ dataDir, remotes })
     const faults: MemoryFault[] = ['lost-before', 'refused', 'lost-after']
     remotes[0].fault = (call) => (call === 'commitPrepared' ? (faults.shift() ?? null) : null)
-    await (await commit(home, remotes, 1)).shown
+    await (await commit(home, remotes, 1)).visible
     expect(faults).toEqual([])
     expect(idsIn(dataDir, remotes)).toEqual([['id-1'], ['id-1'], ['id-1']])
   })
 
   test('is undone everywhere when home refuses it', async () => {
-    const [dataDir, remotes] = [newFolder(), [new Remote('a')]]
+    const [dataDir, remotes] = [newFolder(), [new RemoteDatabase('a')]]
     const change = withCommit(async (inner) => {
       await inner.abort()
       throw new HeadraceError('disk-full')
     })
-    const home = await opened({ dataDir, remotes, change })
+    const home = await openTestHome({ dataDir, remotes, change })
     expect(await codeOf(commit(home, remotes, 1))).toBe('disk-full')
     expect(remotes[0]?.store.prepared.size).toBe(0)
     expect(idsIn(dataDir, remotes)).toEqual([[], []])
@@ -85,8 +88,8 @@ describe('a commit over home and servers', () => {
 })
 
 test('a savepoint that one of them cannot release stays open in all, and undoes what failed', async () => {
-  const [dataDir, remote] = [newFolder(), new Remote('a')]
-  const home = await opened({ dataDir, remotes: [remote] })
+  const [dataDir, remote] = [newFolder(), new RemoteDatabase('a')]
+  const home = await openTestHome({ dataDir, remotes: [remote] })
   const batch = await home.begin(['file', 'a'], [])
   await batch.savepoint()
   const insert = (name: string) => batch.database(name).insertMany('item', [{ id: 'id-1', n: 1 }])
@@ -103,23 +106,23 @@ test('a savepoint that one of them cannot release stays open in all, and undoes 
 describe('while a database does not show what is decided', () => {
   async function unshown(): Promise<{
     readonly home: Home
-    readonly remotes: readonly [Remote, Remote, Remote]
-    readonly shown: Promise<void> | null
+    readonly remotes: readonly [RemoteDatabase, RemoteDatabase, RemoteDatabase]
+    readonly visible: Promise<void> | null
   }> {
-    const remotes = [new Remote('a'), new Remote('b'), new Remote('c')] as const
-    const home = await opened({ dataDir: newFolder(), remotes })
+    const remotes = [new RemoteDatabase('a'), new RemoteDatabase('b'), new RemoteDatabase('c')] as const
+    const home = await openTestHome({ dataDir: newFolder(), remotes })
     remotes[0].fault = (call) => (call === 'commitPrepared' ? 'lost-before' : null)
-    const { shown } = await commit(home, remotes.slice(0, 2), 1)
+    const { visible } = await commit(home, remotes.slice(0, 2), 1)
     expect(remotes[0].ids()).toEqual([])
-    return { home, remotes, shown }
+    return { home, remotes, visible }
   }
 
   test('the commit says so, and when it does', async () => {
-    const { home, remotes, shown } = await unshown()
-    expect(await decidedIn(home, 1)).toBe(true)
-    expect(shown).not.toBeNull()
+    const { home, remotes, visible } = await unshown()
+    expect(await hasOutcome(home, 1)).toBe(true)
+    expect(visible).not.toBeNull()
     remotes[0].fault = () => null
-    await shown
+    await visible
     expect(remotes[0].ids()).toEqual(['id-1'])
     // What proves it is forgotten some time later.
     remotes[0].store.markers.clear()
@@ -127,40 +130,40 @@ describe('while a database does not show what is decided', () => {
   })
 
   test.each(['a file', 'a server'] as const)('nobody is told while %s lacks it', async (last) => {
-    const [remote, file, told] = [new Remote('a'), deferred<void>(), vi.fn()]
-    const change = withCommit(async (inner, ...given) => ({ ...(await inner.commit(...given)), shown: file.promise }))
-    const home = await opened({ dataDir: newFolder(), remotes: [remote], change })
+    const [remote, file, onVisible] = [new RemoteDatabase('a'), deferred<void>(), vi.fn()]
+    const change = withCommit(async (inner, ...args) => ({ ...(await inner.commit(...args)), visible: file.promise }))
+    const home = await openTestHome({ dataDir: newFolder(), remotes: [remote], change })
     remote.fault = (call) => (call === 'commitPrepared' ? 'lost-before' : null)
-    const { shown } = await commit(home, [remote], 1)
-    void shown?.then(told)
+    const { visible } = await commit(home, [remote], 1)
+    void visible?.then(onVisible)
     const heal = { 'a file': file.resolve, 'a server': () => (remote.fault = () => null) }
     heal[last === 'a file' ? 'a server' : 'a file']()
     if (last === 'a file') await expect.poll(() => remote.ids()).toEqual(['id-1'])
     await new Promise((resolve) => setTimeout(resolve, 50))
-    expect(told).not.toHaveBeenCalled()
+    expect(onVisible).not.toHaveBeenCalled()
     heal[last]()
-    await shown
+    await visible
   })
 
   test('nobody is told when home closes meanwhile: the next start sees to it', async () => {
-    const { home, shown } = await unshown()
-    const told = vi.fn()
-    void shown?.then(told, told)
+    const { home, visible } = await unshown()
+    const onVisible = vi.fn()
+    void visible?.then(onVisible, onVisible)
     await home.close()
     await new Promise(setImmediate)
-    expect(told).not.toHaveBeenCalled()
+    expect(onVisible).not.toHaveBeenCalled()
   })
 
   test('it counts as away after some time, so that others pass', async () => {
     const { home, remotes } = await unshown()
     freezeFor(2_000)
-    await expect(put(home, [remotes[0]], 2)).rejects.toMatchObject({ details: { away: 'a' } })
+    await expect(beginInsert(home, [remotes[0]], 2)).rejects.toMatchObject({ details: { away: 'a' } })
     remotes[0].fault = () => null
   })
 
   test('no batch begins on it: a handler would decide by what is old', async () => {
     const { home, remotes } = await unshown()
-    expect(await codeOf(put(home, [remotes[0]], 2))).toBe('engine-unavailable')
+    expect(await codeOf(beginInsert(home, [remotes[0]], 2))).toBe('engine-unavailable')
     await commit(home, remotes.slice(1), 3)
     remotes[0].fault = () => null
     await expect.poll(() => codeOf(commit(home, [remotes[0]], 4))).toBe('nothing')
@@ -169,9 +172,9 @@ describe('while a database does not show what is decided', () => {
 })
 
 test('a home that cannot say whether it decided leaves everything prepared, for the next start to commit', async () => {
-  const [dataDir, remotes] = [newFolder(), [new Remote('a'), new Remote('b')]]
+  const [dataDir, remotes] = [newFolder(), [new RemoteDatabase('a'), new RemoteDatabase('b')]]
   let failed = false
-  heal.push(() => {
+  healers.push(() => {
     failed = false
   })
   const failure = new HeadraceError('storage-failed', 'The test pulls the disk out.')
@@ -195,24 +198,24 @@ test('a home that cannot say whether it decided leaves everything prepared, for 
       },
     )
   }
-  const home = await opened({ dataDir, remotes, change })
+  const home = await openTestHome({ dataDir, remotes, change })
   expect(await codeOf(commit(home, remotes, 1))).toBe('storage-failed')
   for (const { store } of remotes) expect(store.prepared.size).toBe(1)
   const copy = crash(dataDir, remotes)
-  const next = await opened({ dataDir: copy, remotes })
-  expect(await decidedIn(next, 1)).toBe(true)
+  const next = await openTestHome({ dataDir: copy, remotes })
+  expect(await hasOutcome(next, 1)).toBe(true)
   expect(idsIn(copy, remotes)).toEqual([['id-1'], ['id-1'], ['id-1']])
 })
 
 describe('a server that has no connection to spare for readers', () => {
   const full = new HeadraceError('engine-unavailable', 'Too many connections.', { details: { sqlState: '53300' } })
-  const crowded = (participant: Participant): Participant =>
+  const outOfConnections = (participant: Participant): Participant =>
     Object.defineProperty(participant, 'reader', { value: { sql: () => Promise.reject(full) } })
 
   test('is not away while batches have theirs', async () => {
-    const remote = new Remote('a', crowded)
-    const home = await opened({ dataDir: newFolder(), remotes: [remote] })
-    const batch = await put(home, [remote], 1)
+    const remote = new RemoteDatabase('a', outOfConnections)
+    const home = await openTestHome({ dataDir: newFolder(), remotes: [remote] })
+    const batch = await beginInsert(home, [remote], 1)
     remote.fault = (call) => (call === 'prepare' ? 'refused' : null)
     await expect(batch.commit(recordFor(1))).rejects.toMatchObject({ retryable: true })
     remote.fault = () => null
@@ -220,16 +223,16 @@ describe('a server that has no connection to spare for readers', () => {
   })
 
   test('has answered: a slow statement is its own fault', async () => {
-    const remote = new Remote('a', (participant) => crowded(slowIn('database', participant)))
-    const batch = await (await opened({ dataDir: newFolder(), remotes: [remote] })).begin(['a'], [])
+    const remote = new RemoteDatabase('a', (participant) => outOfConnections(slowIn('database', participant)))
+    const batch = await (await openTestHome({ dataDir: newFolder(), remotes: [remote] })).begin(['a'], [])
     expect(await codeOf(batch.database('a').insertMany('item', [{ id: 'id-1', n: 1 }]))).toBe('engine-timeout')
     await batch.abort()
   })
 })
 
 test('a database that is lost while a command is undone is the failure of the batch, whatever the command did', async () => {
-  const remote = new Remote('a', (participant) => slowIn('rollbackToSavepoint', participant))
-  const batch = await put(await opened({ dataDir: newFolder(), remotes: [remote] }), [remote], 1)
+  const remote = new RemoteDatabase('a', (participant) => slowIn('rollbackToSavepoint', participant))
+  const batch = await beginInsert(await openTestHome({ dataDir: newFolder(), remotes: [remote] }), [remote], 1)
   await batch.savepoint()
   expect(await codeOf(batch.database('a').insertMany('item', [{ id: 'id-1', n: 1 }]))).toBe('sql-failed')
   await codeOf(batch.rollbackToSavepoint())
@@ -238,8 +241,8 @@ test('a database that is lost while a command is undone is the failure of the ba
 })
 
 test('no batch begins while the servers are being closed: it would bury a command for what the stop has done to it', async () => {
-  const remotes = [new Remote('a')]
-  const home = await opened({ dataDir: newFolder(), remotes })
+  const remotes = [new RemoteDatabase('a')]
+  const home = await openTestHome({ dataDir: newFolder(), remotes })
   await commit(home, remotes, 1)
   const closing = home.close()
   expect(await codeOf(home.begin([], []))).toBe('stopping')
@@ -248,13 +251,13 @@ test('no batch begins while the servers are being closed: it would bury a comman
 
 test('a database that has a newer owner has answered, and is not away', async () => {
   let refusal: HeadraceError | null = null
-  const remote = new Remote('a', (participant) => {
+  const remote = new RemoteDatabase('a', (participant) => {
     const begin = participant.begin.bind(participant)
     return Object.assign(participant, {
       begin: (start: Parameters<Participant['begin']>[0]) => (refusal === null ? begin(start) : Promise.reject(refusal)),
     })
   })
-  const home = await opened({ dataDir: newFolder(), remotes: [remote] })
+  const home = await openTestHome({ dataDir: newFolder(), remotes: [remote] })
   const write = async (): Promise<string> => {
     const batch = await home.begin(['a'], [])
     const code = await codeOf(batch.database('a').insertMany('item', [{ id: 'id-1', n: 1 }]))
@@ -269,13 +272,13 @@ test('a database that has a newer owner has answered, and is not away', async ()
 
 describe('a slow statement', () => {
   test('is its own fault when the database answers others, and nobody’s when it does not', async () => {
-    const remote = new Remote('a', (participant) => slowIn('database', participant))
-    const home = await opened({ dataDir: newFolder(), remotes: [remote] })
-    for (const [answers, code] of [
+    const remote = new RemoteDatabase('a', (participant) => slowIn('database', participant))
+    const home = await openTestHome({ dataDir: newFolder(), remotes: [remote] })
+    for (const [isResponsive, code] of [
       [true, 'engine-timeout'],
       [false, 'engine-unavailable'],
     ] as const) {
-      remote.answers = answers
+      remote.isResponsive = isResponsive
       const batch = await home.begin(['a'], [])
       expect(await codeOf(batch.database('a').insertMany('item', [{ id: 'id-1', n: 1 }]))).toBe(code)
       expect(batch.failure).toMatchObject({ code })
@@ -284,17 +287,17 @@ describe('a slow statement', () => {
   })
 
   test('stays its own fault when its error was caught', async () => {
-    const remote = new Remote('a', (participant) => slowIn('database', participant))
-    const batch = await (await opened({ dataDir: newFolder(), remotes: [remote] })).begin(['a'], [])
+    const remote = new RemoteDatabase('a', (participant) => slowIn('database', participant))
+    const batch = await (await openTestHome({ dataDir: newFolder(), remotes: [remote] })).begin(['a'], [])
     await codeOf(batch.database('a').insertMany('item', [{ id: 'id-1', n: 1 }]))
     expect(await codeOf(batch.commit(recordFor(1)))).toBe('engine-timeout')
   })
 
   test('is nobody’s fault when it is one of a savepoint, or of the commit', async () => {
     for (const part of ['savepoint', 'rollbackToSavepoint', 'releaseSavepoint', 'prepare'] as const) {
-      const remote = new Remote('a', (participant) => slowIn(part, participant))
-      const home = await opened({ dataDir: newFolder(), remotes: [remote] })
-      const batch = await put(home, [remote], 1)
+      const remote = new RemoteDatabase('a', (participant) => slowIn(part, participant))
+      const home = await openTestHome({ dataDir: newFolder(), remotes: [remote] })
+      const batch = await beginInsert(home, [remote], 1)
       const running = async (): Promise<unknown> => {
         if (part === 'prepare') return batch.commit(recordFor(1))
         await batch.savepoint()

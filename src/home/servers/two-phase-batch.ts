@@ -24,55 +24,63 @@ import type { Database } from '../../databases/contract.ts'
 import type { Decision, PartitionEpoch, Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { isPassing } from '../../std/async/retry.ts'
+import { isRetryable } from '../../std/async/retry.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { within } from '../../std/async/timeout.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
 import type { Coordinator } from '../../transaction/coordinator-contract.ts'
 import { createCoordinator } from '../../transaction/coordinator/coordinator.ts'
 import type { CommitReceipt, GlobalTransaction } from '../../transaction/global-transaction-contract.ts'
 import type { Batch, BatchRecord, Committed, DecidingBatch, DecidingHome, Home, HomeOptions } from '../contract.ts'
-import { awayRetryMs, Failures, homeClosed, isConflict, markedAway, orAway, rowWaitMs } from '../batch-failures.ts'
-import { ServerLosses } from './lost-batches.ts'
-import { deploymentOf, takeOver, untilItAnswers } from './recovery.ts'
+import {
+  unavailableRetryMs,
+  BatchFailures,
+  homeClosedError,
+  isConflict,
+  tagUnavailable,
+  timeoutAsUnavailable,
+  rowWaitMs,
+} from '../batch-failures.ts'
+import { ServerLossDetector } from './lost-batches.ts'
+import { deploymentOf, takeOver, retryWhileUnavailable } from './recovery.ts'
 import { ServerMonitor } from './server-monitor.ts'
 
 /** Longest time of a batch until it is decided; what ends it sooner are the bounds of its handlers and statements. */
 const batchTimeoutMs = 3_600_000
 /** Connections of each database beside that of the batch: phase 2 and recovery. */
-const connectionsBeside = 4
+const extraConnections = 4
 /** How long a batch waits for phase 2; then its outcomes wait for it, and the next batch may begin on other databases. */
 const phase2WaitMs = 50
 /** A database whose phase 2 takes longer counts as away, though it answers, in milliseconds. */
-const phase2AwayMs = 1_000
+const phase2UnavailableMs = 1_000
 /** Longest wait for the databases to close, in milliseconds: after a start that failed, and after work, when there may be something to finish. */
 const closeMsMax = { failed: 500, worked: 5_000 }
 
 /** Connects to the databases and takes them over. The home that is returned is the one given, and closes all. */
 export async function withServers(home: DecidingHome, servers: readonly ParticipantHandle[], options: HomeOptions): Promise<Home> {
   const deadline = performance.now() + options.databaseWaitMs
-  const life = new Lifetime()
-  const parts = { app: options.app, deployment: deploymentOf(home.identity), epoch: home.epoch, home: home.decisions }
-  const losses = new Map<string, ServerLosses>()
+  const lifetime = new Lifetime()
+  const dependencies = { app: options.app, deployment: deploymentOf(home.identity), epoch: home.epoch, home: home.decisions }
+  const lossDetectors = new Map<string, ServerLossDetector>()
   // Before recovery can drop a marker.
   const guarded = (handle: ParticipantHandle): ParticipantHandle => ({
     ...handle,
     name: handle.name,
-    async connect(given) {
-      const participant = await handle.connect(given)
-      const guard = ServerLosses.guard(participant, parts)
-      if (guard !== null) losses.set(participant.name, guard)
+    async connect(connectOptions) {
+      const participant = await handle.connect(connectOptions)
+      const guard = ServerLossDetector.guard(participant, dependencies)
+      if (guard !== null) lossDetectors.set(participant.name, guard)
       return participant
     },
   })
   try {
-    const { coordinator, epoch } = await takeServers(home, servers.map(guarded), options)
+    const { coordinator, epoch } = await takeOverServers(home, servers.map(guarded), options)
     try {
-      for (const each of losses.values()) await untilItAnswers(() => each.start(life), deadline, options)
+      for (const each of lossDetectors.values()) await retryWhileUnavailable(() => each.start(lifetime), deadline, options)
     } catch (error) {
-      await life.close(() => within(coordinator.close(), closeMsMax.failed))
+      await lifetime.close(() => withTimeout(coordinator.close(), closeMsMax.failed))
       throw error
     }
-    return joined(home, { coordinator, epoch, losses, life }, options)
+    return addTwoPhaseCommit(home, { coordinator, epoch, lossDetectors, lifetime }, options)
   } catch (error) {
     await home.close()
     throw error
@@ -80,7 +88,7 @@ export async function withServers(home: DecidingHome, servers: readonly Particip
 }
 
 /** Connects to the databases and takes them over, for whoever keeps their decisions. The caller closes the coordinator. */
-export async function takeServers(
+export async function takeOverServers(
   home: Pick<DecidingHome, 'identity' | 'epoch' | 'decisions'>,
   servers: readonly ParticipantHandle[],
   options: HomeOptions,
@@ -95,7 +103,7 @@ export async function takeServers(
       epoch: home.epoch,
       // Only the process that holds home can decide, and the earlier ones do not hold it any more.
       isRetired: ({ epoch }) => epoch !== null && epoch < home.epoch,
-      transactionsMax: 1 + connectionsBeside,
+      transactionsMax: 1 + extraConnections,
       timeoutMs: batchTimeoutMs,
       statementTimeoutMs: options.statementTimeoutMs,
       phase2WaitMs,
@@ -103,7 +111,7 @@ export async function takeServers(
     return { coordinator, epoch: await takeOver(coordinator, home, options) }
   } catch (error) {
     // A database that is silent is not waited for.
-    if (coordinator !== null) await within(coordinator.close(), closeMsMax.failed)
+    if (coordinator !== null) await withTimeout(coordinator.close(), closeMsMax.failed)
     throw error
   }
 }
@@ -111,12 +119,16 @@ export async function takeServers(
 interface Servers {
   readonly coordinator: Coordinator
   readonly epoch: PartitionEpoch
-  readonly losses: ReadonlyMap<string, ServerLosses>
-  readonly life: Lifetime
+  readonly lossDetectors: ReadonlyMap<string, ServerLossDetector>
+  readonly lifetime: Lifetime
 }
 
 /** Home as it is, but for its batches and its end. */
-function joined(home: DecidingHome, { coordinator, epoch, losses, life }: Servers, { statementTimeoutMs }: HomeOptions): Home {
+function addTwoPhaseCommit(
+  home: DecidingHome,
+  { coordinator, epoch, lossDetectors, lifetime }: Servers,
+  { statementTimeoutMs }: HomeOptions,
+): Home {
   const { participants } = coordinator.deployment
   const [begin, close] = [home.begin.bind(home), home.close.bind(home)]
   /** Decided transactions whose phase 2 goes on, with their databases, and since when. */
@@ -135,38 +147,38 @@ function joined(home: DecidingHome, { coordinator, epoch, losses, life }: Server
   }
   const monitors = new Map<string, ServerMonitor>()
   for (const [name, participant] of participants)
-    monitors.set(name, new ServerMonitor(name, (mayWrite) => probe(participant, mayWrite), life))
-  const shows = async (name: string, gid: string): Promise<boolean> => {
+    monitors.set(name, new ServerMonitor(name, (mayWrite) => probe(participant, mayWrite), lifetime))
+  const isVisibleOn = async (name: string, gid: string): Promise<boolean> => {
     try {
       return (await participants.get(name)?.marker(gid)) === 'committed'
     } catch (error) {
       monitors.get(name)?.markSuspect()
-      throw orAway(error)
+      throw timeoutAsUnavailable(error)
     }
   }
-  const mustShow = async (name: string): Promise<void> => {
+  const checkUpToDate = async (name: string): Promise<void> => {
     await monitors.get(name)?.check()
     for (const [gid, { names, since }] of unfinished) {
       // Another of its databases may be the one that is away.
-      if (!names.includes(name) || (await shows(name, gid))) continue
+      if (!names.includes(name) || (await isVisibleOn(name, gid))) continue
       const error = new HeadraceError(
         'engine-unavailable',
         `Database '${name}' does not show all committed changes yet, because it was unavailable when a batch was decided. Try again later.`,
-        { retryAfterMs: awayRetryMs, details: { database: name } },
+        { retryAfterMs: unavailableRetryMs, details: { database: name } },
       )
-      throw performance.now() - since < phase2AwayMs ? error : markedAway(name, error)
+      throw performance.now() - since < phase2UnavailableMs ? error : tagUnavailable(name, error)
     }
   }
   return Object.assign(home, {
     servers: [...monitors.values()],
-    async checkRoom(): Promise<void> {
+    async checkCapacity(): Promise<void> {
       await Promise.all([...participants.values()].map(async (participant) => participant.checkRoom?.()))
     },
     async begin(databases: readonly string[], ids: readonly string[]): Promise<Batch> {
       // Home is closed last, and would take a verdict on a command that has failed for the stop.
-      if (life.isOver) throw homeClosed()
+      if (lifetime.isClosed) throw homeClosedError()
       const remote = databases.filter((name) => participants.has(name))
-      for (const name of remote) await mustShow(name)
+      for (const name of remote) await checkUpToDate(name)
       const inner = await begin(
         databases.filter((name) => !participants.has(name)),
         ids,
@@ -174,16 +186,16 @@ function joined(home: DecidingHome, { coordinator, epoch, losses, life }: Server
       if (remote.length === 0) return inner
       try {
         const global = await coordinator.begin({ databases: remote, epochs: [epoch], lockTimeoutMs: rowWaitMs })
-        return new WideBatch(inner, global, participants, {
-          notesOf: (decision, batch) => decision.participants.flatMap((name) => losses.get(name)?.noteOf(decision, batch) ?? []),
-          async unfinished({ gid, plan, finishing }) {
+        return new TwoPhaseBatch(inner, global, participants, {
+          notesOf: (decision, batch) => decision.participants.flatMap((name) => lossDetectors.get(name)?.noteOf(decision, batch) ?? []),
+          async trackPhase2({ gid, plan, finishing }) {
             unfinished.set(gid, { names: plan.prepare, since: performance.now() })
             const isAsDecided = await finishing
             // What the end of this process leaves, the next start finishes: nobody may be told here.
-            if (!isAsDecided && life.isOver) await new Promise(() => {})
+            if (!isAsDecided && lifetime.isClosed) await new Promise(() => {})
             unfinished.delete(gid)
           },
-          troubled() {
+          markSuspect() {
             for (const name of remote) monitors.get(name)?.markSuspect()
           },
         })
@@ -195,9 +207,9 @@ function joined(home: DecidingHome, { coordinator, epoch, losses, life }: Server
     inDoubt: () => [...unfinished.values()].map(({ names, since }) => ({ databases: names, ms: performance.now() - since })),
     /** What is decided and not finished is finished by the next start. */
     close(): Promise<void> {
-      return life.close(async () => {
+      return lifetime.close(async () => {
         try {
-          await within(coordinator.close(), closeMsMax.worked)
+          await withTimeout(coordinator.close(), closeMsMax.worked)
         } finally {
           await close()
         }
@@ -207,31 +219,31 @@ function joined(home: DecidingHome, { coordinator, epoch, losses, life }: Server
 }
 
 /** What a batch tells of its end. */
-interface Ends {
+interface BatchHooks {
   /** The rows that home commits with this decision. */
   notesOf(decision: Decision, batch: number): Decision[]
   /** Takes note of a transaction whose phase 2 goes on; resolves when every database shows it. */
-  unfinished(receipt: CommitReceipt<Committed>): Promise<void>
+  trackPhase2(receipt: CommitReceipt<Committed>): Promise<void>
   /** One of its databases may be away. */
-  troubled(): void
+  markSuspect(): void
 }
 
-class WideBatch implements Batch {
+class TwoPhaseBatch implements Batch {
   readonly outcomes: Batch['outcomes']
   readonly waiting: Batch['waiting']
   readonly #inner: DecidingBatch
   readonly #global: GlobalTransaction
   readonly #servers: ReadonlyMap<string, Participant>
-  readonly #ends: Ends
-  readonly #failures = new Failures()
+  readonly #hooks: BatchHooks
+  readonly #failures = new BatchFailures()
 
-  constructor(inner: DecidingBatch, global: GlobalTransaction, servers: ReadonlyMap<string, Participant>, ends: Ends) {
+  constructor(inner: DecidingBatch, global: GlobalTransaction, servers: ReadonlyMap<string, Participant>, hooks: BatchHooks) {
     this.outcomes = inner.outcomes
     this.waiting = inner.waiting
     this.#inner = inner
     this.#global = global
     this.#servers = servers
-    this.#ends = ends
+    this.#hooks = hooks
   }
 
   get failure(): unknown {
@@ -244,7 +256,7 @@ class WideBatch implements Batch {
 
   async stalled(ms: number): Promise<boolean> {
     const isStalled = (await this.#failures.stalled(ms)) || (await this.#isSlowToBegin(ms))
-    if (isStalled) this.#ends.troubled()
+    if (isStalled) this.#hooks.markSuspect()
     return isStalled
   }
 
@@ -263,11 +275,11 @@ class WideBatch implements Batch {
   }
 
   async waitForRows(ms: number): Promise<void> {
-    await this.#failures.own(this.#global.waitForRows?.(ms) ?? Promise.resolve())
+    await this.#failures.trackInternal(this.#global.waitForRows?.(ms) ?? Promise.resolve())
   }
 
   async savepoint(): Promise<void> {
-    await bothOf(this.#inner.savepoint(), this.#failures.own(this.#global.savepoint()))
+    await settleAll(this.#inner.savepoint(), this.#failures.trackInternal(this.#global.savepoint()))
   }
 
   async rollbackToSavepoint(): Promise<void> {
@@ -275,14 +287,14 @@ class WideBatch implements Batch {
       await this.#global.rollbackToSavepoint()
       await this.#global.releaseSavepoint()
     }
-    await bothOf(this.#inner.rollbackToSavepoint(), this.#failures.undone(undo()))
+    await settleAll(this.#inner.rollbackToSavepoint(), this.#failures.trackRollback(undo()))
   }
 
   async releaseSavepoint(): Promise<void> {
     // A release that fails leaves the savepoint open, on all of them.
     await this.#global.check()
     await this.#inner.releaseSavepoint()
-    await this.#failures.own(this.#global.releaseSavepoint())
+    await this.#failures.trackInternal(this.#global.releaseSavepoint())
   }
 
   async commit(record: BatchRecord): Promise<Committed> {
@@ -297,7 +309,7 @@ class WideBatch implements Batch {
       try {
         if (participants.length === 0) return await this.#inner.commit(record)
         const decision: Decision = { gid, verdict: 'commit', participants, decidedAt: Date.now() }
-        return await this.#inner.commit(record, (batch) => [decision, ...this.#ends.notesOf(decision, batch)])
+        return await this.#inner.commit(record, (batch) => [decision, ...this.#hooks.notesOf(decision, batch)])
       } catch (error) {
         refused = error
         if (HeadraceError.is(error) && error.code !== 'storage-failed') throw error
@@ -310,23 +322,23 @@ class WideBatch implements Batch {
       const { decided } = receipt
       if (decided === undefined) throw refused
       if (receipt.finished) return decided
-      const shown = this.#ends.unfinished(receipt)
-      return { ...decided, shown: decided.shown === null ? shown : bothOf(decided.shown, shown) }
+      const visible = this.#hooks.trackPhase2(receipt)
+      return { ...decided, visible: decided.visible === null ? visible : settleAll(decided.visible, visible) }
     } catch (error) {
       await this.#inner.abort()
-      if (refused === null && !isConflict(error)) this.#ends.troubled()
-      throw refused ?? this.#failures.orAway(error)
+      if (refused === null && !isConflict(error)) this.#hooks.markSuspect()
+      throw refused ?? this.#failures.translateTimeout(error)
     }
   }
 
   async abort(): Promise<void> {
-    if (isPassing(this.#failures.first) && !isConflict(this.#failures.first)) this.#ends.troubled()
+    if (isRetryable(this.#failures.first) && !isConflict(this.#failures.first)) this.#hooks.markSuspect()
     await Promise.all([this.#inner.abort(), this.#global.abort()])
   }
 }
 
 /** Waits for both, so that no call is left behind, then throws what the first one threw. */
-async function bothOf(...running: Promise<void>[]): Promise<void> {
+async function settleAll(...running: Promise<void>[]): Promise<void> {
   const done = await Promise.allSettled(running)
   for (const each of done) if (each.status === 'rejected') throw each.reason
 }

@@ -1,14 +1,14 @@
 /** The databases of one batch: one transaction on each file, with one savepoint over all of them. */
 import type { Database } from '../../databases/contract.ts'
 import { writeHandle } from '../../databases/sqlite/handle.ts'
-import type { RowSet } from '../../databases/sqlite/methods/packed-rows.ts'
-import type { Verb } from '../../databases/sqlite/methods/methods.ts'
+import type { PackedRows } from '../../databases/sqlite/methods/packed-rows.ts'
+import type { PackedCall } from '../../databases/sqlite/methods/methods.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BatchDecisions, BatchRecord, Committed, DecidingBatch, KnownId, StoredOutcome } from '../contract.ts'
 import type { AppFile } from './file.ts'
 
 /** What a batch asks of its home. */
-export interface BatchEnds {
+export interface BatchHooks {
   commit(record: BatchRecord, decisions?: BatchDecisions): Committed
   /** Undoes the transactions. Never throws. */
   abort(): void
@@ -21,19 +21,19 @@ export class SqliteBatch implements DecidingBatch {
   readonly waiting: ReadonlyMap<string, KnownId>
   readonly #files: ReadonlyMap<string, AppFile>
   readonly #handles = new Map<string, Database>()
-  readonly #ends: BatchEnds
+  readonly #hooks: BatchHooks
   #open = true
   #failure: unknown = null
 
   constructor(
     files: ReadonlyMap<string, AppFile>,
     known: { readonly outcomes: ReadonlyMap<string, StoredOutcome>; readonly waiting: ReadonlyMap<string, KnownId> },
-    ends: BatchEnds,
+    hooks: BatchHooks,
   ) {
     this.#files = files
     this.outcomes = known.outcomes
     this.waiting = known.waiting
-    this.#ends = ends
+    this.#hooks = hooks
   }
 
   get failure(): unknown {
@@ -45,59 +45,59 @@ export class SqliteBatch implements DecidingBatch {
     if (known !== undefined) return known
     const file = this.#files.get(name)
     if (file === undefined) throw new HeadraceError('internal', `The batch was begun without the database '${name}'.`)
-    const handle = writeHandle(async (verb) => this.#run(file, verb))
+    const handle = writeHandle(async (method) => this.#run(file, method))
     this.#handles.set(name, handle)
     return handle
   }
 
   async savepoint(): Promise<void> {
-    this.#onAll('savepoint')
+    this.#savepointOnAll('savepoint')
   }
 
   async rollbackToSavepoint(): Promise<void> {
-    this.#onAll('rollback to')
-    this.#onAll('release')
+    this.#savepointOnAll('rollback to')
+    this.#savepointOnAll('release')
     this.#failure = null
   }
 
   async releaseSavepoint(): Promise<void> {
     if (this.#failure !== null) throw this.#failure
-    this.#onAll('release')
+    this.#savepointOnAll('release')
   }
 
   async commit(record: BatchRecord, decisions?: BatchDecisions): Promise<Committed> {
     this.#end()
     try {
       if (this.#failure !== null) throw this.#failure
-      this.#mustBeWhole()
-      return this.#ends.commit(record, decisions)
+      this.#assertInTransaction()
+      return this.#hooks.commit(record, decisions)
     } catch (error) {
-      this.#ends.abort()
+      this.#hooks.abort()
       throw error
     } finally {
-      this.#ends.ended()
+      this.#hooks.ended()
     }
   }
 
   async abort(): Promise<void> {
     if (!this.#open) return
     this.#end()
-    this.#ends.abort()
-    this.#ends.ended()
+    this.#hooks.abort()
+    this.#hooks.ended()
   }
 
-  #run(file: AppFile, verb: Verb): RowSet | number {
-    this.#mustGoOn(`on '${file.name}'`)
+  #run(file: AppFile, method: PackedCall): PackedRows | number {
+    this.#assertActive(`on '${file.name}'`)
     try {
-      return file.verbs.run(verb)
+      return file.methods.run(method)
     } catch (error) {
       this.#failure ??= error
       throw error
     }
   }
 
-  #onAll(action: 'savepoint' | 'rollback to' | 'release'): void {
-    this.#mustGoOn('of this batch')
+  #savepointOnAll(action: 'savepoint' | 'rollback to' | 'release'): void {
+    this.#assertActive('of this batch')
     try {
       for (const file of this.#files.values()) file.savepoint(action)
     } catch (error) {
@@ -106,13 +106,13 @@ export class SqliteBatch implements DecidingBatch {
     }
   }
 
-  #mustGoOn(where: string): void {
+  #assertActive(where: string): void {
     if (!this.#open)
       throw new HeadraceError(
         'transaction-closed',
         `The transaction ${where} has ended. Await every database call before the handler returns.`,
       )
-    this.#mustBeWhole()
+    this.#assertInTransaction()
   }
 
   /**
@@ -120,7 +120,7 @@ export class SqliteBatch implements DecidingBatch {
    * of home beside the batch. No savepoint brings it back, and the next statement
    * would be true at once, and alone.
    */
-  #mustBeWhole(): void {
+  #assertInTransaction(): void {
     for (const { name, inTransaction } of this.#files.values()) {
       if (inTransaction) continue
       this.#failure ??= new HeadraceError('transaction-aborted', `SQLite '${name}' has rolled back the transaction of a batch on its own.`)

@@ -19,27 +19,27 @@ import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { Permits } from '../../std/async/semaphore.ts'
+import { Semaphore } from '../../std/async/semaphore.ts'
 import type { BatchDecisions, BatchRecord, Committed, DecidingBatch, KnownId } from '../contract.ts'
-import { homeClosed } from '../batch-failures.ts'
+import { homeClosedError } from '../batch-failures.ts'
 import { SqliteBatch } from './batch.ts'
-import { type AppFile, isFull, ownError } from './file.ts'
-import { type Mark, moveMark } from './file-marker.ts'
+import { type AppFile, isDiskFull, internalSqlError } from './file.ts'
+import { type FileMarker, updateMarker } from './file-marker.ts'
 import type { Records } from './records/records.ts'
-import type { SideFile } from './redo/secondary-file.ts'
-import { type SideBatch, SideFiles } from './redo/secondary-files.ts'
+import type { SecondaryFile } from './redo/secondary-file.ts'
+import { type SecondaryBatch, SecondaryFiles } from './redo/secondary-files.ts'
 
 /** Bytes of redo after which the other files are brought to disk. */
 const redoBytesMax = 16 * 1024 ** 2
 const catchUpPauseMsMax = 1_000
 
 /** What a commit may change in the mark, beside its number and the clock. */
-type MarkChange = Partial<Pick<Mark, 'position' | 'open' | 'tried'>>
+type MarkChange = Partial<Pick<FileMarker, 'position' | 'open' | 'tried'>>
 
 /** The files of an app, open to write. */
 export interface HomeFiles {
   readonly file: AppFile
-  readonly sides: ReadonlyMap<string, SideFile>
+  readonly secondaries: ReadonlyMap<string, SecondaryFile>
   readonly records: Records
   /** Gives the lock of home back. */
   readonly release: () => void
@@ -47,39 +47,39 @@ export interface HomeFiles {
 
 export class Commits {
   readonly #file: AppFile
-  readonly #sides: SideFiles
+  readonly #secondaries: SecondaryFiles
   readonly #records: Records
   readonly #release: () => void
   /** Over all files, which no other writer of Headrace has. */
-  readonly #turn = new Permits(1)
-  readonly #life = new Lifetime(homeClosed)
+  readonly #writeLock = new Semaphore(1)
+  readonly #lifetime = new Lifetime(homeClosedError)
   readonly #openMsBefore: number
   readonly #openedAt = performance.now()
   #batch: DecidingBatch | null = null
   #failure: HeadraceError | null = null
 
-  constructor({ file, sides, records, release }: HomeFiles) {
+  constructor({ file, secondaries, records, release }: HomeFiles) {
     this.#file = file
-    this.#sides = new SideFiles(sides, records.redo)
+    this.#secondaries = new SecondaryFiles(secondaries, records.redo)
     this.#records = records
     this.#release = release
-    this.#openMsBefore = file.mark?.openMs ?? 0
+    this.#openMsBefore = file.marker?.openMs ?? 0
   }
 
   async begin(databases: readonly string[], ids: readonly string[]): Promise<DecidingBatch> {
-    await this.#turn.take()
-    let sides: SideBatch | null = null
+    await this.#writeLock.acquire()
+    let secondaries: SecondaryBatch | null = null
     const abort = (): void => {
-      sides?.abort()
+      secondaries?.abort()
       this.#file.rollback()
     }
     try {
-      this.#mustWork()
-      if (this.#records.redo.bytes >= redoBytesMax) await this.#moveSides()
-      const others = await this.#sides.begin(databases.filter((name) => name !== this.#file.name))
-      sides = others
+      this.#throwIfFailed()
+      if (this.#records.redo.bytes >= redoBytesMax) await this.#checkpointSecondaries()
+      const others = await this.#secondaries.begin(databases.filter((name) => name !== this.#file.name))
+      secondaries = others
       await this.#file.begin()
-      this.#life.check()
+      this.#lifetime.throwIfClosed()
       const { outcomes, commands } = this.#records
       const waiting = new Map<string, KnownId>()
       if (commands.waiting > 0)
@@ -95,48 +95,48 @@ export class Commits {
           abort,
           ended: () => {
             this.#batch = null
-            this.#turn.give()
+            this.#writeLock.release()
           },
         },
       )
       return this.#batch
     } catch (error) {
       abort()
-      this.#turn.give()
-      throw this.#noted(error)
+      this.#writeLock.release()
+      throw this.#recordIfFatal(error)
     }
   }
 
   close(): Promise<void> {
-    return this.#life.close(() => this.#close())
+    return this.#lifetime.close(() => this.#close())
   }
 
   async #close(): Promise<void> {
     await this.#batch?.abort()
-    await this.#turn.take()
+    await this.#writeLock.acquire()
     try {
       if (this.#failure !== null) return
-      await this.#moveSides()
-      await this.writeInTurn(() => undefined, { open: 0 })
-      for (const file of this.files) file.empty()
+      await this.#checkpointSecondaries()
+      await this.writeLocked(() => undefined, { open: 0 })
+      for (const file of this.files) file.truncateWal()
     } catch (error) {
       // A full disk, or another program's lock: the logs have everything, and the next start goes on from there.
-      if (!isFull(error) && !(HeadraceError.is(error) && error.code === 'sql-busy')) throw error
+      if (!isDiskFull(error) && !(HeadraceError.is(error) && error.code === 'sql-busy')) throw error
     } finally {
-      this.#failure ??= homeClosed()
+      this.#failure ??= homeClosedError()
       for (const file of this.files) file.close()
       this.#release()
-      this.#turn.give()
+      this.#writeLock.release()
     }
   }
 
   get files(): AppFile[] {
-    return [this.#file, ...this.#sides.files]
+    return [this.#file, ...this.#secondaries.files]
   }
 
   /** The highest position that was given out. */
   get position(): number {
-    return this.#file.mark?.position ?? 0
+    return this.#file.marker?.position ?? 0
   }
 
   /** The clock that outcomes expire by: no wall clock that jumps makes home forget an id. */
@@ -144,10 +144,10 @@ export class Commits {
     return Math.floor(this.#openMsBefore + performance.now() - this.#openedAt)
   }
 
-  #commit(sides: SideBatch, record: BatchRecord, decisions?: BatchDecisions): Committed {
+  #commit(secondaries: SecondaryBatch, record: BatchRecord, decisions?: BatchDecisions): Committed {
     const version = this.#decide(
       (batch) => {
-        const redo = sides.prepare(batch)
+        const redo = secondaries.prepare(batch)
         crashPoint('commit.before-decision')
         this.#records.commit(record, this.openMs)
         for (const each of redo) this.#records.redo.insert(each)
@@ -158,90 +158,90 @@ export class Commits {
     )
     crashPoint('commit.after-decision')
     try {
-      return { version, shown: sides.commit() ? null : this.#untilShown() }
+      return { version, visible: secondaries.commit() ? null : this.#untilVisible() }
     } catch (error) {
-      throw this.#noted(error)
+      throw this.#recordIfFatal(error)
     } finally {
       crashPoint('commit.after-files')
     }
   }
 
   /** Resolves when every file has what was decided for it. When home ends before, only the next start sees to that, and nobody may be told here. */
-  async #untilShown(): Promise<void> {
+  async #untilVisible(): Promise<void> {
     for (let attempt = 0; this.#failure === null; attempt++) {
-      await pause(backoffMs(attempt, 10, catchUpPauseMsMax), this.#life.signal)
-      if (await this.inTurn(() => this.#sides.catchUp()).catch(() => false)) return
+      await pause(backoffMs(attempt, 10, catchUpPauseMsMax), this.#lifetime.signal)
+      if (await this.withWriteLock(() => this.#secondaries.catchUp()).catch(() => false)) return
     }
     await new Promise(() => {})
   }
 
   /** Brings the other files to disk, and forgets their redo. */
-  async #moveSides(): Promise<void> {
+  async #checkpointSecondaries(): Promise<void> {
     if (this.#records.redo.bytes === 0) return
-    const has = this.#sides.move()
-    if (has === null) return
+    const batches = this.#secondaries.checkpoint()
+    if (batches === null) return
     crashPoint('checkpoint.before-drop')
-    await this.writeInTurn(() => this.#records.redo.drop(has))
+    await this.writeLocked(() => this.#records.redo.drop(batches))
   }
 
   /** One commit of its own. */
   write<T>(action: () => T, change: MarkChange = {}): Promise<T> {
-    return this.inTurn(() => this.writeInTurn(action, change))
+    return this.withWriteLock(() => this.writeLocked(action, change))
   }
 
   /** The same, for who has the turn already. */
-  async writeInTurn<T>(action: () => T, change: MarkChange = {}): Promise<T> {
+  async writeLocked<T>(action: () => T, change: MarkChange = {}): Promise<T> {
     await this.#file.begin()
     return this.#decide(action, change)
   }
 
   /** Beside no batch, and no other write. */
-  async inTurn<T>(run: () => Promise<T>): Promise<T> {
-    await this.#turn.take()
+  async withWriteLock<T>(run: () => Promise<T>): Promise<T> {
+    await this.#writeLock.acquire()
     try {
-      this.#mustWork()
+      this.#throwIfFailed()
       return await run()
     } catch (error) {
-      throw this.#noted(error)
+      throw this.#recordIfFatal(error)
     } finally {
-      this.#turn.give()
+      this.#writeLock.release()
     }
   }
 
   /** Ends the open transaction of home: what `action` does is on disk when this returns, or nothing of it is true. */
   #decide<T>(action: (batch: number) => T, change: MarkChange = {}): T {
-    const batch = (this.#file.mark as Mark).batch + 1
+    const batch = (this.#file.marker as FileMarker).batch + 1
     // A statement of Headrace that fails is nobody's fault; the commit itself may fail by a deferred constraint of the app.
-    let errorOf = ownError
+    let errorOf = internalSqlError
     try {
       const result = action(batch)
-      moveMark(this.#file, { batch, openMs: this.openMs, ...change })
+      updateMarker(this.#file, { batch, openMs: this.openMs, ...change })
       crashPoint('commit.inside-decision')
       errorOf = sqliteError
       this.#file.commit()
-      this.#file.mustBeThere()
+      this.#file.assertNotReplaced()
       return result
     } catch (error) {
       this.#file.rollback()
-      throw this.#noted(errorOf(this.#file.name, error))
+      throw this.#recordIfFatal(errorOf(this.#file.name, error))
     }
   }
 
   read<T>(action: () => T): T {
-    this.#mustWork()
+    this.#throwIfFailed()
     try {
       return action()
     } catch (error) {
-      throw this.#noted(ownError(this.#file.name, error))
+      throw this.#recordIfFatal(internalSqlError(this.#file.name, error))
     }
   }
 
-  #mustWork(): void {
+  #throwIfFailed(): void {
     if (this.#failure !== null) throw this.#failure
   }
 
   /** After some errors only the next start knows what is true. */
-  #noted(error: unknown): unknown {
+  #recordIfFatal(error: unknown): unknown {
     if (HeadraceError.is(error) && ['storage-failed', 'fenced', 'data-corrupt', 'data-diverged'].includes(error.code))
       this.#failure ??= error
     return error

@@ -1,13 +1,13 @@
 /** A call about what waits costs what it touches: by the plans of SQLite, it walks through nothing that it does not need. */
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { allOf, commitOf, deadOf, entryOf, everything } from '../test-support/harness.ts'
+import { allOf, commitOf, deadLetterOf, entryOf, everything } from '../test-support/harness.ts'
 import { AppFile } from './file.ts'
 import { newFolder, openOn } from './test-support/homes.ts'
 
 it('finds the few among the many that wait by an index of their own, and counts nothing', async () => {
   const home = await openOn(newFolder(), ['left'])
   const event = { topic: 't', key: 'a', id: '1', headers: '{}', body: '1', at: 1 }
-  const dead = [deadOf(entryOf(1), true), deadOf(entryOf(2), true)]
+  const dead = [deadLetterOf(entryOf(1), true), deadLetterOf(entryOf(2), true)]
   await commitOf(home, { dead, parked: [entryOf(3)], blocked: [{ key: 'k', retryAt: null }], events: [event] })
   await home.markEvents([{ ...event, n: 1, refusal: { code: 'topic-unknown', message: 'no', diedAt: 1 } }])
   const run = vi.spyOn(AppFile.prototype, 'run')

@@ -1,5 +1,5 @@
 /** The room of home on its disk. A SQLite file never shrinks: it writes to its free pages before it grows. */
-import { diskOf } from '../../std/os/machine.ts'
+import { diskUsage } from '../../std/os/machine.ts'
 import type { HomeSpace } from '../contract.ts'
 import type { AppFile } from './file.ts'
 
@@ -10,7 +10,7 @@ const pages = `select (page_count - freelist_count) * page_size as held, freelis
 export function spaceOf(file: AppFile): HomeSpace | null {
   try {
     const { held, reusable } = file.run(pages).get() as { held: number; reusable: number }
-    const { usedBytes, freeBytes } = diskOf(file.path)
+    const { usedBytes, freeBytes } = diskUsage(file.path)
     // Some file systems know no size.
     if (usedBytes + freeBytes === 0) return null
     // One that compresses has used less than the file tells.

@@ -15,7 +15,7 @@ export class FileIdentity {
   }
 
   /** The path whose file was deleted or replaced; null when all is well, or was a moment ago. */
-  lost(): string | null {
+  lostPath(): string | null {
     const now = performance.now()
     if (now - this.#checkedAt < everyMs) return null
     this.#checkedAt = now

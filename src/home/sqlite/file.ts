@@ -14,13 +14,13 @@ import { statSync } from 'node:fs'
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
 import { retryWhileBusy } from '../../connections/sqlite/busy-retry.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
-import { type LogPages, SqliteWriter } from '../../connections/sqlite/writer.ts'
-import { makeTables, type Schema } from '../../databases/sqlite/user-schema.ts'
-import { Verbs } from '../../databases/sqlite/methods/methods.ts'
+import { type WalPages, SqliteWriter } from '../../connections/sqlite/writer.ts'
+import { applyUserSchema, type Schema } from '../../databases/sqlite/user-schema.ts'
+import { DatabaseMethods } from '../../databases/sqlite/methods/methods.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { Examined, FileOptions } from './integrity-check.ts'
+import type { CheckedFile, FileOptions } from './integrity-check.ts'
 import { FileIdentity } from './file-identity.ts'
-import type { Mark } from './file-marker.ts'
+import type { FileMarker } from './file-marker.ts'
 
 const cacheKiB = 64 * 1024
 /** How long another program's lock on the file is waited for, in milliseconds; then 'sql-busy'. */
@@ -30,17 +30,17 @@ const lockWaitMsMax = 1_000
  * for the index of 4,062 pages when it opens a log: beyond them a full disk could
  * fail a commit that is on disk already.
  */
-const logPagesMax = 3_000
+const walPagesMax = 3_000
 /**
  * A try to move a log sorts all of it, also when a reader lets nothing be moved. So a log that
  * is held up at this length is left alone for a time that grows with it: a millisecond for so many pages.
  */
-const heldPagesMin = 2 * logPagesMax
-const heldPagesPerMs = 100
+const blockedPagesMin = 2 * walPagesMax
+const blockedPagesPerMs = 100
 /** A log that a reader has held up is cut to this again, in bytes. */
-const logBytesKept = 64 * 1024 ** 2
+const walSizeLimitBytes = 64 * 1024 ** 2
 /** … by so much each time that it begins anew: the commit waits until the file system has freed it. */
-const logCutBytesMax = 16 * 1024 ** 2
+const walShrinkBytesMax = 16 * 1024 ** 2
 /** Rows of one insert; what is left goes by the next smaller size. */
 const insertSizes = [32, 8, 1]
 
@@ -50,19 +50,19 @@ export class AppFile {
   readonly #statements = new Map<string, StatementSyncInstance>()
   #database: DatabaseSyncInstance | null
   #writer: SqliteWriter | null = null
-  #verbs: Verbs | null = null
+  #methods: DatabaseMethods | null = null
   #identity: FileIdentity | null = null
   /** What is to be done in memory when the open transaction commits. */
-  #after: (() => void)[] = []
+  #afterCommit: (() => void)[] = []
   /** Until when a log that is held up is left alone, on `performance.now()`. */
-  #heldUntil = 0
-  mark: Mark | null
+  #checkpointPausedUntil = 0
+  marker: FileMarker | null
 
   /** Until `open` the file is only read: a start that is refused then has changed nothing. */
-  constructor({ name, path }: FileOptions, { mark, reader }: Examined) {
+  constructor({ name, path }: FileOptions, { marker, reader }: CheckedFile) {
     this.name = name
     this.path = path
-    this.mark = mark
+    this.marker = marker
     this.#database = reader
   }
 
@@ -70,19 +70,19 @@ export class AppFile {
   async open(): Promise<void> {
     const reader = this.#database
     const options = { synchronous: 'full', cacheKiB, busyTimeoutMs: 0, ownCheckpoints: true } as const
-    this.#writer = await whenFree(this.name, () => new SqliteWriter(this.name, this.path, options))
+    this.#writer = await retryWhileLocked(this.name, () => new SqliteWriter(this.name, this.path, options))
     const { database } = this.#writer
     this.#database = database
     this.#statements.clear()
     reader?.close()
-    database.exec(`pragma journal_size_limit = ${logBytesKept}`)
-    this.#verbs = new Verbs(this.name, database)
+    database.exec(`pragma journal_size_limit = ${walSizeLimitBytes}`)
+    this.#methods = new DatabaseMethods(this.name, database)
     this.#identity = new FileIdentity(this.path)
   }
 
   /** From now on home remembers what this file commits: its commits do not wait for the disk. */
-  relyOnHome(): void {
-    this.#writing.setSynchronous('normal')
+  relaxSync(): void {
+    this.#openWriter.setSynchronous('normal')
   }
 
   /** False for a file that was not there, until it is opened to write. */
@@ -95,15 +95,15 @@ export class AppFile {
     return this.#database
   }
 
-  get #writing(): SqliteWriter {
+  get #openWriter(): SqliteWriter {
     if (this.#writer === null) throw new HeadraceError('internal', `SQLite '${this.name}' is not open for writing.`)
     return this.#writer
   }
 
   /** What handlers do with the file. */
-  get verbs(): Verbs {
-    if (this.#verbs === null) throw new HeadraceError('internal', `SQLite '${this.name}' is not open for writing.`)
-    return this.#verbs
+  get methods(): DatabaseMethods {
+    if (this.#methods === null) throw new HeadraceError('internal', `SQLite '${this.name}' is not open for writing.`)
+    return this.#methods
   }
 
   /** Prepared once per text; the texts of Headrace are few. */
@@ -130,9 +130,9 @@ export class AppFile {
 
   /** Waits for other programs that write to the file. Throws 'sql-busy'. */
   async begin(waitMs?: number): Promise<void> {
-    this.#tidy()
-    await whenFree(this.name, () => this.#writing.begin(), waitMs)
-    this.#after = []
+    this.#checkpointIfDue()
+    await retryWhileLocked(this.name, () => this.#openWriter.begin(), waitMs)
+    this.#afterCommit = []
   }
 
   /** One transaction of Headrace's own, that waits as `begin` does. */
@@ -143,18 +143,18 @@ export class AppFile {
       this.commit()
     } catch (error) {
       this.rollback()
-      throw ownError(this.name, error)
+      throw internalSqlError(this.name, error)
     }
   }
 
   /** A transaction without a pause between its begin and its commit, so that several may be asked for at once. Changes nothing in memory. */
-  writeAtOnce<T>(action: () => T): T {
-    return this.#writing.transaction(action)
+  writeSync<T>(action: () => T): T {
+    return this.#openWriter.transaction(action)
   }
 
   /** Makes the tables of the app. Waits for other programs as `begin` does. */
-  define(schema: Schema | null): Promise<void> {
-    return whenFree(this.name, () => makeTables(this.name, this.database, schema))
+  applySchema(schema: Schema | null): Promise<void> {
+    return retryWhileLocked(this.name, () => applyUserSchema(this.name, this.database, schema))
   }
 
   get inTransaction(): boolean {
@@ -167,30 +167,30 @@ export class AppFile {
 
   /** Does something in memory once the open transaction has committed. */
   afterCommit(action: () => void): void {
-    this.#after.push(action)
+    this.#afterCommit.push(action)
   }
 
   commit(): void {
-    this.#writing.commit()
-    this.anticipateCommit()
+    this.#openWriter.commit()
+    this.runCommitHooks()
   }
 
   /** Changes memory as the commit would. Before the commit, only for who drops that memory when the transaction fails. */
-  anticipateCommit(): void {
-    const after = this.#after
-    this.#after = []
+  runCommitHooks(): void {
+    const after = this.#afterCommit
+    this.#afterCommit = []
     for (const action of after) action()
   }
 
   /** Undoes the open transaction, if there is one. */
   rollback(): void {
-    this.#after = []
+    this.#afterCommit = []
     this.#writer?.rollback()
   }
 
   /** Throws 'storage-failed' when the file or its log was deleted or replaced: what is committed would be gone with it. */
-  mustBeThere(): void {
-    const path = this.#identity?.lost() ?? null
+  assertNotReplaced(): void {
+    const path = this.#identity?.lostPath() ?? null
     if (path === null) return
     throw new HeadraceError(
       'storage-failed',
@@ -201,12 +201,12 @@ export class AppFile {
 
   /** Moves the log into the file, as far as readers let it, and never waits for them. True when the file has everything. */
   checkpoint(): boolean {
-    return this.#move(this.#log('noop')) === 0
+    return this.#checkpointPassive(this.#runCheckpoint('noop')) === 0
   }
 
   /** Moves the log into the file and empties it, unless somebody reads. */
-  empty(): void {
-    this.#log('truncate')
+  truncateWal(): void {
+    this.#runCheckpoint('truncate')
   }
 
   close(): void {
@@ -223,60 +223,61 @@ export class AppFile {
    * itself has everything, whoever moved it there. Then the next commit may begin
    * the log anew (file-marker.ts).
    */
-  #tidy(): void {
-    const pages = this.#log('noop')
+  #checkpointIfDue(): void {
+    const pages = this.#runCheckpoint('noop')
     try {
-      if (pages >= logPagesMax) this.#move(pages)
+      if (pages >= walPagesMax) this.#checkpointPassive(pages)
     } catch (error) {
       // A full disk: everything stays in the log for now.
-      if (!isFull(error)) throw error
+      if (!isDiskFull(error)) throw error
     }
   }
 
   /** Takes and returns the pages of the log that the file does not have. The pause also lets a backup move the log that it has held up. */
-  #move(pages: number): number {
-    if (pages >= heldPagesMin && performance.now() < this.#heldUntil) return pages
-    this.#boundCut()
-    const left = this.#log('passive')
-    if (left >= heldPagesMin && Number.isFinite(left)) this.#heldUntil = performance.now() + left / heldPagesPerMs
+  #checkpointPassive(pages: number): number {
+    if (pages >= blockedPagesMin && performance.now() < this.#checkpointPausedUntil) return pages
+    this.#limitWalShrink()
+    const left = this.#runCheckpoint('passive')
+    if (left >= blockedPagesMin && Number.isFinite(left)) this.#checkpointPausedUntil = performance.now() + left / blockedPagesPerMs
     return left
   }
 
-  #boundCut(): void {
+  #limitWalShrink(): void {
     const bytes = statSync(`${this.database.location()}-wal`, { throwIfNoEntry: false })?.size ?? 0
-    if (bytes > logBytesKept) this.database.exec(`pragma journal_size_limit = ${Math.max(logBytesKept, bytes - logCutBytesMax)}`)
+    if (bytes > walSizeLimitBytes)
+      this.database.exec(`pragma journal_size_limit = ${Math.max(walSizeLimitBytes, bytes - walShrinkBytesMax)}`)
   }
 
   /** Returns the pages of the log that the file does not have. */
-  #log(mode: 'noop' | 'passive' | 'truncate'): number {
+  #runCheckpoint(mode: 'noop' | 'passive' | 'truncate'): number {
     const { log, checkpointed } = this.#checkpoint(mode)
     // Another program moves the log at this moment, and SQLite says -1 for both: how far it comes is not known.
     if (log < 0) return Number.POSITIVE_INFINITY
-    if (log === checkpointed && this.mark !== null) this.mark = { ...this.mark, moved: this.mark.batch }
+    if (log === checkpointed && this.marker !== null) this.marker = { ...this.marker, moved: this.marker.batch }
     return log - checkpointed
   }
 
   /** What fails in here is the fault of no command. */
-  #checkpoint(mode: 'noop' | 'passive' | 'truncate'): LogPages {
+  #checkpoint(mode: 'noop' | 'passive' | 'truncate'): WalPages {
     try {
-      return this.#writing.checkpoint(mode)
+      return this.#openWriter.checkpoint(mode)
     } catch (error) {
-      throw ownError(this.name, error)
+      throw internalSqlError(this.name, error)
     }
   }
 }
 
 /** Tries again, by timer, while another program writes to the file. Throws 'sql-busy'. */
-export function whenFree<T>(name: string, action: () => T, waitMs = lockWaitMsMax): Promise<T> {
+export function retryWhileLocked<T>(name: string, action: () => T, waitMs = lockWaitMsMax): Promise<T> {
   return retryWhileBusy(name, performance.now() + waitMs, action)
 }
 
-export function isFull(error: unknown): boolean {
+export function isDiskFull(error: unknown): boolean {
   return sqliteError('', error).code === 'disk-full'
 }
 
 /** An error of a statement that is Headrace's own: it is never a caller's fault. */
-export function ownError(name: string, error: unknown): HeadraceError {
+export function internalSqlError(name: string, error: unknown): HeadraceError {
   const known = sqliteError(name, error)
   return known.code === 'sql-failed' ? new HeadraceError('storage-failed', known.message, { cause: error }) : known
 }

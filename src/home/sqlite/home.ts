@@ -11,22 +11,22 @@ import type {
   HomeCounts,
   HomeSpace,
   KnownId,
-  LetterPage,
+  DeadLetterPage,
   QueuedEvent,
-  Redriven,
+  RedriveResult,
   StoredOutcome,
 } from '../contract.ts'
-import { unlessClosed } from '../batch-failures.ts'
+import { zeroIfClosed } from '../batch-failures.ts'
 import { Commits, type HomeFiles } from './commits.ts'
-import type { Mark } from './file-marker.ts'
+import type { FileMarker } from './file-marker.ts'
 import type { Records } from './records/records.ts'
 import { spaceOf } from './disk-space.ts'
 
 /** What the start found (start.ts). */
-export interface Found extends HomeFiles {
+export interface StartState extends HomeFiles {
   readonly redone: number
   readonly interrupted: boolean
-  readonly tried: Entry | null
+  readonly lastAttempted: Entry | null
 }
 
 export class SqliteHome implements DecidingHome {
@@ -34,7 +34,7 @@ export class SqliteHome implements DecidingHome {
   readonly shared = false
   readonly redone: number
   readonly interrupted: boolean
-  readonly tried: Entry | null
+  readonly lastAttempted: Entry | null
   readonly identity: string
   readonly epoch: number
   readonly decisions: DecisionLog
@@ -43,18 +43,18 @@ export class SqliteHome implements DecidingHome {
   readonly #records: Records
   readonly #retentionMs: number
 
-  constructor(found: Found, outcomeRetentionMs: number, logName: string) {
-    const { file, records, redone, interrupted, tried } = found
-    const { position, home, epoch } = file.mark as Mark
+  constructor(state: StartState, outcomeRetentionMs: number, logName: string) {
+    const { file, records, redone, interrupted, lastAttempted } = state
+    const { position, home, epoch } = file.marker as FileMarker
     this.firstPosition = (position ?? 0) + 1
     this.redone = redone
     this.interrupted = interrupted
-    this.tried = tried
+    this.lastAttempted = lastAttempted
     this.identity = home
     this.epoch = epoch
     this.decisions = this.#decisionLog(records, logName)
     this.space = () => spaceOf(file)
-    this.#commits = new Commits(found)
+    this.#commits = new Commits(state)
     this.#records = records
     this.#retentionMs = outcomeRetentionMs
   }
@@ -84,12 +84,12 @@ export class SqliteHome implements DecidingHome {
     return this.#commits.write(() => this.#records.suspect(positions))
   }
 
-  trying(position: number): Promise<void> {
-    return this.#commits.write(() => this.#records.count(position, 1, 0), { tried: position })
+  recordAttempt(position: number): Promise<void> {
+    return this.#commits.write(() => this.#records.adjustAttempts(position, 1, 0), { tried: position })
   }
 
-  excuse(position: number): Promise<void> {
-    return this.#commits.write(() => this.#records.count(position, -1, 1), { tried: null })
+  recordKill(position: number): Promise<void> {
+    return this.#commits.write(() => this.#records.adjustAttempts(position, -1, 1), { tried: null })
   }
 
   begin(databases: readonly string[], ids: readonly string[]): Promise<DecidingBatch> {
@@ -117,11 +117,11 @@ export class SqliteHome implements DecidingHome {
     return this.#commits.read(() => this.#records.commands.blockedKeys())
   }
 
-  async deadLetters({ after, limit, bytesMax }: LetterPage): Promise<DeadLetter[]> {
+  async deadLetters({ after, limit, bytesMax }: DeadLetterPage): Promise<DeadLetter[]> {
     return this.#commits.read(() => this.#records.dead.list(after, limit, bytesMax))
   }
 
-  async letterBytes(positions: readonly number[]): Promise<Map<number, number>> {
+  async deadLetterBytes(positions: readonly number[]): Promise<Map<number, number>> {
     return this.#commits.read(() => this.#records.dead.bytes(positions))
   }
 
@@ -129,17 +129,17 @@ export class SqliteHome implements DecidingHome {
     return this.#commits.read(() => this.#records.dead.find(position))
   }
 
-  redrive(positions: readonly number[], wanted: (letter: DeadLetter) => boolean = () => true): Promise<Redriven[]> {
+  redrive(positions: readonly number[], wanted: (deadLetter: DeadLetter) => boolean = () => true): Promise<RedriveResult[]> {
     return this.#commits.write(() => {
-      const letters = [...new Set(positions)].sort((a, b) => a - b).flatMap((position) => this.#records.dead.find(position) ?? [])
-      return this.#records.redrive(letters.filter(wanted))
+      const deadLetters = [...new Set(positions)].sort((a, b) => a - b).flatMap((position) => this.#records.dead.find(position) ?? [])
+      return this.#records.redrive(deadLetters.filter(wanted))
     })
   }
 
   drop(position: number): Promise<{ readonly key: string; readonly blocked: boolean } | null> {
     return this.#commits.write(() => {
-      const letter = this.#records.dead.find(position)
-      return letter === null ? null : { key: letter.key, blocked: this.#records.drop(letter) }
+      const deadLetter = this.#records.dead.find(position)
+      return deadLetter === null ? null : { key: deadLetter.key, blocked: this.#records.drop(deadLetter) }
     })
   }
 
@@ -147,12 +147,12 @@ export class SqliteHome implements DecidingHome {
     return this.#commits.read(() => this.#records.events.list(limit, after))
   }
 
-  async passEvents(topics: readonly string[], after: number, spanMax: number): Promise<number> {
-    return this.#commits.read(() => this.#records.events.pass(topics, after, spanMax))
+  async skipEvents(topics: readonly string[], after: number, spanMax: number): Promise<number> {
+    return this.#commits.read(() => this.#records.events.skip(topics, after, spanMax))
   }
 
-  forgetEvents(numbers: readonly number[]): Promise<void> {
-    return this.#commits.write(() => this.#records.events.forget(numbers))
+  deleteEvents(numbers: readonly number[]): Promise<void> {
+    return this.#commits.write(() => this.#records.events.delete(numbers))
   }
 
   markEvents(events: readonly QueuedEvent[]): Promise<number> {
@@ -160,7 +160,7 @@ export class SqliteHome implements DecidingHome {
   }
 
   async deadEvents({ after, limit }: { readonly after: number; readonly limit: number }): Promise<DeadItem[]> {
-    return this.#commits.read(() => this.#records.events.dead(after, limit))
+    return this.#commits.read(() => this.#records.events.listDead(after, limit))
   }
 
   dropEvent(n: number): Promise<boolean> {
@@ -172,16 +172,16 @@ export class SqliteHome implements DecidingHome {
   }
 
   prune(): Promise<number> {
-    return unlessClosed(this.#prune())
+    return zeroIfClosed(this.#prune())
   }
 
   async #prune(): Promise<number> {
     // What the caller has allowed to be forgotten: each write may wait long for a batch.
     const dueMs = this.#commits.openMs - this.#retentionMs
-    for (const file of this.#commits.files) this.#commits.read(() => file.mustBeThere())
+    for (const file of this.#commits.files) this.#commits.read(() => file.assertNotReplaced())
     const { pages } = this.#records.outcomes
-    pages.tidy()
-    if (pages.isLate(this.#commits.openMs, this.#retentionMs)) await this.#commits.write(() => pages.endPage())
+    pages.compact()
+    if (pages.isTailOverdue(this.#commits.openMs, this.#retentionMs)) await this.#commits.write(() => pages.flushTail())
     const due = () => pages.oldest(dueMs)
     const end = pages.last ?? 0
     // Rows that have only outcomes of dead letters give no room, and 0 would say that nothing is due. Their new pages have a later turn.

@@ -3,10 +3,10 @@ import { expect, onTestFinished, test } from 'vitest'
 import type { DecidingHome } from '../contract.ts'
 import { fill } from '../test-support/harness.ts'
 import { newFolder, openOn } from './test-support/homes.ts'
-import { lookAtHome, type SeenHome } from './inspect.ts'
+import { openHomeReadOnly, type ReadOnlyHome } from './inspect.ts'
 
-function looking(dataDir: string, forOutcomes: boolean): SeenHome['records'] {
-  const seen = lookAtHome(join(dataDir, 'left.sqlite'), forOutcomes) as SeenHome
+function openRecords(dataDir: string, forOutcomes: boolean): ReadOnlyHome['records'] {
+  const seen = openHomeReadOnly(join(dataDir, 'left.sqlite'), forOutcomes) as ReadOnlyHome
   onTestFinished(() => seen.close())
   return seen.records
 }
@@ -15,7 +15,7 @@ test('a look beside a node sees the decisions that it makes and forgets meanwhil
   const dataDir = newFolder()
   const { decisions } = (await openOn(dataDir, ['left'])) as DecidingHome
   await decisions.decideAbort('earlier', [])
-  const records = looking(dataDir, false)
+  const records = openRecords(dataDir, false)
   await decisions.forget(['earlier'])
   await decisions.decideAbort('later', [])
   expect([records.decisions.find('earlier'), records.decisions.find('later')?.gid]).toEqual([null, 'later'])
@@ -25,7 +25,7 @@ test('a look for outcomes takes none for damage that the node drops meanwhile', 
   const dataDir = newFolder()
   const home = await openOn(dataDir, ['left'], { outcomeRetentionMs: 0 })
   await fill(home, 1, 5_000)
-  const records = looking(dataDir, true)
+  const records = openRecords(dataDir, true)
   while ((await home.prune()) > 0);
   expect(records.outcomes.find(['id-1']).size).toBe(1)
 })

@@ -7,17 +7,17 @@ import { DecisionTable } from '../../databases/sqlite/system-tables/decisions.ts
 import { claimPrefix } from '../../databases/sql/database-claim.ts'
 import type { HomeSpace } from '../contract.ts'
 import { claimsMax, outcomesMaxNote } from '../servers/recovery.ts'
-import { examine } from './integrity-check.ts'
+import { checkIntegrity } from './integrity-check.ts'
 import { AppFile } from './file.ts'
-import { journalMarks, readMark } from './file-marker.ts'
-import { readPlaces } from './database-locations.ts'
+import { journalMarkers, readMarker } from './file-marker.ts'
+import { readLocations } from './database-locations.ts'
 import { Records } from './records/records.ts'
 import { spaceOf } from './disk-space.ts'
 
 /** How long a program that holds a whole file is waited for, in milliseconds. */
 const busyMs = 250
 
-export interface SeenHome {
+export interface ReadOnlyHome {
   readonly identity: string
   readonly records: Records
   space(): HomeSpace | null
@@ -28,11 +28,11 @@ export interface SeenHome {
  * Null when the file is not there, or is not home. Throws what a start would refuse it with. Each read sees what is
  * committed by then; `forOutcomes` sees one moment instead, in which no page is dropped, and can look ids up.
  */
-export function lookAtHome(path: string, forOutcomes = false): SeenHome | null {
+export function openHomeReadOnly(path: string, forOutcomes = false): ReadOnlyHome | null {
   const options = { name: 'home', path, schema: null }
-  const examined = examine(options, true)
+  const examined = checkIntegrity(options, true)
   const file = new AppFile(options, examined)
-  if (examined.mark === null) {
+  if (examined.marker === null) {
     file.close()
     return null
   }
@@ -42,9 +42,9 @@ export function lookAtHome(path: string, forOutcomes = false): SeenHome | null {
     file.close()
   }
   try {
-    const records = new Records(file, examined.mark, forOutcomes)
+    const records = new Records(file, examined.marker, forOutcomes)
     if (!forOutcomes) file.database.exec('rollback')
-    return { identity: examined.mark.home, records, space: () => spaceOf(file), close }
+    return { identity: examined.marker.home, records, space: () => spaceOf(file), close }
   } catch (error) {
     close()
     throw error
@@ -56,10 +56,10 @@ export function homesIn(data: string): string[] {
   const found = statSync(data, { throwIfNoEntry: false })
   if (found === undefined) return []
   const files = found.isFile() ? [data] : readdirSync(data).flatMap((name) => (name.endsWith('.sqlite') ? [join(data, name)] : []))
-  return files.filter((path) => glanceAt(path)?.isHome)
+  return files.filter((path) => readHomeSummary(path)?.isHome)
 }
 
-export interface Glance {
+export interface HomeSummary {
   /** Of the home that the file belongs to. */
   readonly identity: string
   readonly isHome: boolean
@@ -74,19 +74,19 @@ export interface Glance {
 }
 
 /** What a file says of itself; null when it has no mark that can be read. Whoever opens it is told what is wrong with it. */
-export function glanceAt(path: string): Glance | null {
-  return briefly(path, (database) => {
-    const mark = readMark(database, path)
-    if (mark === null) return null
-    if (mark.position === null)
-      return { identity: mark.home, isHome: false, isUsed: false, databases: [], claims: [], firstOutcomesMax: null }
+export function readHomeSummary(path: string): HomeSummary | null {
+  return tryRead(path, (database) => {
+    const marker = readMarker(database, path)
+    if (marker === null) return null
+    if (marker.position === null)
+      return { identity: marker.home, isHome: false, isUsed: false, databases: [], claims: [], firstOutcomesMax: null }
     const notes = new DecisionTable({ run: (text) => database.prepare(text) })
     const [outcomesMax] = notes.find(outcomesMaxNote)?.participants ?? []
     return {
-      identity: mark.home,
+      identity: marker.home,
       isHome: true,
-      isUsed: mark.position > 0,
-      databases: readPlaces(database).flatMap(({ name, file }) => (file === basename(path) ? [] : [name])),
+      isUsed: marker.position > 0,
+      databases: readLocations(database).flatMap(({ name, file }) => (file === basename(path) ? [] : [name])),
       claims: notes.list(claimPrefix, claimsMax).map(({ gid }) => gid),
       firstOutcomesMax: outcomesMax === undefined ? null : Number(outcomesMax),
     }
@@ -95,10 +95,10 @@ export function glanceAt(path: string): Glance | null {
 
 /** The identities of the journals that have written a file. */
 export function journalsOf(path: string): string[] {
-  return briefly(path, (database) => [...journalMarks(database).keys()].map((scope) => scope.slice(0, scope.indexOf('/')))) ?? []
+  return tryRead(path, (database) => [...journalMarkers(database).keys()].map((scope) => scope.slice(0, scope.indexOf('/')))) ?? []
 }
 
-function briefly<T>(path: string, read: (database: DatabaseSyncInstance) => T): T | null {
+function tryRead<T>(path: string, read: (database: DatabaseSyncInstance) => T): T | null {
   let database: DatabaseSyncInstance | null = null
   try {
     // SQLite would delete the log beside an empty file.

@@ -8,12 +8,12 @@ import { openToWrite } from '../../connections/sqlite/file.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { lockFile } from '../../connections/sqlite/file-lock.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { insist } from '../../std/async/retry.ts'
-import { followFile } from '../../std/os/private-files.ts'
-import { openAsItIs } from './file-marker.ts'
+import { retry } from '../../std/async/retry.ts'
+import { inheritPermissions } from '../../std/os/private-files.ts'
+import { openImmutable } from './file-marker.ts'
 
 /** Longest wait for those who look, which read all logs of the app, in milliseconds. */
-const lookMsMax = 30_000
+const readerWaitMsMax = 30_000
 /** First and longest pause between two tries, in milliseconds. */
 const retryBaseMs = 2
 const retryMaxMs = 50
@@ -24,7 +24,7 @@ export function lockHome(path: string): () => void {
     return lockFile(`${path}.lock`, path)
   } catch (error) {
     if (!HeadraceError.is(error) || error.code !== 'sql-busy') throw error
-    const release = shareLock(path)
+    const release = acquireSharedLock(path)
     release?.()
     if (release !== null)
       throw new HeadraceError('data-in-use', `A backup is reading the file ${path}. Try again when the backup has finished.`, {
@@ -39,18 +39,18 @@ export function lockHome(path: string): () => void {
 }
 
 /** As `lockHome`, once those who look have ended. */
-export function lockHomeSoon(path: string, signal?: AbortSignal): Promise<() => void> {
-  const passes = (error: unknown): boolean => HeadraceError.is(error) && error.details?.['isRead'] === true
-  return insist(() => lockHome(path), { passes, signal, patienceMs: lookMsMax, baseMs: retryBaseMs, maxMs: retryMaxMs })
+export function lockHomeAfterReaders(path: string, signal?: AbortSignal): Promise<() => void> {
+  const shouldRetry = (error: unknown): boolean => HeadraceError.is(error) && error.details?.['isRead'] === true
+  return retry(() => lockHome(path), { shouldRetry, signal, maxElapsedMs: readerWaitMsMax, baseMs: retryBaseMs, maxMs: retryMaxMs })
 }
 
 /** Keeps nodes from starting for a moment. Returns the way to give the lock back; null when a node has it. */
-export function shareLock(path: string): (() => void) | null {
+export function acquireSharedLock(path: string): (() => void) | null {
   const lock = `${path}.lock`
   let database: DatabaseSyncInstance | null = null
   try {
     database = openToWrite(lock)
-    followFile(lock, path)
+    inheritPermissions(lock, path)
     database.exec('pragma busy_timeout = 0; begin; select count(*) from sqlite_schema')
   } catch (error) {
     database?.close()
@@ -63,7 +63,7 @@ export function shareLock(path: string): (() => void) | null {
 }
 
 function holderOf(path: string): unknown {
-  const database = openAsItIs(path)
+  const database = openImmutable(path)
   try {
     return (database.prepare('pragma user_version').get() as { user_version: number }).user_version
   } finally {

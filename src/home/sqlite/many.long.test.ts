@@ -1,7 +1,7 @@
 /** Home with as many outcomes as a busy day leaves. */
 import { expect, test } from 'vitest'
 import { commitOf, entryOf, outcomeOf } from '../test-support/harness.ts'
-import { killed, newFolder, openOn } from './test-support/homes.ts'
+import { copyAsIfKilled, newFolder, openOn } from './test-support/homes.ts'
 
 const outcomesOfADay = 1_000_000
 /** Of the processor, since the time on the wall says more about the machine. */
@@ -15,7 +15,7 @@ test('a start after a kill with a million outcomes takes a moment, and knows the
     const outcomes = Array.from({ length: perBatch }, (_, index) => outcomeOf(entryOf(position + index + 1)))
     await commitOf(home, { position: position + perBatch, outcomes })
   }
-  const copy = killed(dataDir)
+  const copy = copyAsIfKilled(dataDir)
   const before = process.cpuUsage()
   const again = await openOn(copy, ['left'])
   const { user, system } = process.cpuUsage(before)

@@ -2,9 +2,9 @@
 import { openDatabase } from '../../connections/sqlite/file.ts'
 import type { ReadDatabase } from '../../databases/contract.ts'
 import { readHandle } from '../../databases/sqlite/handle.ts'
-import { Verbs } from '../../databases/sqlite/methods/methods.ts'
+import { DatabaseMethods } from '../../databases/sqlite/methods/methods.ts'
 import type { FileOptions } from './integrity-check.ts'
-import { whenFree } from './file.ts'
+import { retryWhileLocked } from './file.ts'
 
 const cacheKiB = 64 * 1024
 
@@ -15,10 +15,10 @@ export interface FileReader {
 
 export function openFileReader({ name, path }: FileOptions): FileReader {
   const database = openDatabase(name, path, { synchronous: 'normal', readOnly: true, cacheKiB, busyTimeoutMs: 0 })
-  const verbs = new Verbs(name, database, { readOnly: true })
+  const methods = new DatabaseMethods(name, database, { readOnly: true })
   return {
     // A reader waits for nobody, but for the moment in which a log is opened or ended.
-    database: readHandle((verb) => whenFree(name, () => verbs.run(verb))),
+    database: readHandle((method) => retryWhileLocked(name, () => methods.run(method))),
     close: () => database.close(),
   }
 }

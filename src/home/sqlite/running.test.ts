@@ -5,12 +5,12 @@ import { cpSync, rmSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest'
-import { because, fill, smallDisk, whyNoSmallDisk } from '../../../test/crash/disk.ts'
+import { skipSuffix, fill, smallDisk, whyNoSmallDisk } from '../../../test/crash/disk.ts'
 import { sqlite } from '../../databases/sqlite/database.ts'
 import { commitOf, entryOf, outcomeOf, recordOf } from '../test-support/harness.ts'
 import { SqliteBatch } from './batch.ts'
 import { AppFile } from './file.ts'
-import { bytesIn, killed, newFolder, openOn, put, rowsIn } from './test-support/homes.ts'
+import { bytesIn, copyAsIfKilled, newFolder, openOn, put, rowsIn } from './test-support/homes.ts'
 
 const one = ['left'] as const
 const two = ['left', 'right'] as const
@@ -63,11 +63,11 @@ describe('another program', () => {
     const home = await openOn(dataDir, two)
     const program = other(dataDir, 'right')
     program.exec('begin immediate')
-    const away = { code: 'sql-busy', details: { away: 'right' } }
+    const unavailable = { code: 'sql-busy', details: { away: 'right' } }
     vi.useFakeTimers({ toFake: ['setTimeout', 'performance'] })
-    await Promise.all([expect(put(home, two, 1)).rejects.toMatchObject(away), vi.advanceTimersByTimeAsync(1_500)])
+    await Promise.all([expect(put(home, two, 1)).rejects.toMatchObject(unavailable), vi.advanceTimersByTimeAsync(1_500)])
     // No time passes for these.
-    await expect(put(home, two, 2)).rejects.toMatchObject(away)
+    await expect(put(home, two, 2)).rejects.toMatchObject(unavailable)
     await put(home, one, 3)
     // Later it may be another lock, and a short one.
     await vi.advanceTimersByTimeAsync(3_000)
@@ -90,7 +90,7 @@ describe('another program', () => {
     await batch.commit(recordOf({ position: 1 }))
     await put(home, two, 2)
     program.kill()
-    const copy = killed(dataDir)
+    const copy = copyAsIfKilled(dataDir)
     // A power cut takes the log of the file, which commits without fsync.
     rmSync(join(copy, 'right.sqlite-wal'))
     await openOn(copy, two)
@@ -158,12 +158,12 @@ test('a statement that makes SQLite undo the transaction leaves nothing, and not
 
 test('a transaction that SQLite undid beside the batch, as a read does that finds no memory, takes nothing more', async () => {
   const dataDir = newFolder()
-  const file = new AppFile({ name: 'left', path: join(dataDir, 'left.sqlite'), schema: null }, { mark: null, reader: null })
+  const file = new AppFile({ name: 'left', path: join(dataDir, 'left.sqlite'), schema: null }, { marker: null, reader: null })
   await file.open()
   onTestFinished(() => file.close())
-  await file.define('create table item (id text primary key not null)')
+  await file.applySchema('create table item (id text primary key not null)')
   await file.begin()
-  const ends = { commit: () => ({ version: 1, shown: null }), abort: () => file.rollback(), ended: () => {} }
+  const ends = { commit: () => ({ version: 1, visible: null }), abort: () => file.rollback(), ended: () => {} }
   const batch = new SqliteBatch(new Map([['left', file]]), { outcomes: new Map(), waiting: new Map() }, ends)
   const left = batch.database('left')
   await left.insertMany('item', [{ id: 'a' }])
@@ -216,7 +216,7 @@ describe('outcomes expire', () => {
       vi.setSystemTime(Date.now() + 366 * 86_400_000)
       expect(await home.prune(), end).toBe(0)
       await home.probe()
-      if (end === 'killed') dataDir = killed(dataDir)
+      if (end === 'killed') dataDir = copyAsIfKilled(dataDir)
       else await home.close()
       home = await openOn(dataDir, one, retention)
       expect((await home.outcomes(['id-1'])).size).toBe(1)
@@ -237,7 +237,7 @@ describe('outcomes expire', () => {
 
 const why = whyNoSmallDisk()
 
-describe.skipIf(why !== null)(`a full disk${because(why)}`, () => {
+describe.skipIf(why !== null)(`a full disk${skipSuffix(why)}`, () => {
   test.for(['new', 'closed', 'killed'])(
     'refuses a start by name, of a home that is %s, and changes nothing',
     async (how, { onTestFinished }) => {
@@ -247,7 +247,7 @@ describe.skipIf(why !== null)(`a full disk${because(why)}`, () => {
         const home = await openOn(before, one)
         await put(home, one, 1)
         if (how === 'closed') await home.close()
-        cpSync(how === 'closed' ? before : killed(before), dataDir, { recursive: true })
+        cpSync(how === 'closed' ? before : copyAsIfKilled(before), dataDir, { recursive: true })
       }
       const free = fill(dataDir, 0)
       const bytes = bytesIn(dataDir)
@@ -269,16 +269,16 @@ describe.skipIf(why !== null)(`a full disk${because(why)}`, () => {
     const free = fill(dataDir, 1536 * 1024)
     const batch = await home.begin(two, [])
     await batch.database('right').insertMany('item', [{ id: 'big', n: 2, note: 'x'.repeat(1024 ** 2) }])
-    const { shown } = await batch.commit(recordOf({ position: 2 }))
-    expect(shown).toBeInstanceOf(Promise)
-    const told = vi.fn()
-    void shown?.then(told)
+    const { visible } = await batch.commit(recordOf({ position: 2 }))
+    expect(visible).toBeInstanceOf(Promise)
+    const onVisible = vi.fn()
+    void visible?.then(onVisible)
     rmSync(join(dataDir, 'left.sqlite'))
     await vi.advanceTimersByTimeAsync(1_000)
     await expect(home.prune()).rejects.toMatchObject({ code: 'storage-failed' })
     free()
     await vi.advanceTimersByTimeAsync(5_000)
-    expect(told).not.toHaveBeenCalled()
+    expect(onVisible).not.toHaveBeenCalled()
   })
 
   test.for([{ names: one }, { names: two }])(

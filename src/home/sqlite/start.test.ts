@@ -5,15 +5,15 @@ import { DatabaseSync } from '@photostructure/sqlite'
 import { describe, expect, test } from 'vitest'
 import { sqlite } from '../../databases/sqlite/database.ts'
 import { commitOf, entryOf, outcomeOf, recordOf } from '../test-support/harness.ts'
-import { bytesIn, killed, newFolder, openOn, put, rowsIn, tamper } from './test-support/homes.ts'
+import { bytesIn, copyAsIfKilled, newFolder, openOn, put, rowsIn, tamper } from './test-support/homes.ts'
 
 const one = ['left'] as const
 const two = ['left', 'right'] as const
 
 /** The start must be refused with this code, and change nothing. */
-async function refused(dataDir: string, names: readonly string[], code: string, says: RegExp, given = {}): Promise<void> {
+async function refused(dataDir: string, names: readonly string[], code: string, pattern: RegExp, overrides = {}): Promise<void> {
   const before = bytesIn(dataDir)
-  await expect(openOn(dataDir, names, given)).rejects.toMatchObject({ code, message: expect.stringMatching(says) })
+  await expect(openOn(dataDir, names, overrides)).rejects.toMatchObject({ code, message: expect.stringMatching(pattern) })
   expect(bytesIn(dataDir)).toEqual(before)
 }
 
@@ -41,7 +41,7 @@ describe('a start after a kill', () => {
     const dataDir = newFolder()
     const home = await openOn(dataDir, names)
     for (const number of [1, 2, 3]) await put(home, names, number)
-    const copy = killed(dataDir)
+    const copy = copyAsIfKilled(dataDir)
     const again = await openOn(copy, names)
     expect(again.interrupted).toBe(true)
     expect((await again.outcomes(['id-1', 'id-2', 'id-3'])).size).toBe(3)
@@ -60,7 +60,7 @@ describe('a start after a kill', () => {
     chmodSync(join(dataDir, `${name}.sqlite`), 0o600)
     // More than the cache holds, so that pages reach the file before the commit.
     database.exec(`${before}; pragma cache_size = 1; begin; create table half (text); insert into half values (zeroblob(500000))`)
-    const copy = killed(dataDir)
+    const copy = copyAsIfKilled(dataDir)
     database.close()
     await put(await openOn(copy, two), two, 1)
     expect(rowsIn(copy, name)).toEqual(['id-1'])
@@ -74,7 +74,7 @@ describe('a start after a kill', () => {
     await put(home, two, 1)
     const log = readFileSync(join(dataDir, 'right.sqlite-wal'))
     for (const number of [2, 3]) await put(home, two, number)
-    const copy = killed(dataDir)
+    const copy = copyAsIfKilled(dataDir)
     if (lacks === 2) writeFileSync(join(copy, 'right.sqlite-wal'), log)
     else rmSync(join(copy, 'right.sqlite-wal'))
     return copy
@@ -138,7 +138,7 @@ describe('a start is refused, and changes nothing,', () => {
     for (let number = 2; number <= 100; number++) await put(home, names, number)
     checkpoint(dataDir, name)
     for (let number = 101; number <= 200; number++) await put(home, names, number)
-    const copy = killed(dataDir)
+    const copy = copyAsIfKilled(dataDir)
     const good = join(newFolder(), 'good')
     copyFileSync(join(copy, `${name}.sqlite`), good)
     copyFileSync(old, join(copy, `${name}.sqlite`))
@@ -153,7 +153,7 @@ describe('a start is refused, and changes nothing,', () => {
     const dataDir = newFolder()
     const home = await openOn(dataDir, one)
     for (let number = 1; number <= 20; number++) await put(home, one, number)
-    const copy = killed(dataDir)
+    const copy = copyAsIfKilled(dataDir)
     const path = join(copy, 'left.sqlite-wal')
     const whole = readFileSync(path)
     damage(path, Math.floor(whole.length / 2))
@@ -165,7 +165,7 @@ describe('a start is refused, and changes nothing,', () => {
   test('when a file is gone, and its log is there', async () => {
     const dataDir = newFolder()
     await put(await openOn(dataDir, one), one, 1)
-    const copy = killed(dataDir)
+    const copy = copyAsIfKilled(dataDir)
     rmSync(join(copy, 'left.sqlite'))
     await refused(copy, one, 'data-diverged', /is missing, but its WAL/)
   })
@@ -230,15 +230,15 @@ describe('a start is refused, and changes nothing,', () => {
       (path) => damage(path('right'), 3),
     ],
     ['the header of home is damaged', 'data-corrupt', /'left' \(.*left\.sqlite\) is damaged: .*Restore/, (path) => damage(path('left'), 3)],
-  ])('when %s', async ([, code, says, hurt]) => {
+  ])('when %s', async ([, code, pattern, hurt]) => {
     const names = [...two, 'third']
     const dataDir = newFolder()
     const home = await openOn(dataDir, names)
     await put(home, names, 1)
     await home.close()
-    const good = killed(dataDir)
+    const good = copyAsIfKilled(dataDir)
     hurt((name) => join(dataDir, `${name}.sqlite`))
-    await refused(dataDir, names, code, says)
+    await refused(dataDir, names, code, pattern)
     await put(await openOn(good, names), names, 2)
   })
 
@@ -334,14 +334,14 @@ test.for(['rollback', 'replace', 'ignore'])('what a table does on a conflict doe
   const before = await home.begin(['right'], [])
   await before.database('right').insertMany('item', rows('a'))
   await before.commit(recordOf({ position: 1 }))
-  const old = killed(dataDir)
+  const old = copyAsIfKilled(dataDir)
   const batch = await home.begin(['right'], [])
   const ids = rows('a').map(({ id }) => id)
   await batch.database('right').deleteIn('item', 'id', ids)
   await batch.database('right').insertMany('item', rows('b'))
   await batch.commit(recordOf({ position: 2 }))
   // A power cut took the last commit of the file, which does not wait for the disk.
-  const copy = killed(dataDir)
+  const copy = copyAsIfKilled(dataDir)
   for (const end of ['', '-wal']) copyFileSync(join(old, `right.sqlite${end}`), join(copy, `right.sqlite${end}`))
   const again = await openOn(copy, ['left', 'right'], { databases })
   expect(again.redone).toBeGreaterThan(0)

@@ -6,9 +6,9 @@
 import type { Tables, VersionRecord } from '../../connections/migration-steps.ts'
 
 /** Stands in the page of the mark, so that a commit of Headrace can be told in a log (wal-check.ts). The version follows it. */
-export const markSign = 'headrace-mark-'
+export const markerSignature = 'headrace-mark-'
 
-const markOfVersion1 = `create table headrace_home (
+const markerOfVersion1 = `create table headrace_home (
   one integer primary key check (one = 1),
   format text not null,
   home text not null,
@@ -61,16 +61,16 @@ create index headrace_dead_letter_blocking on headrace_dead_letter (key) where b
 create index headrace_event_dead on headrace_event (n) where substr(event, 1, 11) = '{"refusal":';`
 
 /** A new file gets its version with its first mark. */
-const inMark: VersionRecord = {
+const versionInMarker: VersionRecord = {
   table: 'headrace_home',
-  read: `(select substr(format, ${markSign.length + 1}) + 0 from headrace_home)`,
-  write: (version) => `update headrace_home set format = '${markSign}${version}';`,
+  read: `(select substr(format, ${markerSignature.length + 1}) + 0 from headrace_home)`,
+  write: (version) => `update headrace_home set format = '${markerSignature}${version}';`,
 }
 
 export const homeTables: Tables = {
   name: 'the tables of home',
   steps: [
-    { version: 1, sql: markOfVersion1 + recordsOfVersion1 },
+    { version: 1, sql: markerOfVersion1 + recordsOfVersion1 },
     // New pages have longer fingerprints (records/id-pages.ts).
     { version: 2, sql: `alter table headrace_id_page add column bits integer;${waitingIndexes}` },
     {
@@ -78,14 +78,14 @@ export const homeTables: Tables = {
       sql: 'create table headrace_position (one integer primary key check (one = 1), positions text not null, crc integer not null);',
     },
   ],
-  record: inMark,
+  record: versionInMarker,
   newerCode: 'data-version',
 }
 
 /** Of a file beside home. */
-export const sideTables: Tables = {
+export const secondaryTables: Tables = {
   name: 'the tables of Headrace',
-  steps: [{ version: 1, sql: markOfVersion1 }],
-  record: inMark,
+  steps: [{ version: 1, sql: markerOfVersion1 }],
+  record: versionInMarker,
   newerCode: 'data-version',
 }

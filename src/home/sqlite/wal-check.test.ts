@@ -68,9 +68,9 @@ describe('a write-ahead log', () => {
     const path = join(folder, 'growing')
     const end = frameStart(commits[1] as number)
     writeFileSync(path, Buffer.from(log).fill(0, end))
-    const reading = vi.spyOn(fs, 'readSync').mockImplementation((...given) => {
-      const bytes = readSync(...given)
-      if (given.at(-1) === end) writeFileSync(path, log)
+    const reading = vi.spyOn(fs, 'readSync').mockImplementation((...args) => {
+      const bytes = readSync(...args)
+      if (args.at(-1) === end) writeFileSync(path, log)
       return bytes
     })
     syncBuiltinESMExports()

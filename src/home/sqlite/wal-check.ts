@@ -34,16 +34,16 @@ export const frameHeaderBytes = 24
 /** The page size that SQLite gives a new file. */
 const pageBytesDefault = 4096
 
-/** Reads the log at `path`; null when there is none or it is empty. Behind a bad frame only commits that wrote `sign` are counted. */
-export function examineWal(path: string, sign = ''): WalReport | null {
-  const first = readWal(path, sign)
+/** Reads the log at `path`; null when there is none or it is empty. Behind a bad frame only commits that wrote `signature` are counted. */
+export function examineWal(path: string, signature = ''): WalReport | null {
+  const first = readWal(path, signature)
   if (!isDamaged(first)) return first
   // A node may have written on from what was the end of the log when it was read. Damage stays where it is.
-  const second = readWal(path, sign)
+  const second = readWal(path, signature)
   return second === null || second.badFrame === first.badFrame ? second : { ...second, badFrame: null, commitsBehind: 0 }
 }
 
-function readWal(path: string, sign: string): WalReport | null {
+function readWal(path: string, signature: string): WalReport | null {
   let file: number
   try {
     file = openSync(path, 'r')
@@ -55,27 +55,28 @@ function readWal(path: string, sign: string): WalReport | null {
     const size = fstatSync(file).size
     const header = Buffer.alloc(headerBytes)
     if (size < headerBytes || readSync(file, header, 0, headerBytes, 0) < headerBytes) return null
-    return examine(file, header, size, sign)
+    return examine(file, header, size, signature)
   } finally {
     closeSync(file)
   }
 }
 
-function examine(file: number, header: Buffer, size: number, sign: string): WalReport | null {
+function examine(file: number, header: Buffer, size: number, signature: string): WalReport | null {
   const magic = header.readUInt32BE(0)
   const bigEndian = (magic & 1) === 1
   const pageBytes = header.readUInt32BE(8)
   const frameBytes = frameHeaderBytes + pageBytes
   let sums = checksum(header.subarray(0, 24), 0, 0, bigEndian)
-  const whole = (magic & 0xfffffffe) >>> 0 === 0x377f0682 && sums[0] === header.readUInt32BE(24) && sums[1] === header.readUInt32BE(28)
-  if (!whole) return examineWithoutHeader(file, header, size, sign)
+  const isHeaderValid =
+    (magic & 0xfffffffe) >>> 0 === 0x377f0682 && sums[0] === header.readUInt32BE(24) && sums[1] === header.readUInt32BE(28)
+  if (!isHeaderValid) return examineWithoutHeader(file, header, size, signature)
 
   const frame = Buffer.alloc(frameBytes)
   let goodFrames = 0
   let badFrame: number | null = null
   let commitsBehind = 0
   // The commit that the bad frame is of counts, whoever made it.
-  let signed = true
+  let hasSignature = true
   for (let index = 0; headerBytes + (index + 1) * frameBytes <= size; index++) {
     readSync(file, frame, 0, frameBytes, headerBytes + index * frameBytes)
     const ours = frame.compare(header, 16, 24, 8, 16) === 0
@@ -92,10 +93,10 @@ function examine(file: number, header: Buffer, size: number, sign: string): WalR
     }
     // Frames of an older log have other salts.
     if (!ours) continue
-    signed ||= frame.includes(sign)
+    hasSignature ||= frame.includes(signature)
     if (!isCommit(frame)) continue
-    if (signed) commitsBehind += 1
-    signed = false
+    if (hasSignature) commitsBehind += 1
+    hasSignature = false
   }
   return { goodFrames, badFrame: commitsBehind === 0 ? null : badFrame, commitsBehind }
 }
@@ -107,28 +108,31 @@ function examine(file: number, header: Buffer, size: number, sign: string): WalR
  * the header's, the header was whole once, and has been damaged. So it is when
  * it is all zeros before frames: with synchronous=FULL it is on disk first.
  */
-function examineWithoutHeader(file: number, header: Buffer, size: number, sign: string): WalReport | null {
-  const named = header.readUInt32BE(8)
-  const pageBytes = named >= 512 && named <= 65_536 && (named & (named - 1)) === 0 ? named : pageBytesDefault
+function examineWithoutHeader(file: number, header: Buffer, size: number, signature: string): WalReport | null {
+  const declaredPageBytes = header.readUInt32BE(8)
+  const pageBytes =
+    declaredPageBytes >= 512 && declaredPageBytes <= 65_536 && (declaredPageBytes & (declaredPageBytes - 1)) === 0
+      ? declaredPageBytes
+      : pageBytesDefault
   const frame = Buffer.alloc(frameHeaderBytes + pageBytes)
   if (readSync(file, frame, 0, frame.length, headerBytes) < frame.length) return null
   const salts = Buffer.from(frame.subarray(8, 16))
-  const goesOn = [true, false].some((bigEndian) => {
+  const checksumContinues = [true, false].some((bigEndian) => {
     const start = checksum(frame.subarray(0, 8), header.readUInt32BE(24), header.readUInt32BE(28), bigEndian)
     const sums = checksum(frame.subarray(frameHeaderBytes), ...start, bigEndian)
     return sums[0] === frame.readUInt32BE(16) && sums[1] === frame.readUInt32BE(20)
   })
   const erased = header.every((byte) => byte === 0)
-  if (!goesOn && !erased && header.compare(salts, 0, salts.length, 16, 24) !== 0) return null
+  if (!checksumContinues && !erased && header.compare(salts, 0, salts.length, 16, 24) !== 0) return null
   let commitsBehind = 0
-  let signed = false
+  let hasSignature = false
   for (let offset = headerBytes; offset + frame.length <= size; offset += frame.length) {
     readSync(file, frame, 0, frame.length, offset)
     if (frame.compare(salts, 0, salts.length, 8, 16) !== 0) break
-    signed ||= frame.includes(sign)
+    hasSignature ||= frame.includes(signature)
     if (!isCommit(frame)) continue
-    if (signed) commitsBehind += 1
-    signed = false
+    if (hasSignature) commitsBehind += 1
+    hasSignature = false
   }
   return commitsBehind === 0 ? null : { goodFrames: 0, badFrame: -1, commitsBehind }
 }

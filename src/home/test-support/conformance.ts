@@ -164,8 +164,8 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       const batch = await home.begin(databases, ['id-1'])
       await put(batch, 'a')
       assert.deepEqual([await idsIn(store), (await home.outcomes(['id-1'])).size], [inEach(), 0])
-      const { shown } = await batch.commit(recordOf({ position: 2, outcomes: [outcomeOf(entryOf(1))], done: [1] }))
-      await shown
+      const { visible } = await batch.commit(recordOf({ position: 2, outcomes: [outcomeOf(entryOf(1))], done: [1] }))
+      await visible
       const check = async (now: Home): Promise<void> => {
         assert.deepEqual(await idsIn(store), inEach('a'))
         assert.equal((await now.outcomes(['id-1', 'id-2'])).get('id-1')?.body, '{"id":"id-1","status":"committed"}')
@@ -201,12 +201,12 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
     onStore('undoes what came after a savepoint, on all its databases, and nothing else', async (open, store) => {
       const home = await open()
       const batch = await home.begin(databases, [])
-      for (const [id, kept] of Object.entries({ a: true, b: false, c: true, d: false })) {
+      for (const [id, isReleased] of Object.entries({ a: true, b: false, c: true, d: false })) {
         await batch.savepoint()
         await put(batch, id)
-        await (kept ? batch.releaseSavepoint() : batch.rollbackToSavepoint())
+        await (isReleased ? batch.releaseSavepoint() : batch.rollbackToSavepoint())
       }
-      await (await batch.commit(recordOf({}))).shown
+      await (await batch.commit(recordOf({}))).visible
       assert.deepEqual(await idsIn(store), inEach('a', 'c'))
     })
 
@@ -231,7 +231,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       await batch.rollbackToSavepoint()
       assert.equal(batch.failure, null)
       await put(batch, 'b')
-      await (await batch.commit(recordOf({}))).shown
+      await (await batch.commit(recordOf({}))).visible
       assert.deepEqual(await idsIn(store), inEach('a', 'b'))
     })
 
@@ -294,19 +294,19 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       )
       assert.equal((await second.events(1)).length, 1)
       assert.equal((await second.counts()).events, 3)
-      await second.forgetEvents([events[1]?.n ?? 0])
+      await second.deleteEvents([events[1]?.n ?? 0])
       assert.deepEqual(
         (await second.events(10)).map(({ id }) => id),
         ['one', 'three'],
       )
-      await second.forgetEvents([events[0]?.n ?? 0])
+      await second.deleteEvents([events[0]?.n ?? 0])
       assert.deepEqual(
         (await second.events(10)).map(({ id }) => id),
         ['three'],
       )
       assert.equal((await second.counts()).events, 1)
       const last = events[2]?.n ?? 0
-      await second.forgetEvents([last])
+      await second.deleteEvents([last])
       await commitOf(second, { events: [event('four')] })
       assert.deepEqual(
         (await second.events(10, last)).map(({ id }) => id),
@@ -327,18 +327,18 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
         [6, 10],
         [7, 10],
       ] as const
-      assert.deepEqual(await Promise.all(passed.map(([after, spanMax]) => home.passEvents(['a', 'b'], after, spanMax))), [3, 2, 3, 5, 7, 7])
+      assert.deepEqual(await Promise.all(passed.map(([after, spanMax]) => home.skipEvents(['a', 'b'], after, spanMax))), [3, 2, 3, 5, 7, 7])
     })
 
     onStore(
       'keeps the positions of a log, and its messages that are set aside, with the commit that has them and no other',
       async (open) => {
         const event = { topic: 'placed', key: 'k', id: 'e', headers: '{}', body: '1', at: 1 }
-        const letter = { ...event, id: 'letter', refusal: { code: 'body-not-json', message: 'No.', diedAt: 2 } }
+        const deadEvent = { ...event, id: 'letter', refusal: { code: 'body-not-json', message: 'No.', diedAt: 2 } }
         const first = await open()
         assert.equal(await first.positions(), null)
         await commitOf(first, { positions: 'old' })
-        await commitOf(first, { positions: '{"ü/0":"1"}', events: [event], setAside: [letter] })
+        await commitOf(first, { positions: '{"ü/0":"1"}', events: [event], setAside: [deadEvent] })
         await commitOf(first, { events: [event] })
         const { events, deadEvents } = await first.counts()
         assert.deepEqual([events, deadEvents], [2, 1])
@@ -346,7 +346,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
         const second = await open()
         assert.equal(await second.positions(), '{"ü/0":"1"}')
         assert.deepEqual(await second.deadEvents({ after: 0, limit: 9 }), [
-          { position: 2, topic: 'placed', key: 'k', id: 'letter', ...letter.refusal },
+          { position: 2, topic: 'placed', key: 'k', id: 'letter', ...deadEvent.refusal },
         ])
       },
     )
@@ -364,7 +364,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       const dead = [two, three].map((each) => ({ ...each, refusal }))
       assert.deepEqual([await first.markEvents(dead), await first.markEvents(dead), await first.dropEvent(one.n)], [2, 0, false])
       assert.deepEqual(await counted(first), [1, 2])
-      await first.forgetEvents([one.n])
+      await first.deleteEvents([one.n])
       await first.close()
       const second = await open()
       assert.deepEqual(await counted(second), [0, 2])
@@ -417,7 +417,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
 
     onStore('are suspects when their owner died with them: each try is on record before it runs', async (open) => {
       const home = await open()
-      assert.deepEqual([home.interrupted, home.tried], [false, null])
+      assert.deepEqual([home.interrupted, home.lastAttempted], [false, null])
       await home.append([entryOf(1), entryOf(2, { key: 'other' }), entryOf(3, { key: 'third', suspect: true })])
       assert.deepEqual(positionsOf(await home.read(everything)), [1, 2])
       await home.suspect([1])
@@ -427,17 +427,17 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
         { key: 'third', retryAt: 0, parked: 1 },
       ])
       assert.deepEqual(await home.parked(allOf('k')), [entryOf(1, { suspect: true })])
-      await home.trying(1)
+      await home.recordAttempt(1)
       await home.close()
 
       const second = await open()
-      assert.deepEqual(second.tried, entryOf(1, { suspect: true, attempts: 1 }))
-      await second.excuse(1)
+      assert.deepEqual(second.lastAttempted, entryOf(1, { suspect: true, attempts: 1 }))
+      await second.recordKill(1)
       assert.deepEqual(await second.parked(allOf('k')), [entryOf(1, { suspect: true, kills: 1 })])
-      await second.trying(1)
+      await second.recordAttempt(1)
       await commitOf(second, { done: [1], outcomes: [outcomeOf(entryOf(1))] })
       await second.close()
-      assert.equal((await open()).tried, null)
+      assert.equal((await open()).lastAttempted, null)
     })
   })
 

@@ -27,7 +27,7 @@ export interface HomeHarness {
   create(): Promise<HomeStore>
 }
 
-export function entryOf(position: number, given: Partial<Entry> = {}): Entry {
+export function entryOf(position: number, overrides: Partial<Entry> = {}): Entry {
   return {
     position,
     key: 'k',
@@ -41,7 +41,7 @@ export function entryOf(position: number, given: Partial<Entry> = {}): Entry {
     attempts: 0,
     kills: 0,
     suspect: false,
-    ...given,
+    ...overrides,
   }
 }
 
@@ -49,21 +49,21 @@ export function outcomeOf({ id, digest, position }: Entry, status: StoredOutcome
   return { id, status, digest, body: JSON.stringify({ id, status }), position, at }
 }
 
-export function deadOf({ suspect: _suspect, ...entry }: Entry, blocks: boolean): DeadLetter {
+export function deadLetterOf({ suspect: _suspect, ...entry }: Entry, blocks: boolean): DeadLetter {
   return { ...entry, attempts: entry.attempts + 1, code: 'handler-failed', message: 'no', diedAt: 1_700_000_000_500, blocks }
 }
 
-export function recordOf(given: Partial<BatchRecord>): BatchRecord {
-  return { position: 0, outcomes: [], done: [], parked: [], blocked: [], dead: [], events: [], stale: [], ...given }
+export function recordOf(overrides: Partial<BatchRecord>): BatchRecord {
+  return { position: 0, outcomes: [], done: [], parked: [], blocked: [], dead: [], events: [], stale: [], ...overrides }
 }
 
 /** A batch of outcomes alone. */
-export async function commitOf(home: Home, given: Partial<BatchRecord>): Promise<Committed> {
-  return (await home.begin([], [])).commit(recordOf(given))
+export async function commitOf(home: Home, overrides: Partial<BatchRecord>): Promise<Committed> {
+  return (await home.begin([], [])).commit(recordOf(overrides))
 }
 
 /** In a home of this identity, the ids of these two positions have one fingerprint. */
-export const twins = { identity: '00000000-0000-4000-8000-000000000000', positions: [1_100_630, 1_129_294] } as const
+export const collidingIds = { identity: '00000000-0000-4000-8000-000000000000', positions: [1_100_630, 1_129_294] } as const
 
 /** Outcomes of these positions, in batches. */
 export async function fill(home: Home, first: number, count: number, status?: StoredOutcome['status']): Promise<string[]> {

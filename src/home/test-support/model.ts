@@ -3,15 +3,15 @@
  * restarts, done to both, which must agree at every step.
  */
 import assert from 'node:assert/strict'
-import { rounds } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/sample.ts'
 import type { TestRunner } from '../../testing/lock-conformance.ts'
 import { createRandom, type Random } from '../../std/random.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
 import { testSeed as seed } from '../../testing/seed.ts'
-import type { Entry, Home, Redriven, StoredOutcome } from '../contract.ts'
-import { allOf, commitOf, deadOf, entryOf, everything, type OnStore, outcomeOf } from './harness.ts'
+import type { Entry, Home, RedriveResult, StoredOutcome } from '../contract.ts'
+import { allOf, commitOf, deadLetterOf, entryOf, everything, type OnStore, outcomeOf } from './harness.ts'
 
-const stepsPerRun = rounds({ some: 150, all: 300 })
+const stepsPerRun = repeatCount({ some: 150, all: 300 })
 const keys = ['a', 'b', 'c']
 const options = { outcomeRetentionMs: 0 }
 
@@ -34,11 +34,11 @@ class Model {
   }
 
   counts() {
-    const kept = [...this.waiting.values(), ...this.parked.values()]
-    const oldest = kept.sort((a, b) => a.position - b.position)[0]
+    const stored = [...this.waiting.values(), ...this.parked.values()]
+    const oldest = stored.sort((a, b) => a.position - b.position)[0]
     return {
-      waiting: kept.length,
-      waitingBytes: kept.reduce((sum, { input }) => sum + input.length, 0),
+      waiting: stored.length,
+      waitingBytes: stored.reduce((sum, { input }) => sum + input.length, 0),
       parked: this.parked.size,
       outcomes: this.decided,
       dead: this.dead.size,
@@ -51,12 +51,12 @@ class Model {
 }
 
 async function step(home: Home, model: Model, random: Random): Promise<void> {
-  if (random.chance(0.03)) return forget(home, model)
+  if (random.chance(0.03)) return expireOutcomes(home, model)
   const roll = random.int(10)
   if (roll < 3) return append(home, model, random)
   if (roll < 7) return applyBatch(home, model, random)
   if (roll < 8) return suspect(home, model, random)
-  return raise(home, model, random)
+  return redriveOrDrop(home, model, random)
 }
 
 async function append(home: Home, model: Model, random: Random): Promise<void> {
@@ -84,15 +84,15 @@ async function applyBatch(home: Home, model: Model, random: Random): Promise<voi
   if (due !== null && model.blocked.get(due) === null) return
   const from = due === null ? model.waiting : new Map(model.ordered(model.parked, due).map((entry) => [entry.position, entry]))
   const batch = model.ordered(from).slice(0, random.between(1, 6))
-  const isHeld = (entry: Entry): boolean => entry.key !== due && model.blocked.has(entry.key)
+  const isBlocked = (entry: Entry): boolean => entry.key !== due && model.blocked.has(entry.key)
   const chosen = random.chance(0.4) ? random.pick([...batch, null]) : null
-  const failed = chosen !== null && !isHeld(chosen) ? chosen : null
+  const failed = chosen !== null && !isBlocked(chosen) ? chosen : null
   const dies = random.chance(0.5)
   const blocks = failed !== null && (!dies || random.chance(0.5))
-  const held = batch.filter(
-    (entry) => isHeld(entry) || (blocks && failed !== null && entry.key === failed.key && entry.position > failed.position),
+  const blocked = batch.filter(
+    (entry) => isBlocked(entry) || (blocks && failed !== null && entry.key === failed.key && entry.position > failed.position),
   )
-  const done = batch.filter((entry) => entry !== failed && !held.includes(entry))
+  const done = batch.filter((entry) => entry !== failed && !blocked.includes(entry))
   // Some dead letters have no outcome any more: older versions forgot it.
   const isKnown = random.chance(0.7)
   const outcomes = [
@@ -106,9 +106,9 @@ async function applyBatch(home: Home, model: Model, random: Random): Promise<voi
     position: model.position,
     outcomes,
     done: gone.map(({ position }) => position),
-    parked: [...held, ...again],
+    parked: [...blocked, ...again],
     blocked: blocks && failed !== null ? [{ key: failed.key, retryAt }] : [],
-    dead: failed !== null && dies ? [deadOf(failed, blocks)] : [],
+    dead: failed !== null && dies ? [deadLetterOf(failed, blocks)] : [],
   })
   for (const { position } of batch) {
     model.waiting.delete(position)
@@ -116,7 +116,7 @@ async function applyBatch(home: Home, model: Model, random: Random): Promise<voi
   }
   for (const outcome of outcomes) model.outcomes.set(outcome.id, outcome)
   model.decided += outcomes.length
-  for (const entry of [...held, ...again]) model.parked.set(entry.position, entry)
+  for (const entry of [...blocked, ...again]) model.parked.set(entry.position, entry)
   if (blocks && failed !== null) model.blocked.set(failed.key, retryAt)
   if (due !== null) model.freeIfEmpty(due)
   if (failed !== null && dies) model.dead.set(failed.position, { entry: failed, blocks })
@@ -128,49 +128,49 @@ async function suspect(home: Home, model: Model, random: Random): Promise<void> 
   await home.suspect([first.position])
   model.waiting.delete(first.position)
   const attempts = random.int(2)
-  if (attempts > 0) await home.trying(first.position)
+  if (attempts > 0) await home.recordAttempt(first.position)
   model.parked.set(first.position, { ...first, suspect: true, attempts: first.attempts + attempts })
   if (!model.blocked.has(first.key)) model.blocked.set(first.key, 0)
 }
 
 /** The retention is none at all: all outcomes go but those of dead letters. */
-async function forget(home: Home, model: Model): Promise<void> {
+async function expireOutcomes(home: Home, model: Model): Promise<void> {
   while ((await home.prune()) > 0);
   for (const { id, position } of model.outcomes.values()) if (!model.dead.has(position)) model.outcomes.delete(id)
   model.decided = model.outcomes.size
 }
 
 /** Redrives or drops a dead letter, or asks for one that is not there. */
-async function raise(home: Home, model: Model, random: Random): Promise<void> {
+async function redriveOrDrop(home: Home, model: Model, random: Random): Promise<void> {
   const position = random.pick([...model.dead.keys(), model.position + 1])
-  const letter = model.dead.get(position)
+  const deadLetter = model.dead.get(position)
   model.dead.delete(position)
   const drops = random.chance(0.5)
-  const place = drops ? await home.drop(position) : ((await home.redrive([position]))[0] ?? null)
-  if (letter === undefined) return assert.equal(place, null)
-  const { entry } = letter
-  assert.equal(place?.key, entry.key)
+  const result = drops ? await home.drop(position) : ((await home.redrive([position]))[0] ?? null)
+  if (deadLetter === undefined) return assert.equal(result, null)
+  const { entry } = deadLetter
+  assert.equal(result?.key, entry.key)
   const outcome = model.outcomes.get(entry.id)
   const waits = [...model.waiting.values(), ...model.parked.values()].some(({ id }) => id === entry.id)
   const known = waits ? 'waiting' : outcome === undefined || outcome.status === 'failed' ? undefined : 'decided'
-  if (!drops) assert.equal((place as Redriven).known, known)
+  if (!drops) assert.equal((result as RedriveResult).known, known)
   const { key } = entry
-  const isHeld = [...model.dead.values()].some(({ entry, blocks }) => blocks && entry.key === key)
+  const isBlocked = [...model.dead.values()].some(({ entry, blocks }) => blocks && entry.key === key)
   if (!drops && known === undefined) {
-    assert.equal(place?.blocked, !isHeld)
+    assert.equal(result?.blocked, !isBlocked)
     model.outcomes.delete(entry.id)
     model.parked.set(position, { ...entry, attempts: 0, suspect: false })
-    if (!isHeld || !model.blocked.has(key)) model.blocked.set(key, 0)
+    if (!isBlocked || !model.blocked.has(key)) model.blocked.set(key, 0)
     return
   }
-  const lets = letter.blocks && !isHeld
-  assert.equal(place?.blocked, lets)
-  if (!lets) return
+  const unblocks = deadLetter.blocks && !isBlocked
+  assert.equal(result?.blocked, unblocks)
+  if (!unblocks) return
   model.blocked.set(key, 0)
   model.freeIfEmpty(key)
 }
 
-async function agree(home: Home, model: Model): Promise<void> {
+async function assertMatchesModel(home: Home, model: Model): Promise<void> {
   assert.deepEqual(await home.counts(), model.counts())
   assert.deepEqual(await home.read(everything), model.ordered(model.waiting))
   for (const key of keys) assert.deepEqual(await home.parked(allOf(key)), model.ordered(model.parked, key))
@@ -200,9 +200,9 @@ export function homeModel({ describe }: Pick<TestRunner, 'describe'>, engine: st
             await home.close()
             home = await open(options)
           }
-          if (count % 10 === 0) await agree(home, model)
+          if (count % 10 === 0) await assertMatchesModel(home, model)
         }
-        await agree(home, model)
+        await assertMatchesModel(home, model)
       } catch (error) {
         throw new Error(`with HEADRACE_SEED=${seed}: ${errorMessage(error)}`, { cause: error })
       }

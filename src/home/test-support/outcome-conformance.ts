@@ -3,24 +3,28 @@ import assert from 'node:assert/strict'
 import type { TestRunner } from '../../testing/lock-conformance.ts'
 import { pause } from '../../std/async/backoff.ts'
 import type { Entry } from '../contract.ts'
-import { allOf, commitOf, deadOf, entryOf, fill, type OnStore, outcomeOf, positionsOf, recordOf } from './harness.ts'
+import { allOf, commitOf, deadLetterOf, entryOf, fill, type OnStore, outcomeOf, positionsOf, recordOf } from './harness.ts'
 
 export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, engine: string, onStore: OnStore): void {
   describe(`dead letters of home (${engine})`, () => {
     onStore('are kept with all that is known of them, in order, over a restart', async (open) => {
       const home = await open()
-      const letters = [3, 1, 2].map((position) => deadOf(entryOf(position, { caller: '{}' }), position === 2))
-      await commitOf(home, { position: 3, dead: letters, outcomes: letters.map((letter) => outcomeOf(entryOf(letter.position), 'failed')) })
+      const deadLetters = [3, 1, 2].map((position) => deadLetterOf(entryOf(position, { caller: '{}' }), position === 2))
+      await commitOf(home, {
+        position: 3,
+        dead: deadLetters,
+        outcomes: deadLetters.map((deadLetter) => outcomeOf(entryOf(deadLetter.position), 'failed')),
+      })
       await home.close()
       const again = await open()
-      const expected = [letters[1], letters[2], letters[0]]
+      const expected = [deadLetters[1], deadLetters[2], deadLetters[0]]
       assert.deepEqual(await again.deadLetters({ after: 0, limit: 10 }), expected)
       assert.deepEqual(positionsOf(await again.deadLetters({ after: 1, limit: 1 })), [2])
-      const bytes = await again.letterBytes([1, 9])
-      assert.deepEqual([...bytes], [[1, JSON.stringify(letters[1]).length]])
+      const bytes = await again.deadLetterBytes([1, 9])
+      assert.deepEqual([...bytes], [[1, JSON.stringify(deadLetters[1]).length]])
       assert.deepEqual(positionsOf(await again.deadLetters({ after: 0, limit: 10, bytesMax: 1 })), [1])
       assert.deepEqual(positionsOf(await again.deadLetters({ after: 0, limit: 10, bytesMax: (bytes.get(1) ?? 0) + 1 })), [1, 2])
-      assert.deepEqual(await again.deadLetter(3), letters[0])
+      assert.deepEqual(await again.deadLetter(3), deadLetters[0])
       assert.equal(await again.deadLetter(9), null)
       assert.equal((await again.counts()).dead, 3)
     })
@@ -29,7 +33,7 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       const home = await open()
       await commitOf(home, {
         position: 2,
-        dead: [deadOf(entryOf(1, { attempts: 3, kills: 2 }), true)],
+        dead: [deadLetterOf(entryOf(1, { attempts: 3, kills: 2 }), true)],
         outcomes: [outcomeOf(entryOf(1), 'failed'), outcomeOf(entryOf(9))],
         parked: [entryOf(2)],
         blocked: [{ key: 'k', retryAt: null }],
@@ -51,7 +55,7 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       const entries = ['a', 'b', 'a', 'b', 'a'].map((key, place) => entryOf(place + 1, { key, ...(place === 4 && { id: 'id-1' }) }))
       await commitOf(home, {
         position: 5,
-        dead: entries.map((entry) => deadOf(entry, entry.position === 3 || entry.position === 4)),
+        dead: entries.map((entry) => deadLetterOf(entry, entry.position === 3 || entry.position === 4)),
         outcomes: entries.slice(0, 4).map((entry) => outcomeOf(entry, 'failed')),
         blocked: ['a', 'b'].map((key) => ({ key, retryAt: null })),
       })
@@ -73,11 +77,11 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
 
     onStore('that are dropped keep their outcome, and let their key go when no other holds it', async (open) => {
       const home = await open()
-      const letters = [1, 2, 3].map((position) => deadOf(entryOf(position), position !== 3))
+      const deadLetters = [1, 2, 3].map((position) => deadLetterOf(entryOf(position), position !== 3))
       await commitOf(home, {
         position: 4,
-        dead: letters,
-        outcomes: letters.map(({ position }) => outcomeOf(entryOf(position), 'failed')),
+        dead: deadLetters,
+        outcomes: deadLetters.map(({ position }) => outcomeOf(entryOf(position), 'failed')),
         parked: [entryOf(4)],
         blocked: [{ key: 'k', retryAt: null }],
       })
@@ -93,8 +97,8 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
     onStore('whose id was applied since are only dropped by a redrive, and one that failed again is tried', async (open) => {
       const home = await open()
       // As after a retention that forgot the first outcome of each.
-      const letters = [1, 2, 3, 4].map((position) => deadOf(entryOf(position), true))
-      await commitOf(home, { position: 4, dead: letters, blocked: [{ key: 'k', retryAt: null }] })
+      const deadLetters = [1, 2, 3, 4].map((position) => deadLetterOf(entryOf(position), true))
+      await commitOf(home, { position: 4, dead: deadLetters, blocked: [{ key: 'k', retryAt: null }] })
       const again = [1, 2, 3].map((position) => entryOf(position + 4, { id: `id-${position}`, key: 'other' }))
       const [applied, failed, waits] = again as [Entry, Entry, Entry]
       await commitOf(home, { position: 7, outcomes: [outcomeOf(applied), outcomeOf(failed, 'failed')] })
@@ -108,27 +112,27 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       assert.deepEqual(await home.parked(allOf('k')), [entryOf(2)])
       await commitOf(home, { done: [2], outcomes: [outcomeOf(entryOf(2)), outcomeOf(entryOf(4))] })
       assert.equal((await home.outcomes(['id-2'])).get('id-2')?.status, 'committed')
-      assert.deepEqual(await home.deadLetters({ after: 0, limit: 10 }), letters.slice(3))
+      assert.deepEqual(await home.deadLetters({ after: 0, limit: 10 }), deadLetters.slice(3))
     })
 
     onStore('keep their outcome past its retention, until they are redriven or dropped', async (open) => {
       const home = await open({ outcomeRetentionMs: 0 })
-      const forget = async (): Promise<string[]> => {
+      const prune = async (): Promise<string[]> => {
         while ((await home.prune()) > 0);
         return [...(await home.outcomes(['id-1', 'a"b\\c', 'id-3'])).keys()]
       }
       const odd = entryOf(2, { id: 'a"b\\c', key: '"id":"x"' })
       await commitOf(home, {
         position: 3,
-        dead: [deadOf(entryOf(1), false), deadOf(odd, false)],
+        dead: [deadLetterOf(entryOf(1), false), deadLetterOf(odd, false)],
         outcomes: [outcomeOf(entryOf(1), 'failed'), outcomeOf(odd, 'failed'), outcomeOf(entryOf(3), 'failed')],
       })
-      for (let round = 0; round < 4; round++) assert.deepEqual((await forget()).sort(), ['a"b\\c', 'id-1'])
+      for (let round = 0; round < 4; round++) assert.deepEqual((await prune()).sort(), ['a"b\\c', 'id-1'])
       assert.equal((await home.counts()).outcomes, 2)
       await home.drop(1)
-      assert.deepEqual(await forget(), ['a"b\\c'])
+      assert.deepEqual(await prune(), ['a"b\\c'])
       await home.redrive([2])
-      assert.deepEqual(await forget(), [])
+      assert.deepEqual(await prune(), [])
       assert.equal((await home.counts()).outcomes, 0)
     })
 
@@ -137,23 +141,23 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       const first = await open({ outcomeRetentionMs: 0 })
       await commitOf(first, {
         position: 600,
-        dead: entries.map((entry) => deadOf(entry, false)),
+        dead: entries.map((entry) => deadLetterOf(entry, false)),
         outcomes: entries.map((entry) => outcomeOf(entry, 'failed')),
       })
       // Wherever the end finds it: it is no failure of home.
       for (let turns = 0; turns < 4; turns++) {
         const home = turns === 0 ? first : await open({ outcomeRetentionMs: 0 })
-        const forgetting = home.prune()
+        const pruning = home.prune()
         for (let turn = 0; turn < turns; turn++) await new Promise(setImmediate)
         await home.close()
-        assert.equal(await forgetting, 0)
+        assert.equal(await pruning, 0)
       }
       assert.equal((await (await open()).outcomes(entries.map(({ id }) => id))).size, 600)
     })
 
     onStore('that block a key with nothing behind them block it until they are dropped', async (open) => {
       const home = await open()
-      await commitOf(home, { position: 1, dead: [deadOf(entryOf(1), true)], blocked: [{ key: 'k', retryAt: null }] })
+      await commitOf(home, { position: 1, dead: [deadLetterOf(entryOf(1), true)], blocked: [{ key: 'k', retryAt: null }] })
       assert.deepEqual(await home.blockedKeys(), [{ key: 'k', retryAt: null, parked: 0 }])
       await home.drop(1)
       assert.deepEqual(await home.blockedKeys(), [])
@@ -192,11 +196,11 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       await fill(home, 2, 4_600)
       await pause(retentionMs / 3)
       const batch = await home.begin([], [])
-      const forgetting = home.prune()
+      const pruning = home.prune()
       const wasDue = performance.now() - startedAt >= retentionMs
       await pause(retentionMs)
       await batch.commit(recordOf({}))
-      assert.ok((await forgetting) === 0 || wasDue)
+      assert.ok((await pruning) === 0 || wasDue)
       assert.ok((await home.prune()) > 0)
     })
 
@@ -204,7 +208,7 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       const retentionMs = 150
       const home = await open({ outcomeRetentionMs: retentionMs })
       const startedAt = new Map<string, number>()
-      const forget = async (): Promise<void> => {
+      const prune = async (): Promise<void> => {
         while ((await home.prune()) > 0);
       }
       for (let position = 1; position <= 6; position++) {
@@ -212,18 +216,18 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
         if (position % 2 === 0) await pause(retentionMs * 1.2)
         const entry = entryOf(position)
         const batch = await home.begin([], [entry.id])
-        const forgetting = forget()
+        const pruning = prune()
         startedAt.set(entry.id, performance.now())
         await batch.commit(recordOf({ position, outcomes: [outcomeOf(entry)] }))
-        await forgetting
-        await forget()
-        const asked = performance.now()
+        await pruning
+        await prune()
+        const queriedAt = performance.now()
         const known = await home.outcomes([...startedAt.keys()])
         for (const [id, at] of startedAt)
-          if (!known.has(id)) assert.ok(asked - at > retentionMs - 2, `${id} was forgotten after ${asked - at} ms`)
+          if (!known.has(id)) assert.ok(queriedAt - at > retentionMs - 2, `${id} was forgotten after ${queriedAt - at} ms`)
       }
       for (const deadline = performance.now() + 10_000; (await home.counts()).outcomes > 0 && performance.now() < deadline; await pause(10))
-        await forget()
+        await prune()
       assert.equal((await home.counts()).outcomes, 0)
       assert.equal((await home.outcomes([...startedAt.keys()])).size, 0)
     })

@@ -11,67 +11,67 @@
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { Rounds } from '../../std/async/coalescer.ts'
-import type { Change } from './state.ts'
+import { Coalescer } from '../../std/async/coalescer.ts'
+import type { StateChange } from './state.ts'
 import type { LockStore } from './store.ts'
-import type { EtcdLockWake } from './notifications.ts'
+import type { EtcdLockNotifications } from './notifications.ts'
 
 /** Calls that wait for the next transaction of one key. */
 const callsMax = 50_000
 
 /** Runs again after each conflict; what it has found last is true. `mayBeDone` is that of `LockStore.change`. */
-export type Work = (change: Change, mayBeDone: boolean, mayQueue: boolean) => 'answered' | 'must-listen'
+export type BatchedWork = (change: StateChange, mayBeDone: boolean, mayQueue: boolean) => 'answered' | 'must-listen'
 
 interface Call {
-  readonly what: string
-  readonly work: Work
-  readonly done: Deferred<Change>
+  readonly operation: string
+  readonly work: BatchedWork
+  readonly done: Deferred<StateChange>
   /** Of the inbox, for this call. One that is lost after it has opened tells a gap, so the call may queue all the same. */
-  opening: 'unasked' | 'asked' | 'opened' | 'failed'
+  inboxState: 'unasked' | 'asked' | 'opened' | 'failed'
 }
 
 interface Lane {
   calls: Call[]
-  readonly rounds: Rounds
+  readonly coalescer: Coalescer
 }
 
-export class Lanes {
+export class CallBatcher {
   readonly #store: LockStore
-  readonly #wake: EtcdLockWake
+  readonly #notifications: EtcdLockNotifications
   readonly #lanes = new Map<string, Lane>()
 
-  constructor(store: LockStore, wake: EtcdLockWake) {
+  constructor(store: LockStore, notifications: EtcdLockNotifications) {
     this.#store = store
-    this.#wake = wake
+    this.#notifications = notifications
   }
 
   /** Gives the change in which `work` was answered. */
-  async run(what: string, key: string, work: Work): Promise<Change> {
-    const lane: Lane = this.#lanes.get(key) ?? { calls: [], rounds: new Rounds(() => this.#round(key, lane)) }
+  async run(operation: string, key: string, work: BatchedWork): Promise<StateChange> {
+    const lane: Lane = this.#lanes.get(key) ?? { calls: [], coalescer: new Coalescer(() => this.#runBatch(key, lane)) }
     if (lane.calls.length >= callsMax)
       throw new HeadraceError('lock-queue-full', `${callsMax} calls for the lock ${JSON.stringify(key)} are already queued for etcd.`)
     this.#lanes.set(key, lane)
-    const done = deferred<Change>()
-    lane.calls.push({ what, work, done, opening: 'unasked' })
-    lane.rounds.ask()
+    const done = deferred<StateChange>()
+    lane.calls.push({ operation, work, done, inboxState: 'unasked' })
+    lane.coalescer.trigger()
     return await done.promise
   }
 
-  async #round(key: string, lane: Lane): Promise<void> {
-    const calls = lane.calls.splice(0).filter(({ opening }) => opening !== 'failed')
+  async #runBatch(key: string, lane: Lane): Promise<void> {
+    const calls = lane.calls.splice(0).filter(({ inboxState }) => inboxState !== 'failed')
     const [first] = calls
-    const mayQueue = this.#wake.isListening || first?.opening === 'opened'
-    let putOff: Call[] = []
+    const mayQueue = this.#notifications.isListening || first?.inboxState === 'opened'
+    let postponed: Call[] = []
     try {
       if (first === undefined) return
-      const change = await this.#store.change(first.what, key, (tried, mayBeDone) => {
-        putOff = calls.filter(({ work }) => work(tried, mayBeDone, mayQueue) === 'must-listen')
+      const change = await this.#store.change(first.operation, key, (attempt, mayBeDone) => {
+        postponed = calls.filter(({ work }) => work(attempt, mayBeDone, mayQueue) === 'must-listen')
       })
-      const unanswered = putOff.length === 0 ? null : new Set(putOff)
-      for (const call of calls) if (unanswered?.has(call) !== true) call.done.resolve(change)
-      if (unanswered !== null) this.#putOff(lane, putOff)
+      const unresolved = postponed.length === 0 ? null : new Set(postponed)
+      for (const call of calls) if (unresolved?.has(call) !== true) call.done.resolve(change)
+      if (unresolved !== null) this.#postpone(lane, postponed)
       // If that fails, the waiters that are left ask again by themselves.
-      if (change.isUnfinished) detach(this.run('serving a lock', key, serve).catch(() => {}))
+      if (change.isUnfinished) detach(this.run('serving a lock', key, serveWaiters).catch(() => {}))
     } catch (error) {
       for (const { done } of calls) done.reject(error)
     } finally {
@@ -79,28 +79,28 @@ export class Lanes {
     }
   }
 
-  #putOff(lane: Lane, calls: readonly Call[]): void {
+  #postpone(lane: Lane, calls: readonly Call[]): void {
     lane.calls = [...calls, ...lane.calls]
-    const unasked = calls.filter(({ opening }) => opening === 'unasked')
-    for (const call of unasked) call.opening = 'asked'
-    if (unasked.length > 0) detach(this.#open(lane, unasked))
+    const needingInbox = calls.filter(({ inboxState }) => inboxState === 'unasked')
+    for (const call of needingInbox) call.inboxState = 'asked'
+    if (needingInbox.length > 0) detach(this.#openInbox(lane, needingInbox))
   }
 
-  async #open(lane: Lane, calls: readonly Call[]): Promise<void> {
+  async #openInbox(lane: Lane, calls: readonly Call[]): Promise<void> {
     try {
-      await this.#wake.open()
-      for (const call of calls) call.opening = 'opened'
+      await this.#notifications.open()
+      for (const call of calls) call.inboxState = 'opened'
     } catch (error) {
       for (const call of calls) {
-        call.opening = 'failed'
+        call.inboxState = 'failed'
         call.done.reject(error)
       }
     }
-    lane.rounds.ask()
+    lane.coalescer.trigger()
   }
 }
 
-const serve: Work = (change) => {
-  change.serve()
+const serveWaiters: BatchedWork = (change) => {
+  change.serveWaiters()
   return 'answered'
 }

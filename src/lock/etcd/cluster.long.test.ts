@@ -1,10 +1,10 @@
 /** Locks on three members of etcd under load, while the leader fails. */
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { leaderFaults } from '../../../test/support/etcd-faults.ts'
-import { rounds, sampled } from '../../../test/support/sample.ts'
+import { repeatCount, sampled } from '../../../test/support/sample.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
-import { isPassing } from '../../std/async/retry.ts'
+import { isRetryable } from '../../std/async/retry.ts'
 import { type EtcdCluster, type Server, serverMissing, startEtcdCluster } from '../../dev-servers/test-support/servers.ts'
 import type { Lease } from '../lease.ts'
 import { createLocks, type Locks } from '../locks.ts'
@@ -40,7 +40,7 @@ function load(clients: readonly Locks[]) {
         await pause(2)
         if (!leaves) await lease.release()
       } catch (error) {
-        if (!isPassing(error)) violations.push(errorMessage(error))
+        if (!isRetryable(error)) violations.push(errorMessage(error))
         await pause(10)
       }
     }
@@ -82,16 +82,16 @@ describe.skipIf(missing !== null)(`locks on three members of etcd${missing === n
 
   for (const [name, fault] of sampled(Object.entries(leaderFaults), 1))
     it(`have one holder, growing tokens, and serve every client while the leader is ${name}`, async () => {
-      for (let round = 0; round < rounds({ some: 1, all: 4 }); round++) await underLoad((leader) => fault(cluster, leader))
+      for (let round = 0; round < repeatCount({ some: 1, all: 4 }); round++) await underLoad((leader) => fault(cluster, leader))
     })
 
   it('grant nothing without a majority, say why in bounded time, and serve again with one', async () => {
     const [alone] = cluster.members as [Server]
     const locks = locksAt(alone.url, { timeoutMs: 500 })
-    const heal = cluster.cutOff(alone)
+    const heal = cluster.isolate(alone)
     try {
-      const tried = () => locks.tryAcquire('quorum').catch((error: unknown) => error)
-      await expect.poll(tried).toMatchObject({ code: 'engine-unavailable', message: expect.stringMatching(/no leader.*majority/) })
+      const attempt = () => locks.tryAcquire('quorum').catch((error: unknown) => error)
+      await expect.poll(attempt).toMatchObject({ code: 'engine-unavailable', message: expect.stringMatching(/no leader.*majority/) })
       const from = performance.now()
       await expect(locks.acquire('quorum', { waitMs: 1_000 })).rejects.toMatchObject({ retryable: true })
       expect(performance.now() - from).toBeLessThan(15_000)

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { type Relay, relayTo } from '../../connections/etcd/test-support/request-proxy.ts'
+import { type RequestProxy, startRequestProxy } from '../../connections/etcd/test-support/request-proxy.ts'
 import { etcdctl, type Server, serverMissing, startEtcd } from '../../dev-servers/test-support/servers.ts'
 import { lockConformance } from '../../testing/lock-conformance.ts'
 import type { LockEngine } from '../contract.ts'
@@ -26,8 +26,8 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
   })
 
   /** The next request with `key` in it is applied, and its answer is lost. */
-  async function unheard<T>(relay: Relay, key: string, call: () => Promise<T>): Promise<T> {
-    const [catching, calling] = [relay.catch(key), call()]
+  async function withLostResponse<T>(relay: RequestProxy, key: string, call: () => Promise<T>): Promise<T> {
+    const [catching, calling] = [relay.intercept(key), call()]
     const caught = await catching
     await caught.deliver()
     caught.cut()
@@ -35,82 +35,82 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
   }
 
   it('tells the truth when the answer to taking or releasing is lost', async () => {
-    const relay = await relayTo(server.port)
+    const relay = await startRequestProxy(server.port)
     const a = clientAt(relay.url)
-    const answer = await unheard(relay, 'unheard', () => a.take('unheard', 1))
-    expect((await a.engine.status?.('unheard'))?.holders).toMatchObject([{ token: (answer as { token: number }).token }])
-    expect(await unheard(relay, 'unheard', () => a.release('unheard', 1))).toMatchObject({ held: true })
+    const result = await withLostResponse(relay, 'unheard', () => a.acquire('unheard', 1))
+    expect((await a.engine.status?.('unheard'))?.holders).toMatchObject([{ token: (result as { token: number }).token }])
+    expect(await withLostResponse(relay, 'unheard', () => a.release('unheard', 1))).toMatchObject({ held: true })
     expect(await a.engine.status?.('unheard')).toBe(null)
   })
 
   it('tells a gap when the answer to a grant to its own waiter is lost', async () => {
-    const relay = await relayTo(server.port)
+    const relay = await startRequestProxy(server.port)
     const a = clientAt(relay.url)
-    await a.take('own', 1)
-    await a.take('own', 2)
-    await unheard(relay, 'lock/own', () => a.release('own', 1))
-    expect(a.heard).toContain('gap')
+    await a.acquire('own', 1)
+    await a.acquire('own', 2)
+    await withLostResponse(relay, 'lock/own', () => a.release('own', 1))
+    expect(a.received).toContain('gap')
   })
 
   it('breaks no second holder when the answer to a break is lost', async () => {
-    const relay = await relayTo(server.port)
+    const relay = await startRequestProxy(server.port)
     const [a, operator] = [clientAt(server.url), clientAt(relay.url)]
-    await a.take('broken', 1)
-    await a.take('broken', 2)
-    expect(await unheard(relay, a.id(2), () => operator.engine.break('broken'))).toBe(1)
+    await a.acquire('broken', 1)
+    await a.acquire('broken', 2)
+    expect(await withLostResponse(relay, a.id(2), () => operator.engine.break('broken'))).toBe(1)
     expect((await a.engine.status?.('broken'))?.holders).toMatchObject([{ id: a.id(2) }])
   })
 
   it('voids a grant that is on its way when the waiter asks again, since the waiter counts its lease from then', async () => {
-    const relay = await relayTo(server.port)
+    const relay = await startRequestProxy(server.port)
     const [a, b] = [clientAt(relay.url), clientAt(server.url)]
-    await a.take('late', 1)
-    await b.take('late', 1)
+    await a.acquire('late', 1)
+    await b.acquire('late', 1)
     await a.engine.status?.('late')
-    const [catching, releasing] = [relay.catch('lock/late'), a.release('late', 1).catch(() => {})]
+    const [catching, releasing] = [relay.intercept('lock/late'), a.release('late', 1).catch(() => {})]
     const caught = await catching
     await Promise.all([a.engine.close(), releasing])
     expect(await b.release('late', 2)).toEqual({ held: false, tokenBefore: null })
-    expect(await b.take('late', 1)).toMatchObject({ state: 'queued' })
+    expect(await b.acquire('late', 1)).toMatchObject({ state: 'queued' })
     await caught.deliver()
     expect((await b.engine.status?.('late'))?.holders).toMatchObject([{ id: a.id(1) }])
   })
 
   it('lets a lease last as long as it says to a waiter that finds its grant by asking', async () => {
     const [a, b] = [clientAt(server.url), clientAt(server.url)]
-    await a.take('found', 1)
-    await b.take('found', 1)
+    await a.acquire('found', 1)
+    await b.acquire('found', 1)
     await a.release('found', 1)
-    const askedAt = performance.now()
-    const { remainingMs } = (await b.take('found', 1)) as { remainingMs: number }
+    const requestedAt = performance.now()
+    const { remainingMs } = (await b.acquire('found', 1)) as { remainingMs: number }
     const seen = await a.engine.status?.('found')
-    expect(performance.now() + (seen?.holders[0]?.remainingMs ?? 0)).toBeGreaterThanOrEqual(askedAt + remainingMs)
+    expect(performance.now() + (seen?.holders[0]?.remainingMs ?? 0)).toBeGreaterThanOrEqual(requestedAt + remainingMs)
   })
 
   /** The next request about `key` never arrives, and is sent again. */
-  async function cutOff<T>(relay: Relay, key: string, call: () => Promise<T>): Promise<T> {
-    const [catching, calling] = [relay.catch(key), call()]
+  async function cutOff<T>(relay: RequestProxy, key: string, call: () => Promise<T>): Promise<T> {
+    const [catching, calling] = [relay.intercept(key), call()]
     ;(await catching).cut()
     return calling
   }
 
   it.each(['nothing', 'an earlier holder'])('breaks the holder when a request is cut off and the operator remembers %s', async (key) => {
-    const relay = await relayTo(server.port)
+    const relay = await startRequestProxy(server.port)
     const [a, operator] = [clientAt(server.url), clientAt(relay.url)]
-    await a.take(key, 1)
+    await a.acquire(key, 1)
     if (key !== 'nothing') await operator.engine.status?.(key)
     await a.engine.break(key)
-    await a.take(key, 2)
+    await a.acquire(key, 2)
     expect(await cutOff(relay, `lock/${key}`, () => operator.engine.break(key))).toBe(1)
     expect(await a.engine.status?.(key)).toBe(null)
   })
 
   it('breaks the next holder when its write never arrived and the first has left', async () => {
-    const relay = await relayTo(server.port)
+    const relay = await startRequestProxy(server.port)
     const [a, operator] = [clientAt(server.url), clientAt(relay.url)]
-    await a.take('next', 1)
-    await a.take('next', 2)
-    const [catching, breaking] = [relay.catch(a.id(2)), operator.engine.break('next')]
+    await a.acquire('next', 1)
+    await a.acquire('next', 2)
+    const [catching, breaking] = [relay.intercept(a.id(2)), operator.engine.break('next')]
     const caught = await catching
     const { held } = await a.release('next', 1)
     caught.cut()
@@ -120,38 +120,38 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
   })
 
   it('does not say that a broken lease was held when its release is sent twice', async () => {
-    const relay = await relayTo(server.port)
+    const relay = await startRequestProxy(server.port)
     const [a, operator] = [clientAt(relay.url), clientAt(server.url)]
-    await a.take('was broken', 1)
+    await a.acquire('was broken', 1)
     await operator.engine.break('was broken')
     expect(await cutOff(relay, 'lock/was broken', () => a.release('was broken', 1))).toMatchObject({ held: false })
   })
 
   it('keeps a waiter that has asked again since its inbox was found gone', async () => {
-    const relay = await relayTo(server.port)
+    const relay = await startRequestProxy(server.port)
     const [a, b] = [clientAt(relay.url), clientAt(server.url)]
-    await a.take('back', 1)
-    await b.take('back', 1)
+    await a.acquire('back', 1)
+    await b.acquire('back', 1)
     await a.engine.status?.('back')
     await etcdctl(server, 'del', `headrace/client/${b.engine.client}`)
-    await expect.poll(() => b.heard).toContain('gap')
+    await expect.poll(() => b.received).toContain('gap')
     // The write that leaves neither holder nor waiter.
-    const [catching, releasing] = [relay.catch('],[],[]'), a.release('back', 1)]
+    const [catching, releasing] = [relay.intercept('],[],[]'), a.release('back', 1)]
     const caught = await catching
-    await b.take('back', 1)
+    await b.acquire('back', 1)
     caught.cut()
     await releasing
     expect((await b.engine.status?.('back'))?.holders).toMatchObject([{ id: b.id(1) }])
   })
 
   it('extends and releases beside a waiter whose inbox cannot be opened', async () => {
-    const relay = await relayTo(server.port)
+    const relay = await startRequestProxy(server.port)
     const a = clientAt(relay.url)
-    const { token } = (await a.take('deaf', 1, { permits: 1 })) as { token: number }
-    await a.take('deaf', 2, { permits: 1 })
+    const { token } = (await a.acquire('deaf', 1, { permits: 1 })) as { token: number }
+    await a.acquire('deaf', 2, { permits: 1 })
     // The inbox needs a connection of its own.
     relay.refuseNew()
-    const calls = [a.take('deaf', 3), a.engine.extend('deaf', a.id(1), token, 120_000), a.release('deaf', 2)]
+    const calls = [a.acquire('deaf', 3), a.engine.extend('deaf', a.id(1), token, 120_000), a.release('deaf', 2)]
     expect(await Promise.allSettled(calls)).toMatchObject([
       { reason: { code: 'engine-unavailable' } },
       { value: { held: true } },
@@ -161,25 +161,25 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
 
   it('lets nobody overtake a waiter whose inbox is being opened', async () => {
     const a = clientAt(server.url)
-    await a.take('opening', 1, { permits: 1 })
-    const answers = await Promise.all([a.take('opening', 2), a.take('opening', 3, { permits: 1 })])
-    expect(answers).toMatchObject([{ state: 'queued' }, { state: 'queued' }])
+    await a.acquire('opening', 1, { permits: 1 })
+    const results = await Promise.all([a.acquire('opening', 2), a.acquire('opening', 3, { permits: 1 })])
+    expect(results).toMatchObject([{ state: 'queued' }, { state: 'queued' }])
     await a.release('opening', 1)
     expect((await a.engine.status?.('opening'))?.holders).toMatchObject([{ id: a.id(2) }])
   })
 
   it('keeps a long queue small, and writes once for the calls that come together', async () => {
     const a = clientAt(server.url)
-    await Promise.all(Array.from({ length: 1_001 }, (_, number) => a.take('long', number)))
+    await Promise.all(Array.from({ length: 1_001 }, (_, number) => a.acquire('long', number)))
     const [{ value, version }] = JSON.parse(await etcdctl(server, 'get', 'headrace/lock/long', '-w', 'json')).kvs
     expect(version).toBeLessThan(5)
     expect(Buffer.from(value, 'base64').length).toBeLessThan(15_000)
-    expect(await clientAt(server.url).take('long', 1)).toEqual({ state: 'full' })
+    expect(await clientAt(server.url).acquire('long', 1)).toEqual({ state: 'full' })
   })
 
   it('overwrites nothing that another program keeps under its prefix', async () => {
     await etcdctl(server, 'put', 'shared/lock/key', '[1]')
-    await expect(clientAt(server.url, { prefix: 'shared/' }).take('key', 1)).rejects.toMatchObject({ code: 'engine-failed' })
+    await expect(clientAt(server.url, { prefix: 'shared/' }).acquire('key', 1)).rejects.toMatchObject({ code: 'engine-failed' })
   })
 
   it.each([

@@ -19,10 +19,10 @@ import { clientName } from '../../std/os/client-name.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockRequest, LockStatus } from '../contract.ts'
-import { Lanes, type Work } from './call-batching.ts'
-import type { Change, LockState } from './state.ts'
+import { CallBatcher, type BatchedWork } from './call-batching.ts'
+import type { StateChange, LockState } from './state.ts'
 import { LockStore } from './store.ts'
-import { EtcdLockWake } from './notifications.ts'
+import { EtcdLockNotifications } from './notifications.ts'
 
 export interface EtcdLocksOptions extends EtcdConnectionOptions {
   /** How many may wait for one key: 1 to 10000. Default: 1000. */
@@ -50,100 +50,101 @@ class EtcdLockEngine implements LockEngine {
   readonly engine = 'etcd'
   readonly client = clientName()
   readonly tellsGaps = true
-  readonly #life = new Lifetime(() => new HeadraceError('engine-unavailable', 'The connection to etcd is closed.'))
+  readonly #lifetime = new Lifetime(() => new HeadraceError('engine-unavailable', 'The connection to etcd is closed.'))
   readonly #connection: EtcdConnection
-  readonly #wake: EtcdLockWake
+  readonly #notifications: EtcdLockNotifications
   readonly #store: LockStore
   readonly #waitersMax: number
-  readonly #lanes: Lanes
+  readonly #batcher: CallBatcher
 
   constructor(options: EtcdLocksOptions) {
     checkNames('etcdLocks', options, [...etcdConnectionOptions, ...Object.keys(boundTable)])
     const { waitersMax, tokenMemoryMs, clientTtlMs } = checkBounds(boundTable, options)
     this.#waitersMax = waitersMax
     this.#connection = etcdConnection(options)
-    this.#wake = new EtcdLockWake(this.#connection, this.#life, this.client, clientTtlMs)
-    this.#store = new LockStore(this.#connection, this.#wake, this.client, tokenMemoryMs)
-    this.#lanes = new Lanes(this.#store, this.#wake)
+    this.#notifications = new EtcdLockNotifications(this.#connection, this.#lifetime, this.client, clientTtlMs)
+    this.#store = new LockStore(this.#connection, this.#notifications, this.client, tokenMemoryMs)
+    this.#batcher = new CallBatcher(this.#store, this.#notifications)
   }
 
   listen(events: LockEvents): void {
-    this.#wake.listen(events)
+    this.#notifications.listen(events)
   }
 
   async acquire(request: LockRequest): Promise<LockAnswer> {
-    let answer: LockAnswer = { state: 'full' }
-    await this.#inTurn('taking a lock', request.key, (change, _, mayQueue) => {
+    let result: LockAnswer = { state: 'full' }
+    await this.#runBatched('taking a lock', request.key, (change, _, mayQueue) => {
       const found = change.acquire(request, this.#waitersMax, mayQueue)
-      if (found !== null) answer = found
+      if (found !== null) result = found
       return found === null ? 'must-listen' : 'answered'
     })
-    return answer
+    return result
   }
 
   async extend(key: string, id: string, token: number, ttlMs: number): Promise<LockEnd> {
-    let end = { held: false, tokenBefore: 0 }
-    const done = await this.#inTurn('extending a lock', key, (change) => {
-      end = { tokenBefore: change.state.lastToken, held: change.extend(id, token, ttlMs) }
+    let result = { held: false, tokenBefore: 0 }
+    const committed = await this.#runBatched('extending a lock', key, (change) => {
+      result = { tokenBefore: change.state.lastToken, held: change.extend(id, token, ttlMs) }
       return 'answered'
     })
-    return vouched(end, done)
+    return withReliableToken(result, committed)
   }
 
   async release(key: string, id: string): Promise<LockEnd> {
-    let end = { held: false, tokenBefore: 0 }
-    let tried: Counts | null = null
-    let unheard: Counts | null = null
-    const done = await this.#inTurn('releasing a lock', key, (change, mayBeDone) => {
+    let result = { held: false, tokenBefore: 0 }
+    let lastAttempt: Counts | null = null
+    let unconfirmed: Counts | null = null
+    const committed = await this.#runBatched('releasing a lock', key, (change, mayBeDone) => {
       const { lastToken, lastSerial, breaks } = change.state
-      if (mayBeDone) unheard = tried ?? unheard
+      if (mayBeDone) unconfirmed = lastAttempt ?? unconfirmed
       const wasThere = change.release(id)
-      tried = wasThere ? { lastSerial, breaks } : null
+      lastAttempt = wasThere ? { lastSerial, breaks } : null
       // A release whose answer was lost finds nothing the second time. That is its own doing, unless a break or a loss of data came between.
-      const hasEnded = unheard !== null && breaks === unheard.breaks && lastSerial >= unheard.lastSerial
-      end = { tokenBefore: lastToken, held: wasThere || hasEnded }
+      const hasEnded = unconfirmed !== null && breaks === unconfirmed.breaks && lastSerial >= unconfirmed.lastSerial
+      result = { tokenBefore: lastToken, held: wasThere || hasEnded }
       return 'answered'
     })
-    return vouched(end, done)
+    return withReliableToken(result, committed)
   }
 
   async break(key: string, id?: string): Promise<number> {
     // On a state from before this call, an earlier break would pass for this one.
     await this.status(key)
-    let tried = { holders: [] as readonly string[], breaks: 0 }
-    let unheard: typeof tried | null = null
+    let lastAttempt = { holders: [] as readonly string[], breaks: 0 }
+    let unconfirmed: typeof lastAttempt | null = null
     let broken: readonly string[] | null = null
-    await this.#inTurn('breaking a lock', key, (change, mayBeDone) => {
+    await this.#runBatched('breaking a lock', key, (change, mayBeDone) => {
       const { holders, breaks } = change.state
-      if (mayBeDone && tried.holders.length > 0) unheard = tried
+      if (mayBeDone && lastAttempt.holders.length > 0) unconfirmed = lastAttempt
       // A break whose answer was lost must not hit those who have got the lock by it.
-      if (unheard !== null && breaks !== unheard.breaks) broken ??= unheard.holders
-      tried = { holders: broken ?? [...holders.keys()].filter((holder) => id === undefined || holder === id), breaks }
-      change.break(tried.holders)
+      if (unconfirmed !== null && breaks !== unconfirmed.breaks) broken ??= unconfirmed.holders
+      lastAttempt = { holders: broken ?? [...holders.keys()].filter((holder) => id === undefined || holder === id), breaks }
+      change.break(lastAttempt.holders)
       return 'answered'
     })
-    return tried.holders.length
+    return lastAttempt.holders.length
   }
 
   list(max: number): Promise<LockStatus[]> {
-    return this.#life.call(() => this.#store.list(max))
+    return this.#lifetime.call(() => this.#store.list(max))
   }
 
   status(key: string): Promise<LockStatus | null> {
-    return this.#life.call(() => this.#store.status(key))
+    return this.#lifetime.call(() => this.#store.status(key))
   }
 
   close(): Promise<void> {
-    return this.#life.close(async () => {
+    return this.#lifetime.close(async () => {
       await this.#connection.close()
-      await this.#life.settled()
+      await this.#lifetime.settled()
     })
   }
 
-  #inTurn(what: string, key: string, work: Work): Promise<Change> {
-    return this.#life.call(() => this.#lanes.run(what, key, work))
+  #runBatched(operation: string, key: string, work: BatchedWork): Promise<StateChange> {
+    return this.#lifetime.call(() => this.#batcher.run(operation, key, work))
   }
 }
 
 /** Without a write, a grant that another client has worked out before this call may still follow it. */
-const vouched = (end: LockEnd, { mustWrite }: Change): LockEnd => (mustWrite ? end : { held: end.held, tokenBefore: null })
+const withReliableToken = (result: LockEnd, { mustWrite }: StateChange): LockEnd =>
+  mustWrite ? result : { held: result.held, tokenBefore: null }

@@ -2,12 +2,12 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { onFinished, poll, trackConcurrentTests } from '../../../test/support/concurrent.ts'
 import { etcdConnection } from '../../connections/etcd/connection.ts'
-import { relayTo } from '../../connections/etcd/test-support/request-proxy.ts'
+import { startRequestProxy } from '../../connections/etcd/test-support/request-proxy.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { etcdctl, type Server, serverMissing, startEtcd } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { createLocks } from '../locks.ts'
-import { Claims } from './write-queue.ts'
+import { WriteQueue } from './write-queue.ts'
 import { clientAt } from './test-support/client.ts'
 import { etcdLocks } from './engine.ts'
 import { KeyLeases } from './key-leases.ts'
@@ -34,28 +34,28 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
   it('leave no key behind, and keep a key whose lease outlasts the memory of tokens', async () => {
     const options = { prefix: 'idle/', tokenMemoryMs: 1_000, clientTtlMs: 2_000 }
     const a = clientAt(server.url, options)
-    await a.take('held', 1)
-    const { token } = (await a.take('released', 2, { ttlMs: 1_000 })) as { token: number }
+    await a.acquire('held', 1)
+    const { token } = (await a.acquire('released', 2, { ttlMs: 1_000 })) as { token: number }
     await a.release('released', 2)
-    await a.take('left', 3, { ttlMs: 1_000 })
-    await a.take('left', 4, { waitMs: 1_000 })
+    await a.acquire('left', 3, { ttlMs: 1_000 })
+    await a.acquire('left', 4, { waitMs: 1_000 })
     await a.engine.close()
     await poll(() => keysUnder('idle/'), { interval: 500 }).toEqual(['idle/lock/held'])
     const b = clientAt(server.url, options)
-    expect(((await b.take('released', 1)) as { token: number }).token).toBeGreaterThan(token)
-    expect(await b.take('held', 2, { waitMs: 0 })).toMatchObject({ state: 'refused' })
+    expect(((await b.acquire('released', 1)) as { token: number }).token).toBeGreaterThan(token)
+    expect(await b.acquire('held', 2, { waitMs: 0 })).toMatchObject({ state: 'refused' })
   })
 
   it('give the key of a dead holder to a process that has just started, and not before the lease is over', async () => {
     const ttlMs = 3_000
     const a = clientAt(server.url)
     // The lease of etcd that dates its writes is then older than the grant.
-    await a.take('earlier', 1)
+    await a.acquire('earlier', 1)
     await pause(2_500)
     const from = performance.now()
-    await a.take('cron', 2, { ttlMs })
+    await a.acquire('cron', 2, { ttlMs })
     await a.engine.close()
-    const tryOnce = async (): Promise<string> => (await clientAt(server.url).take('cron', 1, { waitMs: 0 })).state
+    const tryOnce = async (): Promise<string> => (await clientAt(server.url).acquire('cron', 1, { waitMs: 0 })).state
     await poll(tryOnce, { interval: 200, timeout: 30_000 }).toBe('granted')
     expect(performance.now() - from).toBeGreaterThanOrEqual(ttlMs)
   })
@@ -63,37 +63,37 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
   it('skip a waiter that has been silent for clientTtlMs, and take no lock from a silent holder', async () => {
     const { proxy, url } = await proxied()
     const [a, b, silent] = [clientAt(server.url), clientAt(server.url), clientAt(url, { clientTtlMs: 2_000 })]
-    await silent.take('kept', 1)
-    await a.take('skipped', 1)
-    await silent.take('skipped', 2)
-    await b.take('skipped', 1)
+    await silent.acquire('kept', 1)
+    await a.acquire('skipped', 1)
+    await silent.acquire('skipped', 2)
+    await b.acquire('skipped', 1)
     proxy.hold()
     await poll(() => keysUnder(`headrace/client/${silent.engine.client}`), { interval: 200 }).toEqual([])
     await a.release('skipped', 1)
-    await poll(() => b.heard).toContain(b.id(1))
-    expect(await a.take('kept', 2, { waitMs: 0 })).toMatchObject({ state: 'refused' })
+    await poll(() => b.received).toContain(b.id(1))
+    expect(await a.acquire('kept', 2, { waitMs: 0 })).toMatchObject({ state: 'refused' })
 
     proxy.heal()
-    await poll(() => silent.heard).toContain('gap')
-    await poll(async () => (await silent.take('skipped', 2)).state).toBe('queued')
+    await poll(() => silent.received).toContain('gap')
+    await poll(async () => (await silent.acquire('skipped', 2)).state).toBe('queued')
     await poll(() => keysUnder(`headrace/client/${silent.engine.client}`)).toHaveLength(1)
   })
 
   it('keep the place of a waiter for longer than clientTtlMs', async () => {
     const [a, b] = [clientAt(server.url), clientAt(server.url, { clientTtlMs: 4_000 })]
-    await a.take('patient', 1)
-    await b.take('patient', 1)
+    await a.acquire('patient', 1)
+    await b.acquire('patient', 1)
     await pause(5_500)
     await a.release('patient', 1)
-    await poll(() => b.heard).toContain(b.id(1))
+    await poll(() => b.received).toContain(b.id(1))
   })
 
   it('are granted and extended while every answer takes longer than a second', async () => {
-    const relay = await relayTo(server.port)
+    const relay = await startRequestProxy(server.port)
     const a = clientAt(relay.url, { timeoutMs: 10_000 })
-    await a.take('quick', 1)
+    await a.acquire('quick', 1)
     relay.delay(1_200)
-    const { token } = (await a.take('slow', 2)) as { token: number }
+    const { token } = (await a.acquire('slow', 2)) as { token: number }
     expect(await a.engine.extend('slow', a.id(2), token, 120_000)).toMatchObject({ held: true })
     expect(JSON.parse(await etcdctl(server, 'get', 'headrace/lock/slow', '-w', 'json')).kvs[0].version).toBe(2)
   })
@@ -101,13 +101,13 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
   it('let no row of new processes stretch the lease of a dead holder, or the wait of a dead waiter', async () => {
     const dead = clientAt(server.url)
     const from = performance.now()
-    await dead.take('stretched', 1, { ttlMs: 2_000 })
-    await dead.take('stretched', 2, { waitMs: 2_000, ttlMs: 1_000 })
+    await dead.acquire('stretched', 1, { ttlMs: 2_000 })
+    await dead.acquire('stretched', 2, { waitMs: 2_000, ttlMs: 1_000 })
     await dead.engine.close()
     // Each counts from its own reading, and writes what is left.
     const visit = async (): Promise<string> => {
-      const { take, release, engine } = clientAt(server.url)
-      const { state } = await take('stretched', 1)
+      const { acquire, release, engine } = clientAt(server.url)
+      const { state } = await acquire('stretched', 1)
       await release('stretched', 1)
       await engine.close()
       return state
@@ -123,7 +123,7 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
     const from = performance.now()
     const calls: Promise<unknown>[] = []
     for (let number = 0; number < 40; number++) {
-      calls.push(a.take('silent', number).catch((error: unknown) => error))
+      calls.push(a.acquire('silent', number).catch((error: unknown) => error))
       await pause(5)
     }
     for (const error of await Promise.all(calls)) expect(error).toMatchObject({ code: 'engine-timeout' })
@@ -137,60 +137,60 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
   ])('%s', async (key, isCompacted) => {
     const { proxy, url } = await proxied()
     const [a, b] = [clientAt(server.url), clientAt(url)]
-    await a.take(key, 1)
-    await b.take(key, 1)
+    await a.acquire(key, 1)
+    await b.acquire(key, 1)
     proxy.hold()
     proxy.drop()
     await a.release(key, 1)
-    await a.take(key, 2)
+    await a.acquire(key, 2)
     if (isCompacted)
       await etcdctl(server, 'compact', String(JSON.parse(await etcdctl(server, 'put', 'x', 'x', '-w', 'json')).header.revision))
     proxy.heal()
-    await poll(() => b.heard).toContain(isCompacted ? 'gap' : b.id(1))
-    expect(await b.take(key, 1)).toMatchObject({ state: 'granted' })
+    await poll(() => b.received).toContain(isCompacted ? 'gap' : b.id(1))
+    expect(await b.acquire(key, 1)).toMatchObject({ state: 'granted' })
     // etcd tells of the compaction only after it has set the watch up. Then the inbox is written a third time, by its opening.
     const writesToInbox = async (): Promise<number> => {
-      await b.take(key, 2)
+      await b.acquire(key, 2)
       return JSON.parse(await etcdctl(server, 'get', `headrace/client/${b.engine.client}`, '-w', 'json')).kvs[0].version
     }
     await poll(writesToInbox).toBeGreaterThanOrEqual(isCompacted ? 3 : 2)
     await b.release(key, 1)
     await a.release(key, 2)
-    await poll(() => b.heard).toContain(b.id(2))
+    await poll(() => b.received).toContain(b.id(2))
   })
 
   it.sequential('let in the readers of more processes than one transaction can address', async () => {
     const writer = clientAt(server.url)
-    await writer.take('crowd', 1)
+    await writer.acquire('crowd', 1)
     const readers = Array.from({ length: 135 }, () => clientAt(server.url))
-    for (const reader of readers) await reader.take('crowd', 1, { permits: 1 })
+    for (const reader of readers) await reader.acquire('crowd', 1, { permits: 1 })
     await writer.release('crowd', 1)
-    await poll(() => readers.filter(({ heard, id }) => !heard.includes(id(1))).length).toBe(0)
+    await poll(() => readers.filter(({ received, id }) => !received.includes(id(1))).length).toBe(0)
   })
 
   it.sequential('serve distant processes while a near one keeps the key busy', async () => {
-    const relay = await relayTo(server.port)
+    const relay = await startRequestProxy(server.port)
     const [near, reader, writer] = [
       clientAt(server.url),
       clientAt(relay.url, { timeoutMs: 5_000 }),
       clientAt(relay.url, { timeoutMs: 5_000 }),
     ]
-    const { token } = (await reader.take('busy', 1, { permits: 1 })) as { token: number }
+    const { token } = (await reader.acquire('busy', 1, { permits: 1 })) as { token: number }
     relay.delay(100)
     let runs = true
     const keepBusy = async (): Promise<void> => {
       for (let number = 0; runs; number++) {
-        await near.take('busy', number, { permits: 1 })
+        await near.acquire('busy', number, { permits: 1 })
         await near.release('busy', number)
       }
     }
     const busy = keepBusy()
     try {
-      expect(await writer.take('busy', 1, { waitMs: 0 })).toMatchObject({ state: 'refused' })
-      const calls = [reader.engine.extend('busy', reader.id(1), token, 120_000), writer.take('busy', 2)]
+      expect(await writer.acquire('busy', 1, { waitMs: 0 })).toMatchObject({ state: 'refused' })
+      const calls = [reader.engine.extend('busy', reader.id(1), token, 120_000), writer.acquire('busy', 2)]
       expect(await Promise.all(calls)).toMatchObject([{ held: true }, { state: 'queued' }])
       await reader.release('busy', 1)
-      await poll(() => writer.heard).toContain(writer.id(2))
+      await poll(() => writer.received).toContain(writer.id(2))
     } finally {
       runs = false
       await busy
@@ -200,13 +200,13 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
   it.sequential('pass over a process that has died with a claim to the next write, and leave no claim behind', async () => {
     const connection = etcdConnection({ url: server.url, prefix: 'claimed/', timeoutMs: 20_000 })
     onFinished(() => connection.close())
-    await new Claims(connection, new KeyLeases(connection, 600_000), 'dead').wait('claiming', 'key', 'claimed/lock/key', {
+    await new WriteQueue(connection, new KeyLeases(connection, 600_000), 'dead').wait('claiming', 'key', 'claimed/lock/key', {
       claim: null,
-      tripMs: 0,
+      roundTripMs: 0,
       deadline: Number.POSITIVE_INFINITY,
     })
     const from = performance.now()
-    expect(await clientAt(server.url, { prefix: 'claimed/' }).take('key', 1)).toMatchObject({ state: 'granted' })
+    expect(await clientAt(server.url, { prefix: 'claimed/' }).acquire('key', 1)).toMatchObject({ state: 'granted' })
     expect(performance.now() - from).toBeGreaterThanOrEqual(250)
     expect(await keysUnder('claimed/')).toEqual(['claimed/lock/key'])
   })
@@ -214,12 +214,12 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
   it.sequential('take a new lease of etcd at once when theirs is gone', async () => {
     const { proxy, url } = await proxied()
     const a = clientAt(url)
-    await a.take('revoked', 1)
+    await a.acquire('revoked', 1)
     const [, lease = ''] = /"lease":(\d+)/.exec(await etcdctl(server, 'get', 'headrace/lock/revoked', '-w', 'json')) ?? []
     await etcdctl(server, 'lease', 'revoke', BigInt(lease).toString(16))
     let pieces = 0
     proxy.beforeEachPiece(() => pieces++)
-    expect(await a.take('not revoked', 2)).toMatchObject({ state: 'granted' })
+    expect(await a.acquire('not revoked', 2)).toMatchObject({ state: 'granted' })
     expect(pieces).toBeLessThan(100)
   })
 

@@ -11,44 +11,44 @@ import type { EtcdConnection } from '../../connections/etcd/connection.ts'
 import { ageOfLease, grantLease } from '../../connections/etcd/requests.ts'
 
 /** For how long a lease is used for new writes. */
-const useMs = 10_000
+const leaseReuseMs = 10_000
 /** Leases whose age is remembered. */
-const knownMax = 1_000
+const trackedLeasesMax = 1_000
 
 export interface KeyLease {
   readonly id: bigint
   /** When it was asked for, on the monotonic clock and on the wall clock. */
-  readonly askedAt: number
-  readonly askedWallMs: number
+  readonly requestedAt: number
+  readonly requestedWallMs: number
 }
 
 /** At most; by the wall clock, too, because the monotonic clock stands still while the machine sleeps. */
-export const ageMsOf = ({ askedAt, askedWallMs }: KeyLease, now: number): number =>
-  Math.ceil(Math.max(now - askedAt, Date.now() - askedWallMs))
+export const ageMsOf = ({ requestedAt, requestedWallMs }: KeyLease, now: number): number =>
+  Math.ceil(Math.max(now - requestedAt, Date.now() - requestedWallMs))
 
 export class KeyLeases {
   readonly #connection: EtcdConnection
-  readonly #memoryMs: number
-  /** By the time for which they keep a key: `memoryMs`, doubled some times. */
+  readonly #tokenMemoryMs: number
+  /** By the time for which they keep a key: `tokenMemoryMs`, doubled some times. */
   readonly #current = new Map<number, KeyLease>()
   readonly #granting = new Map<number, Promise<void>>()
   /** By lease: when it had begun for sure, on our clock. */
-  readonly #begunAt = new Map<bigint, Promise<number>>()
+  readonly #startTimes = new Map<bigint, Promise<number>>()
 
-  constructor(connection: EtcdConnection, memoryMs: number) {
+  constructor(connection: EtcdConnection, tokenMemoryMs: number) {
     this.#connection = connection
-    this.#memoryMs = memoryMs
+    this.#tokenMemoryMs = tokenMemoryMs
   }
 
   /** A lease that lasts `ms` from now, and the memory of tokens; null when one must be granted first. */
-  lasting(ms: number, now: number): KeyLease | null {
+  findLasting(ms: number, now: number): KeyLease | null {
     const lease = this.#current.get(this.#keepMs(ms))
-    return lease !== undefined && ageMsOf(lease, now) < useMs ? lease : null
+    return lease !== undefined && ageMsOf(lease, now) < leaseReuseMs ? lease : null
   }
 
-  grant(what: string, ms: number): Promise<void> {
+  grant(operation: string, ms: number): Promise<void> {
     const keepMs = this.#keepMs(ms)
-    const granting = this.#granting.get(keepMs) ?? this.#grant(what, keepMs).finally(() => this.#granting.delete(keepMs))
+    const granting = this.#granting.get(keepMs) ?? this.#grant(operation, keepMs).finally(() => this.#granting.delete(keepMs))
     this.#granting.set(keepMs, granting)
     return granting
   }
@@ -59,29 +59,29 @@ export class KeyLeases {
   }
 
   /** A moment of our clock at which this lease, of any client, had begun. */
-  begunAt(what: string, lease: bigint): Promise<number> {
-    const known = this.#begunAt.get(lease)
+  fetchStartTime(operation: string, lease: bigint): Promise<number> {
+    const known = this.#startTimes.get(lease)
     if (known !== undefined) return known
-    dropOldest(this.#begunAt, knownMax - 1)
-    const asking = this.#connection.call(what, ageOfLease(lease)).then(
+    dropOldest(this.#startTimes, trackedLeasesMax - 1)
+    const pending = this.#connection.call(operation, ageOfLease(lease)).then(
       (ageMs) => performance.now() - ageMs,
       (error: unknown) => {
-        this.#begunAt.delete(lease)
+        this.#startTimes.delete(lease)
         throw error
       },
     )
-    this.#begunAt.set(lease, asking)
-    return asking
+    this.#startTimes.set(lease, pending)
+    return pending
   }
 
-  async #grant(what: string, keepMs: number): Promise<void> {
-    const asked = { askedAt: performance.now(), askedWallMs: Date.now() }
-    const { lease } = await this.#connection.call(what, grantLease(Math.ceil((useMs + keepMs) / 1_000)))
-    this.#current.set(keepMs, { id: lease, ...asked })
+  async #grant(operation: string, keepMs: number): Promise<void> {
+    const requestTimes = { requestedAt: performance.now(), requestedWallMs: Date.now() }
+    const { lease } = await this.#connection.call(operation, grantLease(Math.ceil((leaseReuseMs + keepMs) / 1_000)))
+    this.#current.set(keepMs, { id: lease, ...requestTimes })
   }
 
   #keepMs(ms: number): number {
-    let keepMs = this.#memoryMs
+    let keepMs = this.#tokenMemoryMs
     while (keepMs < ms) keepMs *= 2
     return keepMs
   }

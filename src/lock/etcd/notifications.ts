@@ -11,32 +11,32 @@
  * The end of an inbox takes no lock from a holder, who may be alive and only cut off.
  */
 import type { EtcdConnection } from '../../connections/etcd/connection.ts'
-import { grantLease, put, renewLease, transaction, type WatchAnswer } from '../../connections/etcd/requests.ts'
+import { grantLease, put, renewLease, transaction, type WatchResponse } from '../../connections/etcd/requests.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import type { LockEvents } from '../contract.ts'
 import type { Push } from './state.ts'
 
-const what = 'listening for locks'
+const operation = 'listening for locks'
 const renewalsPerLease = 4
 const watchPauseMs = 20
 
 export const inboxOf = (prefix: string, client: string): string => `${prefix}client/${client}`
 
-export class EtcdLockWake {
-  readonly #main: EtcdConnection
+export class EtcdLockNotifications {
+  readonly #mainConnection: EtcdConnection
   readonly #inbox: string
   readonly #ttlMs: number
-  readonly #life: Lifetime
+  readonly #lifetime: Lifetime
   #events: LockEvents | null = null
   #opening: Promise<void> | null = null
   #isListening = false
 
-  constructor(main: EtcdConnection, life: Lifetime, client: string, ttlMs: number) {
-    this.#main = main
-    this.#life = life
-    this.#inbox = inboxOf(main.prefix, client)
+  constructor(mainConnection: EtcdConnection, lifetime: Lifetime, client: string, ttlMs: number) {
+    this.#mainConnection = mainConnection
+    this.#lifetime = lifetime
+    this.#inbox = inboxOf(mainConnection.prefix, client)
     this.#ttlMs = ttlMs
   }
 
@@ -48,20 +48,20 @@ export class EtcdLockWake {
     this.#events = events
   }
 
-  tell(pushes: readonly Push[]): void {
+  dispatch(pushes: readonly Push[]): void {
     for (const [id, token] of pushes) {
       if (token === undefined) this.#events?.broken(id)
       else this.#events?.granted(id, token)
     }
   }
 
-  tellGap(): void {
-    if (!this.#life.isOver) this.#events?.gap()
+  reportGap(): void {
+    if (!this.#lifetime.isClosed) this.#events?.gap()
   }
 
   open(): Promise<void> {
     if (this.#isListening) return Promise.resolve()
-    this.#opening ??= this.#life
+    this.#opening ??= this.#lifetime
       .call(() => this.#open())
       .finally(() => {
         this.#opening = null
@@ -71,62 +71,62 @@ export class EtcdLockWake {
 
   async #open(): Promise<void> {
     // One of its own: a busy connection with TLS starves a watch (etcd-io/etcd#15402).
-    const connection = this.#main.another()
+    const connection = this.#mainConnection.duplicate()
     const session = new Lifetime()
-    const disown = this.#life.atClose(() => session.end())
-    session.atClose(() => {
-      disown()
-      detach(this.#life.keep(connection.close()))
+    const removeCloseListener = this.#lifetime.onClose(() => session.end())
+    session.onClose(() => {
+      removeCloseListener()
+      detach(this.#lifetime.track(connection.close()))
     })
     try {
-      const { lease, seconds } = await connection.call(what, grantLease(Math.ceil(this.#ttlMs / 1_000)))
+      const { lease, seconds } = await connection.call(operation, grantLease(Math.ceil(this.#ttlMs / 1_000)))
       // A renewal that fails also moves the connection, and so the watch, away from a member that has fallen silent.
       session.every((seconds * 1_000) / renewalsPerLease, 'idle', async () => {
-        if (!(await connection.call(what, renewLease(lease)).catch(() => true))) session.end()
+        if (!(await connection.call(operation, renewLease(lease)).catch(() => true))) session.end()
       })
-      const { revision } = await connection.call(what, transaction([], [put(this.#inbox, '', lease)]))
+      const { revision } = await connection.call(operation, transaction([], [put(this.#inbox, '', lease)]))
       await this.#watch(connection, session, revision)
     } catch (error) {
       session.end()
       throw error
     }
     this.#isListening = true
-    session.atClose(() => {
+    session.onClose(() => {
       this.#isListening = false
-      this.tellGap()
+      this.reportGap()
     })
   }
 
   /** Resolves when the watch is set up, and keeps it up until the session ends. */
   async #watch(connection: EtcdConnection, session: Lifetime, from: bigint): Promise<void> {
     let after = from
-    const hear = ({ revision, isCompacted, changes }: WatchAnswer): void => {
+    const onWatchResponse = ({ revision, isCompacted, changes }: WatchResponse): void => {
       for (const change of changes) {
         if (change.revision <= after) continue
         after = change.revision
         // A deleted key has no lease.
         if (change.lease === 0n) return session.end()
-        this.tell(pushesIn(change.value))
+        this.dispatch(parsePushes(change.value))
       }
       // A revision that went back: etcd was restored from a backup, and would keep silent until it has caught up.
       if (isCompacted || (isResumed && revision < after)) session.end()
     }
     let isResumed = false
-    let stream = await connection.watch(what, this.#inbox, after, hear)
+    let stream = await connection.watch(operation, this.#inbox, after, onWatchResponse)
     const resume = async (): Promise<void> => {
       isResumed = true
       for (;;) {
         await stream.ended
         await pause(watchPauseMs, session.signal)
-        stream = await connection.watch(what, this.#inbox, after, hear)
+        stream = await connection.watch(operation, this.#inbox, after, onWatchResponse)
         // If etcd has lost data meanwhile, it has lost waiters, too.
-        this.tellGap()
+        this.reportGap()
       }
     }
-    detach(this.#life.keep(resume().catch(() => session.end())))
+    detach(this.#lifetime.track(resume().catch(() => session.end())))
   }
 }
 
-function pushesIn(value: Buffer): Push[] {
+function parsePushes(value: Buffer): Push[] {
   return value.length === 0 ? [] : (JSON.parse(value.toString()) as Push[])
 }

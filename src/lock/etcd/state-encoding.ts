@@ -17,7 +17,7 @@ const inflatedBytesMax = 8 * 1024 * 1024
  */
 type Row = readonly [id: string, permits: number, leftMs: number, serial: number, own: number, place: number, ageMs: number]
 type LeaseRow = readonly [lease: string, askedWallMs: number]
-type Head = readonly [
+type Header = readonly [
   format: number,
   leaseAgeMs: number,
   wallMs: number,
@@ -28,49 +28,49 @@ type Head = readonly [
 ]
 
 /** When a value was written. */
-interface Stamp {
+interface WriteTime {
   /** How old the etcd lease of the key was then, at most. */
   readonly leaseAgeMs: number
   /** By the wall clock of the writer; no promise rests on it. */
   readonly wallMs: number
 }
 
-export interface Value extends Stamp {
+export interface DecodedState extends WriteTime {
   readonly isIdle: boolean
   /** The state, for one who knows that the value was written at `writtenAt` or earlier. */
   stateFrom(writtenAt: number): LockState
 }
 
 /** `lease` is the one that the key is attached to. */
-export function writeValue({ limit, lastToken, lastSerial, breaks, holders, queue }: LockState, now: number, lease: KeyLease): Buffer {
+export function encodeState({ limit, lastToken, lastSerial, breaks, holders, queue }: LockState, now: number, lease: KeyLease): Buffer {
   const leaseAgeMs = ageMsOf(lease, now)
   const leases: LeaseRow[] = []
-  const places = new Map<bigint, number>()
-  const row = (id: string, { permits, endsAt, serial, origin }: Entry, own: number): Row => {
+  const leaseIndexes = new Map<bigint, number>()
+  const row = (id: string, { permits, endsAt, serial, origin }: Entry, tokenOrTtlMs: number): Row => {
     const left = leftMs(endsAt, now)
-    const from = origin ?? { lease: lease.id, askedWallMs: lease.askedWallMs, endAgeMs: leaseAgeMs + left }
-    const place = places.get(from.lease) ?? leases.push([String(from.lease), from.askedWallMs]) - 1
-    places.set(from.lease, place)
-    return [id, permits, left, serial, own, place, from.endAgeMs - left]
+    const from = origin ?? { lease: lease.id, requestedWallMs: lease.requestedWallMs, endAgeMs: leaseAgeMs + left }
+    const leaseIndex = leaseIndexes.get(from.lease) ?? leases.push([String(from.lease), from.requestedWallMs]) - 1
+    leaseIndexes.set(from.lease, leaseIndex)
+    return [id, permits, left, serial, tokenOrTtlMs, leaseIndex, from.endAgeMs - left]
   }
-  const head: Head = [format, leaseAgeMs, Date.now(), limit, lastToken, lastSerial, breaks]
+  const header: Header = [format, leaseAgeMs, Date.now(), limit, lastToken, lastSerial, breaks]
   const rows = [[...holders].map(([id, each]) => row(id, each, each.token)), [...queue].map(([id, each]) => row(id, each, each.ttlMs))]
-  const plain = Buffer.from(JSON.stringify([head, ...rows, leases]))
+  const plain = Buffer.from(JSON.stringify([header, ...rows, leases]))
   return plain.length <= plainBytesMax ? plain : deflateSync(plain, { level: 1 })
 }
 
 /** Throws 'engine-failed' for what no lock of this version has written. */
-export function readValue(name: string, bytes: Buffer): Value {
-  const parts = parsed(bytes)
-  if (!Array.isArray(parts) || !isHead(parts[0]) || !areLeases(parts[3]) || !areRows(parts[1], parts[3]) || !areRows(parts[2], parts[3]))
+export function decodeState(name: string, bytes: Buffer): DecodedState {
+  const parts = parseValue(bytes)
+  if (!Array.isArray(parts) || !isHeader(parts[0]) || !areLeases(parts[3]) || !areRows(parts[1], parts[3]) || !areRows(parts[2], parts[3]))
     throw new HeadraceError(
       'engine-failed',
       `The key ${JSON.stringify(name)} in etcd is not a lock of this version of Headrace. Give the locks a prefix of their own.`,
     )
-  const [[, leaseAgeMs, wallMs, limit, lastToken, lastSerial, breaks], holders, queue, leases] = parts as [Head, Row[], Row[], LeaseRow[]]
-  const entryOf = ([, permits, ms, serial, , place, ageMs]: Row, writtenAt: number): Entry => {
-    const [lease, askedWallMs] = leases[place] as LeaseRow
-    return { permits, endsAt: writtenAt + ms, serial, origin: { lease: BigInt(lease), askedWallMs, endAgeMs: ageMs + ms } }
+  const [[, leaseAgeMs, wallMs, limit, lastToken, lastSerial, breaks], holders, queue, leases] = parts as [Header, Row[], Row[], LeaseRow[]]
+  const entryOf = ([, permits, ms, serial, , leaseIndex, ageMs]: Row, writtenAt: number): Entry => {
+    const [lease, requestedWallMs] = leases[leaseIndex] as LeaseRow
+    return { permits, endsAt: writtenAt + ms, serial, origin: { lease: BigInt(lease), requestedWallMs, endAgeMs: ageMs + ms } }
   }
   return {
     leaseAgeMs,
@@ -87,7 +87,7 @@ export function readValue(name: string, bytes: Buffer): Value {
   }
 }
 
-function parsed(bytes: Buffer): unknown {
+function parseValue(bytes: Buffer): unknown {
   try {
     return JSON.parse((bytes[0] === '['.charCodeAt(0) ? bytes : inflateSync(bytes, { maxOutputLength: inflatedBytesMax })).toString())
   } catch {
@@ -95,7 +95,8 @@ function parsed(bytes: Buffer): unknown {
   }
 }
 
-const isHead = (head: unknown): boolean => Array.isArray(head) && head.length === 7 && head[0] === format && head.every(Number.isFinite)
+const isHeader = (header: unknown): boolean =>
+  Array.isArray(header) && header.length === 7 && header[0] === format && header.every(Number.isFinite)
 
 const areLeases = (rows: unknown): rows is LeaseRow[] =>
   Array.isArray(rows) &&

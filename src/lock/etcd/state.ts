@@ -18,7 +18,7 @@ const holdersMax = 10_000
 export interface Origin {
   /** A lease of etcd, and when it was asked for on the wall clock of that writer. No promise rests on that clock. */
   readonly lease: bigint
-  readonly askedWallMs: number
+  readonly requestedWallMs: number
   /** The entry is over, at the latest, when the lease is so old. */
   readonly endAgeMs: number
 }
@@ -69,26 +69,26 @@ export function statusOf(key: string, { limit, lastToken, holders, queue }: Lock
 }
 
 /** Clients that are known not to listen, each with the last serial of the key when that was found. */
-export type Dead = Map<string, number>
+export type DeadClients = Map<string, number>
 
 /** Takes those out of `dead` that have asked since, and all when etcd has lost data. */
-export function revive(dead: Dead, { queue, lastSerial }: LockState): void {
+export function removeRevivedClients(dead: DeadClients, { queue, lastSerial }: LockState): void {
   if (dead.size === 0) return
   for (const [client, foundAt] of dead) if (lastSerial < foundAt) dead.delete(client)
   for (const [id, { serial }] of queue) if (serial > (dead.get(clientOf(id)) ?? serial)) dead.delete(clientOf(id))
 }
 
-export interface Circumstances {
+export interface ChangeContext {
   readonly now: number
   /** Microseconds since 1970. */
   readonly wallUs: number
-  readonly dead: Dead
+  readonly dead: DeadClients
   /** Clients that one write can address. */
   readonly clientsMax: number
 }
 
 /** What some calls make of a state. It is true only when it is written, and all of its `clients` listen. */
-export class Change {
+export class StateChange {
   readonly state: LockState
   /** The clients that must listen, each with what it is told. */
   readonly clients = new Map<string, Push[]>()
@@ -96,86 +96,86 @@ export class Change {
   mustWrite = false
   /** Waiters that fit are left, because of `clientsMax`. */
   isUnfinished = false
-  readonly #given: Circumstances
-  #used = 0
+  readonly #context: ChangeContext
+  #usedPermits = 0
   /** An acquisition will queue as soon as this client listens; later ones must not overtake it. */
-  #isOnePutOff = false
+  #hasPostponedAcquire = false
 
-  constructor(before: LockState, given: Circumstances) {
+  constructor(before: LockState, context: ChangeContext) {
     const live = <E extends Entry>(entries: Map<string, E>): Map<string, E> =>
-      new Map([...entries].filter(([, { endsAt }]) => endsAt > given.now))
+      new Map([...entries].filter(([, { endsAt }]) => endsAt > context.now))
     this.state = { ...before, holders: live(before.holders), queue: live(before.queue) }
-    this.#given = given
-    for (const { permits } of this.state.holders.values()) this.#used += permits
+    this.#context = context
+    for (const { permits } of this.state.holders.values()) this.#usedPermits += permits
   }
 
   /** Null when it would have to queue, and may not. */
   acquire({ id, permits, limit, ttlMs, waitMs, tokenFloor }: LockRequest, waitersMax: number, mayQueue: boolean): LockAnswer | null {
     const { state } = this
-    const { now } = this.#given
+    const { now } = this.#context
     const tokenBefore = state.lastToken
     state.lastToken = Math.max(state.lastToken, tokenFloor)
-    this.serve()
-    const mine = state.holders.get(id)
-    if (mine !== undefined) {
+    this.serveWaiters()
+    const holder = state.holders.get(id)
+    if (holder !== undefined) {
       // Nobody knows how much of the lease is left at least, so it is made to last for what the answer says.
-      state.holders.set(id, { ...mine, endsAt: Math.max(mine.endsAt, now + ttlMs), serial: this.#serial(), origin: null })
-      return { state: 'granted', token: mine.token, remainingMs: ttlMs }
+      state.holders.set(id, { ...holder, endsAt: Math.max(holder.endsAt, now + ttlMs), serial: this.#nextSerial(), origin: null })
+      return { state: 'granted', token: holder.token, remainingMs: ttlMs }
     }
     const waiter = state.queue.get(id)
     if (waiter === undefined) {
       if (state.holders.size === 0 && state.queue.size === 0) state.limit = limit
       if (state.limit !== limit) return { state: 'limit-differs', limit: state.limit }
-      if (state.queue.size === 0 && !this.#isOnePutOff && this.#fits(permits))
+      if (state.queue.size === 0 && !this.#hasPostponedAcquire && this.#fits(permits))
         return { state: 'granted', token: this.#grant(id, permits, ttlMs), remainingMs: ttlMs }
       if (waitMs === 0) return { state: 'refused', endsInMs: this.#endsInMs(), tokenBefore }
       if (state.queue.size >= waitersMax) return { state: 'full' }
     }
-    this.#isOnePutOff ||= !mayQueue
-    if (this.#isOnePutOff) return null
+    this.#hasPostponedAcquire ||= !mayQueue
+    if (this.#hasPostponedAcquire) return null
     // A waiter counts its lease from this call. The write voids a grant that another client has worked out earlier,
     // and the serial tells a client that has found the inbox gone that the waiter is back.
-    state.queue.set(id, { ...(waiter ?? { permits, ttlMs, endsAt: now + waitMs, origin: null }), serial: this.#serial() })
+    state.queue.set(id, { ...(waiter ?? { permits, ttlMs, endsAt: now + waitMs, origin: null }), serial: this.#nextSerial() })
     return { state: 'queued', endsInMs: this.#endsInMs(), tokenBefore }
   }
 
   extend(id: string, token: number, ttlMs: number): boolean {
     const holder = this.state.holders.get(id)
     if (holder?.token !== token) return false
-    this.state.holders.set(id, { ...holder, endsAt: this.#given.now + ttlMs, serial: this.#serial(), origin: null })
+    this.state.holders.set(id, { ...holder, endsAt: this.#context.now + ttlMs, serial: this.#nextSerial(), origin: null })
     return true
   }
 
   release(id: string): boolean {
-    const wasThere = this.state.queue.delete(id) || this.#end(id)
+    const wasThere = this.state.queue.delete(id) || this.#removeHolder(id)
     this.mustWrite ||= wasThere
-    this.serve()
+    this.serveWaiters()
     return wasThere
   }
 
   break(ids: readonly string[]): void {
-    const broken = ids.filter((id) => this.#end(id))
+    const broken = ids.filter((id) => this.#removeHolder(id))
     if (broken.length > 0) this.state.breaks += 1
-    this.serve()
+    this.serveWaiters()
     // A holder that is not told finds out at its next extension.
-    for (const id of broken) if (!this.#given.dead.has(clientOf(id))) this.#address(id)?.push([id])
+    for (const id of broken) if (!this.#context.dead.has(clientOf(id))) this.#pushesFor(id)?.push([id])
   }
 
   /** Serves the waiters while the first of them fits. */
-  serve(): void {
+  serveWaiters(): void {
     const { queue, limit } = this.state
     for (const [id, { permits, ttlMs }] of queue) {
-      if (this.#given.dead.has(clientOf(id))) {
+      if (this.#context.dead.has(clientOf(id))) {
         queue.delete(id)
         this.mustWrite = true
         continue
       }
       if (!this.#fits(permits)) {
         // With a part of the limit free, a dead waiter in front would block others that fit.
-        if (this.#used < limit) this.#address(id)
+        if (this.#usedPermits < limit) this.#pushesFor(id)
         return
       }
-      const pushes = this.#address(id)
+      const pushes = this.#pushesFor(id)
       if (pushes === null) {
         this.isUnfinished = true
         return
@@ -186,43 +186,43 @@ export class Change {
   }
 
   #fits(permits: number): boolean {
-    return this.#used + permits <= this.state.limit && this.state.holders.size < holdersMax
+    return this.#usedPermits + permits <= this.state.limit && this.state.holders.size < holdersMax
   }
 
   #grant(id: string, permits: number, ttlMs: number): number {
-    const token = Math.max(this.state.lastToken + 1, this.#given.wallUs)
+    const token = Math.max(this.state.lastToken + 1, this.#context.wallUs)
     this.state.lastToken = token
-    this.state.holders.set(id, { permits, token, endsAt: this.#given.now + ttlMs, serial: this.#serial(), origin: null })
-    this.#used += permits
+    this.state.holders.set(id, { permits, token, endsAt: this.#context.now + ttlMs, serial: this.#nextSerial(), origin: null })
+    this.#usedPermits += permits
     return token
   }
 
-  #end(id: string): boolean {
+  #removeHolder(id: string): boolean {
     const holder = this.state.holders.get(id)
     if (holder === undefined) return false
     this.state.holders.delete(id)
-    this.#used -= holder.permits
+    this.#usedPermits -= holder.permits
     this.mustWrite = true
     return true
   }
 
-  #serial(): number {
+  #nextSerial(): number {
     this.mustWrite = true
     this.state.lastSerial += 1
     return this.state.lastSerial
   }
 
   /** The pushes to the client of this id; null when there is no room for another client. */
-  #address(id: string): Push[] | null {
+  #pushesFor(id: string): Push[] | null {
     const client = clientOf(id)
-    if (!this.clients.has(client) && this.clients.size < this.#given.clientsMax) this.clients.set(client, [])
+    if (!this.clients.has(client) && this.clients.size < this.#context.clientsMax) this.clients.set(client, [])
     return this.clients.get(client) ?? null
   }
 
   #endsInMs(): number {
     let earliest = Number.POSITIVE_INFINITY
     for (const { endsAt } of this.state.holders.values()) earliest = Math.min(earliest, endsAt)
-    return this.state.holders.size === 0 ? 0 : leftMs(earliest, this.#given.now)
+    return this.state.holders.size === 0 ? 0 : leftMs(earliest, this.#context.now)
   }
 }
 

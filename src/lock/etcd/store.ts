@@ -10,29 +10,29 @@
  * - a write that arrives twice, or late, fails its comparison;
  * - a grant and its push are one transaction, which demands that the waiter's client listens.
  */
-import type { Answered, EtcdConnection } from '../../connections/etcd/connection.ts'
-import { failedFor, mayBeApplied } from '../../connections/etcd/errors.ts'
+import type { CallResult, EtcdConnection } from '../../connections/etcd/connection.ts'
+import { hasFailureReason, mayBeApplied } from '../../connections/etcd/errors.ts'
 import {
-  endOf,
+  prefixEnd,
   get,
   type KeyValue,
   operationsMax,
   put,
-  type TransactionAnswer,
+  type TransactionResponse,
   transaction,
   when,
 } from '../../connections/etcd/requests.ts'
 import { dropOldest } from '../../std/collections/drop-oldest.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { LockStatus } from '../contract.ts'
-import { Claims, type Turn } from './write-queue.ts'
+import { WriteQueue, type Turn } from './write-queue.ts'
 import { type KeyLease, KeyLeases } from './key-leases.ts'
-import { Change, type Dead, type Entry, freeState, type LockState, revive, statusOf } from './state.ts'
-import { readValue, writeValue } from './state-encoding.ts'
-import { type EtcdLockWake, inboxOf } from './notifications.ts'
+import { StateChange, type DeadClients, type Entry, freeState, type LockState, removeRevivedClients, statusOf } from './state.ts'
+import { decodeState, encodeState } from './state-encoding.ts'
+import { type EtcdLockNotifications, inboxOf } from './notifications.ts'
 
 /** Keys whose last state is remembered; those that were used longest ago go first. */
-const rememberedMax = 10_000
+const cachedKeysMax = 10_000
 /** Keys in one request of a listing. */
 const pageKeys = 1_000
 /** etcd is not asked for the age of a value that seems younger than this: it tells only whole seconds. */
@@ -42,12 +42,12 @@ const originsMax = 16
 /** A change begins no further request after so many times `timeoutMs`. */
 const timeoutsMax = 2
 /** Failed comparisons after which a change claims its turn. The first may only mean that the remembered state was old. */
-const lossesMax = 2
+const conflictsMax = 2
 /** Beside the two comparisons of the key itself, and that of its claims. */
 const clientsMax = operationsMax - 3
 
 /** A key as this client saw it. */
-interface Seen {
+interface KeySnapshot {
   readonly revision: bigint
   readonly lease: bigint
   readonly state: LockState
@@ -58,91 +58,94 @@ interface Attempt {
   /** Without one it only confirms. */
   readonly lease: KeyLease | undefined
   /** Gets those who are found not to listen. */
-  readonly dead: Dead
+  readonly dead: DeadClients
   readonly claim: bigint | null
 }
 
-const absent: Seen = { revision: 0n, lease: 0n, state: freeState() }
+const absent: KeySnapshot = { revision: 0n, lease: 0n, state: freeState() }
 
 /** Makes its calls on a change. `mayBeDone`: the change that it made before may have been written, although etcd did not say so. */
-type Work = (change: Change, mayBeDone: boolean) => void
+type Work = (change: StateChange, mayBeDone: boolean) => void
 
 export class LockStore {
   readonly #connection: EtcdConnection
-  readonly #wake: EtcdLockWake
+  readonly #notifications: EtcdLockNotifications
   readonly #client: string
   readonly #prefix: string
   readonly #leases: KeyLeases
-  readonly #claims: Claims
-  readonly #seen = new Map<string, Seen>()
+  readonly #writeQueue: WriteQueue
+  readonly #snapshots = new Map<string, KeySnapshot>()
 
-  constructor(connection: EtcdConnection, wake: EtcdLockWake, client: string, tokenMemoryMs: number) {
+  constructor(connection: EtcdConnection, notifications: EtcdLockNotifications, client: string, tokenMemoryMs: number) {
     this.#connection = connection
-    this.#wake = wake
+    this.#notifications = notifications
     this.#client = client
     this.#prefix = `${connection.prefix}lock/`
     this.#leases = new KeyLeases(connection, tokenMemoryMs)
-    this.#claims = new Claims(connection, this.#leases, client)
+    this.#writeQueue = new WriteQueue(connection, this.#leases, client)
   }
 
   /** Runs `work` until its change is true, and returns that change. One at a time for a key. */
-  async change(what: string, key: string, work: Work): Promise<Change> {
+  async change(operation: string, key: string, work: Work): Promise<StateChange> {
     const deadline = performance.now() + timeoutsMax * this.#connection.timeoutMs
-    const dead: Dead = new Map()
-    let seen = this.#seen.get(key) ?? absent
+    const dead: DeadClients = new Map()
+    let snapshot = this.#snapshots.get(key) ?? absent
     let claim: bigint | null = null
-    let losses = 0
+    let conflicts = 0
     for (let mayBeDone = false; ; ) {
-      revive(dead, seen.state)
+      removeRevivedClients(dead, snapshot.state)
       const now = performance.now()
-      const change = new Change(seen.state, { now, wallUs: Date.now() * 1_000, dead, clientsMax })
+      const change = new StateChange(snapshot.state, { now, wallUs: Date.now() * 1_000, dead, clientsMax })
       work(change, mayBeDone)
       mayBeDone = false
       // The state was read within this call. Whether the first waiter listens is left to those who keep the key busy.
-      if (!change.mustWrite && claim === null && losses > (change.clients.size === 0 ? 0 : lossesMax)) return change
+      if (!change.mustWrite && claim === null && conflicts > (change.clients.size === 0 ? 0 : conflictsMax)) return change
       const lastsMs = lastEndOf(change.state, now) - now
-      const lease = change.mustWrite ? this.#leases.lasting(lastsMs, now) : undefined
-      if (lease === null) await this.#leases.grant(what, lastsMs)
+      const lease = change.mustWrite ? this.#leases.findLasting(lastsMs, now) : undefined
+      if (lease === null) await this.#leases.grant(operation, lastsMs)
       else {
         const deadBefore = dead.size
-        const tried = await this.#try(what, key, seen, change, { now, lease, dead, claim })
-        if (tried === 'done') return change
-        ;({ seen, mayBeDone } = tried)
-        if (tried.isLost) losses += 1
-        const tripMs = performance.now() - now
+        const attempt = await this.#attemptTransaction(operation, key, snapshot, change, { now, lease, dead, claim })
+        if (attempt === 'done') return change
+        ;({ snapshot, mayBeDone } = attempt)
+        if (attempt.isConflict) conflicts += 1
+        const roundTripMs = performance.now() - now
         // A client that was found dead is reason enough for a failure.
-        if ((change.mustWrite || claim !== null) && losses >= lossesMax && dead.size === deadBefore) {
-          const turn: Turn | null = await this.#claims.wait(what, key, this.#prefix + key, { claim, tripMs, deadline })
+        if ((change.mustWrite || claim !== null) && conflicts >= conflictsMax && dead.size === deadBefore) {
+          const turn: Turn | null = await this.#writeQueue.wait(operation, key, this.#prefix + key, { claim, roundTripMs, deadline })
           claim = turn?.claim ?? null
-          if (turn !== null) seen = await this.#read(what, key, turn.item, performance.now())
+          if (turn !== null) snapshot = await this.#read(operation, key, turn.item, performance.now())
         }
       }
       if (performance.now() > deadline)
         throw new HeadraceError(
           'engine-timeout',
-          `etcd is too slow for ${what}, or too many processes are changing that lock at the same time.`,
+          `etcd is too slow for ${operation}, or too many processes are changing that lock at the same time.`,
         )
     }
   }
 
   async status(key: string): Promise<LockStatus | null> {
-    const what = 'inspecting a lock'
-    const { found } = await this.#connection.call(what, transaction([], [get(this.#prefix + key)]))
-    return statusOf(key, (await this.#read(what, key, found[0]?.[0], performance.now())).state, performance.now())
+    const operation = 'inspecting a lock'
+    const { found } = await this.#connection.call(operation, transaction([], [get(this.#prefix + key)]))
+    return statusOf(key, (await this.#read(operation, key, found[0]?.[0], performance.now())).state, performance.now())
   }
 
   /** Walks over the idle keys, too. */
   async list(max: number): Promise<LockStatus[]> {
-    const what = 'listing locks'
+    const operation = 'listing locks'
     const locks: LockStatus[] = []
     for (let from = this.#prefix; ; ) {
-      const { found } = await this.#connection.call(what, transaction([], [get(from, { end: endOf(this.#prefix), limit: pageKeys })]))
+      const { found } = await this.#connection.call(
+        operation,
+        transaction([], [get(from, { end: prefixEnd(this.#prefix), limit: pageKeys })]),
+      )
       const [page = []] = found
       const readAt = performance.now()
       for (const item of page) {
-        if (readValue(item.key, item.value).isIdle) continue
+        if (decodeState(item.key, item.value).isIdle) continue
         const key = item.key.slice(this.#prefix.length)
-        const status = statusOf(key, (await this.#read(what, key, item, readAt)).state, performance.now())
+        const status = statusOf(key, (await this.#read(operation, key, item, readAt)).state, performance.now())
         if (status !== null && locks.push(status) >= max) return locks
       }
       if (page.length < pageKeys) return locks
@@ -150,91 +153,94 @@ export class LockStore {
     }
   }
 
-  /** One transaction. `isLost`: its comparison failed, and `seen` is what it has read. */
-  async #try(
-    what: string,
+  /** One transaction. `isConflict`: its comparison failed, and `snapshot` is what it has read. */
+  async #attemptTransaction(
+    operation: string,
     key: string,
-    seen: Seen,
-    change: Change,
+    snapshot: KeySnapshot,
+    change: StateChange,
     { now, lease, dead, claim }: Attempt,
-  ): Promise<'done' | { readonly seen: Seen; readonly mayBeDone: boolean; readonly isLost: boolean }> {
+  ): Promise<'done' | { readonly snapshot: KeySnapshot; readonly mayBeDone: boolean; readonly isConflict: boolean }> {
     const name = this.#prefix + key
-    const own = change.clients.get(this.#client) ?? []
+    const ownPushes = change.clients.get(this.#client) ?? []
     const others = [...change.clients]
       .filter(([client]) => client !== this.#client)
       .map(([client, pushes]) => ({ client, pushes, inbox: inboxOf(this.#connection.prefix, client) }))
     const writes = others.flatMap(({ inbox, pushes }) => (pushes.length === 0 ? [] : [put(inbox, JSON.stringify(pushes), 'same')]))
-    if (lease !== undefined) writes.push(put(name, writeValue(change.state, now, lease), lease.id))
+    if (lease !== undefined) writes.push(put(name, encodeState(change.state, now, lease), lease.id))
     // The lease, too: after a loss of data, etcd gives the same revisions again.
-    const unchanged = [when.revisionIs(name, seen.revision), when.leaseIs(name, seen.lease)]
-    if (lease !== undefined) unchanged.push(this.#claims.allow(key, claim))
-    if (claim !== null) writes.push(this.#claims.removal(key))
+    const unchanged = [when.revisionIs(name, snapshot.revision), when.leaseIs(name, snapshot.lease)]
+    if (lease !== undefined) unchanged.push(this.#writeQueue.writeCondition(key, claim))
+    if (claim !== null) writes.push(this.#writeQueue.removeClaimOperation(key))
     const request = transaction([...unchanged, ...others.map(({ inbox }) => when.exists(inbox))], writes, [
       get(name),
       ...others.map(({ inbox }) => get(inbox)),
     ])
-    let sent: Answered<TransactionAnswer>
+    let sent: CallResult<TransactionResponse>
     try {
-      sent = await this.#connection.write(what, request)
+      sent = await this.#connection.write(operation, request)
     } catch (error) {
       // Waiters of this process are told by it, not by etcd.
-      if (own.length > 0 && mayBeApplied(error)) this.#wake.tellGap()
-      if (lease === undefined || !failedFor('lease-unknown', error)) throw error
+      if (ownPushes.length > 0 && mayBeApplied(error)) this.#notifications.reportGap()
+      if (lease === undefined || !hasFailureReason('lease-unknown', error)) throw error
       this.#leases.drop(lease)
-      return { seen, mayBeDone: mayBeApplied(error), isLost: false }
+      return { snapshot, mayBeDone: mayBeApplied(error), isConflict: false }
     }
-    const { answer, wasRepeated } = sent
-    if (answer.succeeded) {
-      if (lease !== undefined) this.#remember(key, { revision: answer.revision, lease: lease.id, state: change.state })
-      this.#wake.tell(own)
+    const { response, wasRetried } = sent
+    if (response.succeeded) {
+      if (lease !== undefined) this.#cacheSnapshot(key, { revision: response.revision, lease: lease.id, state: change.state })
+      this.#notifications.dispatch(ownPushes)
       return 'done'
     }
-    const [[item] = [], ...inboxes] = answer.found
-    if (wasRepeated && own.length > 0) this.#wake.tellGap()
-    const found = await this.#read(what, key, item, performance.now())
+    const [[item] = [], ...inboxes] = response.found
+    if (wasRetried && ownPushes.length > 0) this.#notifications.reportGap()
+    const found = await this.#read(operation, key, item, performance.now())
     for (const [index, { client }] of others.entries()) if (inboxes[index]?.length === 0) dead.set(client, found.state.lastSerial)
-    return { seen: found, mayBeDone: wasRepeated, isLost: true }
+    return { snapshot: found, mayBeDone: wasRetried, isConflict: true }
   }
 
   /** Each end is the earliest of those that are safe: by this reading, by the age of the value, by earlier readings, and by its origin. */
-  async #read(what: string, key: string, item: KeyValue | undefined, readAt: number): Promise<Seen> {
+  async #read(operation: string, key: string, item: KeyValue | undefined, readAt: number): Promise<KeySnapshot> {
     if (item === undefined) {
-      this.#seen.delete(key)
+      this.#snapshots.delete(key)
       return absent
     }
-    const value = readValue(item.key, item.value)
+    const value = decodeState(item.key, item.value)
     const isFresh = value.isIdle || Math.abs(Date.now() - value.wallMs) < freshMs
-    const writtenAt = isFresh ? readAt : Math.min(readAt, (await this.#leases.begunAt(what, item.lease)) + value.leaseAgeMs)
+    const writtenAt = isFresh ? readAt : Math.min(readAt, (await this.#leases.fetchStartTime(operation, item.lease)) + value.leaseAgeMs)
     const state = value.stateFrom(writtenAt)
-    const before = (this.#seen.get(key) ?? absent).state
+    const before = (this.#snapshots.get(key) ?? absent).state
     keepEarlierEnds(state.holders, before.holders, (one, other) => one.token === other.token)
     keepEarlierEnds(state.queue, before.queue, () => true)
-    await this.#keepFirstEnds(what, state.holders)
-    await this.#keepFirstEnds(what, state.queue)
-    return this.#remember(key, { revision: item.revision, lease: item.lease, state })
+    await this.#tightenEndsByOrigin(operation, state.holders)
+    await this.#tightenEndsByOrigin(operation, state.queue)
+    return this.#cacheSnapshot(key, { revision: item.revision, lease: item.lease, state })
   }
 
   /** The wall clock only tells which ends are worth a question to etcd. */
-  async #keepFirstEnds<E extends Entry>(what: string, entries: Map<string, E>): Promise<void> {
-    const wallAheadMs = Date.now() - performance.now()
-    const doubtful = new Set<bigint>()
+  async #tightenEndsByOrigin<E extends Entry>(operation: string, entries: Map<string, E>): Promise<void> {
+    const wallOffsetMs = Date.now() - performance.now()
+    const leasesToCheck = new Set<bigint>()
     for (const { origin, endsAt } of entries.values())
-      if (origin !== null && Math.abs(endsAt + wallAheadMs - origin.askedWallMs - origin.endAgeMs) >= freshMs) doubtful.add(origin.lease)
-    if (doubtful.size === 0) return
-    const asking = [...doubtful].slice(0, originsMax).map(async (lease) => [lease, await this.#leases.begunAt(what, lease)] as const)
-    const begun = new Map(await Promise.all(asking))
+      if (origin !== null && Math.abs(endsAt + wallOffsetMs - origin.requestedWallMs - origin.endAgeMs) >= freshMs)
+        leasesToCheck.add(origin.lease)
+    if (leasesToCheck.size === 0) return
+    const lookups = [...leasesToCheck]
+      .slice(0, originsMax)
+      .map(async (lease) => [lease, await this.#leases.fetchStartTime(operation, lease)] as const)
+    const startTimes = new Map(await Promise.all(lookups))
     for (const [id, entry] of entries) {
       if (entry.origin === null) continue
-      const endsAt = (begun.get(entry.origin.lease) ?? Number.POSITIVE_INFINITY) + entry.origin.endAgeMs
+      const endsAt = (startTimes.get(entry.origin.lease) ?? Number.POSITIVE_INFINITY) + entry.origin.endAgeMs
       if (endsAt < entry.endsAt) entries.set(id, { ...entry, endsAt })
     }
   }
 
-  #remember(key: string, seen: Seen): Seen {
-    this.#seen.delete(key)
-    this.#seen.set(key, seen)
-    dropOldest(this.#seen, rememberedMax)
-    return seen
+  #cacheSnapshot(key: string, snapshot: KeySnapshot): KeySnapshot {
+    this.#snapshots.delete(key)
+    this.#snapshots.set(key, snapshot)
+    dropOldest(this.#snapshots, cachedKeysMax)
+    return snapshot
   }
 }
 

@@ -2,7 +2,7 @@
  * Locks in the memory of one process: for tests, and for a program that is
  * alone. Engines on the same store are clients of the same locks.
  */
-import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockRequest, LockStatus } from '../contract.ts'
 import { clientName } from '../../std/os/client-name.ts'
 
@@ -34,10 +34,10 @@ interface Waiter {
 
 interface State {
   limit: number
-  last: number
-  used: number
+  lastToken: number
+  usedPermits: number
   /** No lease ends before. */
-  earliest: number
+  earliestEndAt: number
   readonly holders: Map<string, Holder>
   /** In order of arrival. */
   readonly queue: Map<string, Waiter>
@@ -75,15 +75,15 @@ export class MemoryLockStore {
   acquire(request: LockRequest, waitersMax: number): LockAnswer {
     const { key, id, permits, limit, ttlMs, waitMs, tokenFloor } = request
     const state = this.#states.get(key) ?? this.#create(key, limit)
-    const tokenBefore = state.last
-    state.last = Math.max(state.last, tokenFloor)
-    this.#serve(state)
-    const mine = state.holders.get(id)
-    if (mine !== undefined) return { state: 'granted', token: mine.token, remainingMs: mine.endsAt - this.#now() }
+    const tokenBefore = state.lastToken
+    state.lastToken = Math.max(state.lastToken, tokenFloor)
+    this.#serveWaiters(state)
+    const holder = state.holders.get(id)
+    if (holder !== undefined) return { state: 'granted', token: holder.token, remainingMs: holder.endsAt - this.#now() }
     if (state.queue.has(id)) return { state: 'queued', endsInMs: this.#endsIn(state), tokenBefore }
-    if (state.used === 0 && state.queue.size === 0) state.limit = limit
+    if (state.usedPermits === 0 && state.queue.size === 0) state.limit = limit
     if (state.limit !== limit) return { state: 'limit-differs', limit: state.limit }
-    if (state.queue.size === 0 && state.used + permits <= limit) {
+    if (state.queue.size === 0 && state.usedPermits + permits <= limit) {
       const token = this.#grant(state, id, permits, ttlMs)
       return { state: 'granted', token, remainingMs: ttlMs }
     }
@@ -96,21 +96,21 @@ export class MemoryLockStore {
   extend(key: string, id: string, token: number, ttlMs: number): LockEnd {
     const state = this.#states.get(key)
     const holder = state?.holders.get(id)
-    const tokenBefore = state?.last ?? 0
+    const tokenBefore = state?.lastToken ?? 0
     if (holder === undefined || holder.token !== token || holder.endsAt <= this.#now()) return { held: false, tokenBefore }
     holder.endsAt = this.#now() + ttlMs
-    if (state !== undefined) state.earliest = Math.min(state.earliest, holder.endsAt)
+    if (state !== undefined) state.earliestEndAt = Math.min(state.earliestEndAt, holder.endsAt)
     return { held: true, tokenBefore }
   }
 
   release(key: string, id: string): LockEnd {
     const state = this.#states.get(key)
     if (state === undefined) return { held: false, tokenBefore: 0 }
-    const tokenBefore = state.last
-    const left = state.queue.delete(id)
-    const ended = this.#end(state, id)
-    this.#serve(state)
-    return { held: left || ended, tokenBefore }
+    const tokenBefore = state.lastToken
+    const wasQueued = state.queue.delete(id)
+    const wasHeld = this.#removeHolder(state, id)
+    this.#serveWaiters(state)
+    return { held: wasQueued || wasHeld, tokenBefore }
   }
 
   break(key: string, id: string | undefined): number {
@@ -118,24 +118,24 @@ export class MemoryLockStore {
     if (state === undefined) return 0
     const broken = [...state.holders.keys()].filter((holder) => id === undefined || holder === id)
     for (const holder of broken) {
-      this.#end(state, holder)
+      this.#removeHolder(state, holder)
       this.#push(holder, (events) => events.broken(holder))
     }
-    this.#serve(state)
+    this.#serveWaiters(state)
     return broken.length
   }
 
   list(max: number): LockStatus[] {
     const found: LockStatus[] = []
     const now = this.#now()
-    for (const [key, { limit, last, holders, queue }] of this.#states) {
+    for (const [key, { limit, lastToken, holders, queue }] of this.#states) {
       const live = [...holders].filter(([, holder]) => holder.endsAt > now)
       if (live.length === 0 && queue.size === 0) continue
       if (found.length >= max) break
       found.push({
         key,
         limit,
-        lastToken: last,
+        lastToken,
         waiting: queue.size,
         holders: live.map(([id, { permits, token, endsAt }]) => ({ id, token, permits, remainingMs: endsAt - now })),
       })
@@ -144,17 +144,17 @@ export class MemoryLockStore {
   }
 
   #create(key: string, limit: number): State {
-    if (this.#states.size >= idleKeysMax) this.#forgetIdle()
-    const state: State = { limit, last: 0, used: 0, earliest: 0, holders: new Map(), queue: new Map() }
+    if (this.#states.size >= idleKeysMax) this.#evictIdleKeys()
+    const state: State = { limit, lastToken: 0, usedPermits: 0, earliestEndAt: 0, holders: new Map(), queue: new Map() }
     this.#states.set(key, state)
     return state
   }
 
-  #forgetIdle(): void {
+  #evictIdleKeys(): void {
     let excess = this.#states.size - idleKeysMax / 2
     for (const [key, state] of this.#states) {
       if (excess <= 0) return
-      if (state.used > 0 || state.queue.size > 0) continue
+      if (state.usedPermits > 0 || state.queue.size > 0) continue
       this.#states.delete(key)
       excess -= 1
     }
@@ -162,35 +162,35 @@ export class MemoryLockStore {
 
   #grant(state: State, id: string, permits: number, ttlMs: number): number {
     const endsAt = this.#now() + ttlMs
-    state.last = Math.max(state.last + 1, this.#wallUs())
-    state.used += permits
-    state.earliest = state.holders.size === 0 ? endsAt : Math.min(state.earliest, endsAt)
-    state.holders.set(id, { permits, token: state.last, endsAt })
-    return state.last
+    state.lastToken = Math.max(state.lastToken + 1, this.#wallUs())
+    state.usedPermits += permits
+    state.earliestEndAt = state.holders.size === 0 ? endsAt : Math.min(state.earliestEndAt, endsAt)
+    state.holders.set(id, { permits, token: state.lastToken, endsAt })
+    return state.lastToken
   }
 
-  #end(state: State, id: string): boolean {
+  #removeHolder(state: State, id: string): boolean {
     const holder = state.holders.get(id)
     if (holder === undefined) return false
     state.holders.delete(id)
-    state.used -= holder.permits
+    state.usedPermits -= holder.permits
     return true
   }
 
   /** Leases that are over end, then waiters are served while the head of the queue fits. */
-  #serve(state: State): void {
+  #serveWaiters(state: State): void {
     const now = this.#now()
-    if (state.used > 0 && state.earliest <= now) {
+    if (state.usedPermits > 0 && state.earliestEndAt <= now) {
       let earliest = Number.POSITIVE_INFINITY
       for (const [id, holder] of state.holders) {
-        if (holder.endsAt <= now) this.#end(state, id)
+        if (holder.endsAt <= now) this.#removeHolder(state, id)
         else earliest = Math.min(earliest, holder.endsAt)
       }
-      state.earliest = earliest
+      state.earliestEndAt = earliest
     }
     for (const [id, waiter] of state.queue) {
       const dead = waiter.deadline <= now || !this.#clients.has(clientOf(id))
-      if (!dead && state.used + waiter.permits > state.limit) return
+      if (!dead && state.usedPermits + waiter.permits > state.limit) return
       state.queue.delete(id)
       if (dead) continue
       const token = this.#grant(state, id, waiter.permits, waiter.ttlMs)
@@ -198,13 +198,13 @@ export class MemoryLockStore {
     }
   }
 
-  #push(id: string, tell: (events: LockEvents) => void): void {
+  #push(id: string, notify: (events: LockEvents) => void): void {
     const events = this.#clients.get(clientOf(id))
-    if (events !== undefined) queueMicrotask(() => tell(events))
+    if (events !== undefined) queueMicrotask(() => notify(events))
   }
 
   #endsIn(state: State): number {
-    return state.used === 0 ? 0 : Math.max(0, state.earliest - this.#now())
+    return state.usedPermits === 0 ? 0 : Math.max(0, state.earliestEndAt - this.#now())
   }
 }
 
@@ -214,7 +214,7 @@ const clientOf = (id: string): string => id.slice(0, id.lastIndexOf('/'))
 export function memoryLocks(options: MemoryLocksOptions = {}): LockEngine {
   checkNames('memoryLocks', options, ['store', 'waitersMax'])
   const { store = new MemoryLockStore(), waitersMax = 10_000 } = options
-  checkWhole('waitersMax', waitersMax, 1, 1_000_000)
+  checkInteger('waitersMax', waitersMax, 1, 1_000_000)
   const client = clientName()
   return {
     engine: 'memory',

@@ -49,11 +49,11 @@ describe.skipIf(missing !== null)(`the fence in MariaDB${missing === null ? '' :
 
   fenceConformance({ describe, it }, 'mysql', {
     concurrent: true,
-    outside: (lease) => mysqlFence(pool, lease),
+    outsideTransaction: (lease) => mysqlFence(pool, lease),
     fenced: (lease, run) =>
-      mysqlFenced(pool, lease, (connection) => run({ ...registers(connection), giveBack: () => connection.release() })),
+      mysqlFenced(pool, lease, (connection) => run({ ...registers(connection), release: () => connection.release() })),
     read: (name) => registers(pool).read(name),
-    careless: (lease, steps) =>
+    runIgnoringErrors: (lease, steps) =>
       mysqlFenced(pool, lease, async (connection) => {
         for (const step of steps) {
           if (step === 'undo') await loseDuel(connection)

@@ -11,10 +11,10 @@
  * The key is stored as bytes. A text column would take `a` and `A`, or `e` and
  * `é`, for one key under most collations.
  */
-import { lend, mysqlMethods } from '../../connections/scoped-client.ts'
+import { withScopedClient, mysqlMethods } from '../../connections/scoped-client.ts'
 import { errno, errnoOf, isReadOnly, mayHaveCommitted } from '../../connections/mysql/errors.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { commitUnknown, FencedError, type Fenceable } from '../contract.ts'
+import { commitUnknownError, FencedError, type Fenceable } from '../contract.ts'
 import { fenceTables } from '../../connections/user-tables/fence.ts'
 import { scriptsOf } from '../../connections/migration-scripts.ts'
 
@@ -30,7 +30,7 @@ export interface MysqlFencePool<Connection extends MysqlFenceConnection> {
 /** The table of the fence; run it once, in a migration. */
 export const mysqlFenceSql = scriptsOf(fenceTables).mysql
 
-const raise =
+const raiseTokenSql =
   'INSERT INTO headrace_fence (resource, token) VALUES (?, ?) ON DUPLICATE KEY UPDATE token = LAST_INSERT_ID(GREATEST(token, VALUES(token)))'
 
 /**
@@ -44,13 +44,13 @@ export async function mysqlFence(connection: MysqlFenceConnection, lease: Fencea
   try {
     for (const key of [...lease.tokens.keys()].sort()) {
       const token = lease.tokens.get(key) as number
-      const [answer] = await connection.query(raise, [Buffer.from(key), token])
-      if (isOutside(answer))
+      const [result] = await connection.query(raiseTokenSql, [Buffer.from(key), token])
+      if (isOutsideTransaction(result))
         throw new HeadraceError(
           'sql-failed',
           'The fence must run inside a transaction: send BEGIN first, and pass that connection, not the pool.',
         )
-      const highest = Number((answer as { insertId: number | string }).insertId)
+      const highest = Number((result as { insertId: number | string }).insertId)
       // 0 for the first write of all: there was no row to take a token from.
       if (highest !== token && highest !== 0) throw new FencedError(key, token, highest)
     }
@@ -76,7 +76,7 @@ export async function mysqlFenced<T, Connection extends MysqlFenceConnection>(
   const connection = await pool.getConnection()
   let broken = false
   /** Whether the session has to commit by itself again. */
-  let alone = false
+  let mustRestoreAutocommit = false
   let committing = false
   const control = async (text: string): Promise<unknown> => {
     try {
@@ -87,24 +87,24 @@ export async function mysqlFenced<T, Connection extends MysqlFenceConnection>(
     }
   }
   try {
-    alone = await begin(connection, control)
+    mustRestoreAutocommit = await begin(connection, control)
     // Before the fence, so that nobody waits for it.
-    await control(`SAVEPOINT ${proof}`)
+    await control(`SAVEPOINT ${savepointName}`)
     await mysqlFence(connection, lease)
-    const result = await lend(connection, mysqlMethods, run)
-    await mustBeOpen(connection)
+    const result = await withScopedClient(connection, mysqlMethods, run)
+    await assertTransactionOpen(connection)
     committing = true
-    await connection.query(alone ? letGo : 'COMMIT')
-    alone = false
+    await connection.query(mustRestoreAutocommit ? enableAutocommitSql : 'COMMIT')
+    mustRestoreAutocommit = false
     return result
   } catch (error) {
     await control('ROLLBACK').catch(noop)
     const isUnknown = committing && (broken || mayHaveCommitted(error))
     // After a failover the address may lead to another server, and only a new connection gets there.
     broken ||= isReadOnly(error)
-    throw isUnknown ? commitUnknown('MySQL', error) : error
+    throw isUnknown ? commitUnknownError('MySQL', error) : error
   } finally {
-    if (alone && !broken) await control(letGo).catch(noop)
+    if (mustRestoreAutocommit && !broken) await control(enableAutocommitSql).catch(noop)
     if (broken) connection.destroy()
     else connection.release()
   }
@@ -113,15 +113,15 @@ export async function mysqlFenced<T, Connection extends MysqlFenceConnection>(
 const noop = (): void => {}
 
 /** Sessions whose statements commit by themselves outside of a transaction, as the server said when they were first used here. */
-const committingAlone = new WeakSet<object>()
+const autocommitSessions = new WeakSet<object>()
 
 /** What the server says of the session with each answer. */
-const inTransaction = 1
-const commitsAlone = 2
-const statusOf = (answer: unknown): number => (answer as { serverStatus?: number } | undefined)?.serverStatus ?? commitsAlone
+const inTransactionFlag = 1
+const autocommitFlag = 2
+const statusOf = (result: unknown): number => (result as { serverStatus?: number } | undefined)?.serverStatus ?? autocommitFlag
 /** An answer without a status proves nothing. */
-const isOutside = (answer: unknown): boolean =>
-  'serverStatus' in Object(answer) && (statusOf(answer) & (inTransaction | commitsAlone)) === commitsAlone
+const isOutsideTransaction = (result: unknown): boolean =>
+  'serverStatus' in Object(result) && (statusOf(result) & (inTransactionFlag | autocommitFlag)) === autocommitFlag
 
 /**
  * Begins a transaction. Answers whether statements of the session else commit by
@@ -131,26 +131,26 @@ const isOutside = (answer: unknown): boolean =>
 async function begin(connection: MysqlFenceConnection, control: (text: string) => Promise<unknown>): Promise<boolean> {
   // The pool wraps the session anew each time.
   const session = (connection as { connection?: object }).connection ?? connection
-  if (committingAlone.has(session)) {
+  if (autocommitSessions.has(session)) {
     // One that somebody has left open is ended, as ever.
-    if ((statusOf(await control(hold)) & inTransaction) !== 0) await control('START TRANSACTION')
+    if ((statusOf(await control(disableAutocommitSql)) & inTransactionFlag) !== 0) await control('START TRANSACTION')
     return true
   }
-  if ((statusOf(await control('START TRANSACTION')) & commitsAlone) === 0) return false
-  committingAlone.add(session)
-  await control(hold)
+  if ((statusOf(await control('START TRANSACTION')) & autocommitFlag) === 0) return false
+  autocommitSessions.add(session)
+  await control(disableAutocommitSql)
   return true
 }
 
-const hold = 'SET autocommit = 0'
+const disableAutocommitSql = 'SET autocommit = 0'
 /** Commits what is open, too. */
-const letGo = 'SET autocommit = 1'
+const enableAutocommitSql = 'SET autocommit = 1'
 
 /** A savepoint goes with its transaction. */
-const proof = 'headrace_fence'
+const savepointName = 'headrace_fence'
 
-async function mustBeOpen(connection: MysqlFenceConnection): Promise<void> {
-  await connection.query(`RELEASE SAVEPOINT ${proof}`).catch((error: unknown) => {
+async function assertTransactionOpen(connection: MysqlFenceConnection): Promise<void> {
+  await connection.query(`RELEASE SAVEPOINT ${savepointName}`).catch((error: unknown) => {
     if (errnoOf(error) !== errno.savepointMissing) throw error
     throw new HeadraceError(
       'transaction-closed',

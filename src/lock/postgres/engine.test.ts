@@ -1,16 +1,16 @@
 import { execFileSync } from 'node:child_process'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
-import { rounds } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/sample.ts'
 import pg from 'pg'
 import type { LockEngine } from '../contract.ts'
 import { lockConformance } from '../../testing/lock-conformance.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { programPath } from '../../dev-servers/binaries.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { standStill } from '../../../test/support/process-pause.ts'
+import { blockEventLoop } from '../../../test/support/process-pause.ts'
 import { createLocks } from '../locks.ts'
 import { postgresLocks } from './engine.ts'
-import { lockCalls } from './sql.ts'
+import { lockStatements } from './sql.ts'
 
 const missing = serverMissing('postgres')
 
@@ -47,8 +47,8 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
     const engine = postgresLocks({ url, timeoutMs: 20_000 })
     const tokens = new Map<string, number>()
     for (const id of ['a', 'b', 'c']) {
-      const answer = await engine.acquire({ key: 'three', id, permits: 1, limit: 3, ttlMs: 60_000, waitMs: 0, tokenFloor: 0 })
-      if (answer.state === 'granted') tokens.set(id, answer.token)
+      const result = await engine.acquire({ key: 'three', id, permits: 1, limit: 3, ttlMs: 60_000, waitMs: 0, tokenFloor: 0 })
+      if (result.state === 'granted') tokens.set(id, result.token)
     }
     // Both batches stop halfway.
     const gate = await admin.connect()
@@ -73,7 +73,7 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
       insert into headrace_lock_holder values ('left:dead', 'a', 1, 1, 1, now() - interval '2 days');
       insert into headrace_lock_waiter (key, id, client, permits, ttl_ms, deadline) values ('left:dead', 'b', 1, 1, 50, now() - interval '2 days');
       update headrace_lock set touched = now() - interval '2 days' where key like 'left:%'`)
-    for (const _ of [1, 2]) await admin.query(lockCalls('public').prune, [86_400_000, 100])
+    for (const _ of [1, 2]) await admin.query(lockStatements('public').prune, [86_400_000, 100])
     expect((await admin.query("select key from headrace_lock where key like 'left:%'")).rows).toEqual([{ key: 'left:held' }])
     await locks.close()
   })
@@ -159,15 +159,15 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
   it('takes no answer for missing that came while the process stood still', async () => {
     const locks = createLocks(postgresLocks({ url, timeoutMs: 200 }))
     await expect.poll(async () => (await locks.tryAcquire('still'))?.release()).toBe(true)
-    const asked = locks.tryAcquire('still')
+    const acquiring = locks.tryAcquire('still')
     await new Promise(setImmediate)
     // Until the server has given the lock, and has answered everybody in this database.
-    const given = "select from headrace_lock_holder where key = 'still'"
+    const grantedSql = "select from headrace_lock_holder where key = 'still'"
     const busy = "select from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid() and state = 'active'"
-    const answered = `do $$ begin while not exists (${given}) or exists (${busy}) loop perform pg_sleep(0.01), pg_stat_clear_snapshot(); end loop; end $$`
-    execFileSync(programPath('psql'), [url, '-c', answered])
-    standStill(200)
-    expect(await (await asked)?.release()).toBe(true)
+    const waitForReplySql = `do $$ begin while not exists (${grantedSql}) or exists (${busy}) loop perform pg_sleep(0.01), pg_stat_clear_snapshot(); end loop; end $$`
+    execFileSync(programPath('psql'), [url, '-c', waitForReplySql])
+    blockEventLoop(200)
+    expect(await (await acquiring)?.release()).toBe(true)
     await locks.close()
   })
 
@@ -186,7 +186,7 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
   })
 
   it('takes, extends and gives back many leases of one process at once in few calls, and loses none', async () => {
-    const count = rounds({ some: 1_000, all: 3_000 })
+    const count = repeatCount({ some: 1_000, all: 3_000 })
     const pool = new pg.Pool({ connectionString: url })
     const calls = vi.spyOn(pool, 'connect')
     const locks = createLocks(postgresLocks({ pool, timeoutMs: 60_000 }), { ttlMs: 300_000, waitMs: 60_000 })

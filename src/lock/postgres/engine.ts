@@ -8,27 +8,34 @@
 import { randomBytes } from 'node:crypto'
 import type { Pool } from 'pg'
 import { completeEncoding, encodingOf } from '../../connections/postgres/encoding.ts'
-import type { Part, Result } from '../../connections/postgres/pipeline.ts'
+import type { PipelineStatement, Result } from '../../connections/postgres/pipeline.ts'
 import { PostgresListener } from '../../connections/postgres/listener.ts'
 import { ConnectionPool } from '../../connections/postgres/pool.ts'
 import { preparedStatementsMax } from '../../connections/postgres/prepared-statements.ts'
 import { postgresSettings } from '../../connections/postgres/url.ts'
-import { refusedByPolicy } from '../../connections/postgres/row-security.ts'
+import { tableRefusedByPolicy } from '../../connections/postgres/row-security.ts'
 import { refuseRowSecurity } from '../../connections/postgres/schema.ts'
-import { checkSchemaOptions, hiddenSql, placeOf, placeSql, type SchemaOptions, setUpSql } from '../../connections/postgres/shared-tables.ts'
-import { stepsRefused } from '../../connections/postgres/migration-steps.ts'
+import {
+  checkSchemaOptions,
+  hiddenSql,
+  sharedLocationOf,
+  sharedLocationSql,
+  type SchemaOptions,
+  setUpSql,
+} from '../../connections/postgres/shared-tables.ts'
+import { stepsRefusedSqlState } from '../../connections/postgres/migration-steps.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 import { lastVersion, versionRefusal } from '../../connections/migration-steps.ts'
-import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockHolder, LockRequest, LockStatus } from '../contract.ts'
 import { clientName } from '../../std/os/client-name.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
-import { within } from '../../std/async/timeout.ts'
-import { Batch, byHolder, byKey } from './call-batching.ts'
-import { lockCalls, lockTables, sharedLocks } from './sql.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
+import { CallBatcher, byHolder, byKey } from './call-batching.ts'
+import { lockStatements, lockTables, sharedLocks } from './sql.ts'
 
 export interface PostgresQuery {
   readonly name?: string
@@ -83,7 +90,7 @@ const optionNames = [
 const pruneEveryMs = 600_000
 const pruneRowsMax = 10_000
 /** How long calls that find no rows trust that none are hidden from them, in milliseconds. */
-const trustMs = 1_000
+const rowSecurityCheckTtlMs = 1_000
 /** How long a renewal of the functions waits for a lock, in milliseconds: whoever holds it is renewing them. */
 const renewalWaitMs = 100
 /** Listing the characters of a multibyte encoding, once per process, may take longer than `timeoutMs`. */
@@ -95,22 +102,22 @@ export function postgresLocks(options: PostgresLocksOptions): LockEngine {
 }
 
 /** A call that takes a lock, with the session that listens for it; '0' when it does not wait. */
-type Taking = LockRequest & { readonly session: string }
-type Extension = { readonly key: string; readonly id: string; readonly token: number; readonly ttlMs: number }
-type Release = { readonly key: string; readonly id: string }
+type AcquireCall = LockRequest & { readonly session: string }
+type ExtendCall = { readonly key: string; readonly id: string; readonly token: number; readonly ttlMs: number }
+type ReleaseCall = { readonly key: string; readonly id: string }
 
 class PostgresLockEngine implements LockEngine {
   readonly engine = 'postgres'
   readonly client = clientName()
   readonly tellsGaps = true
-  readonly #life = new Lifetime(() => new HeadraceError('engine-unavailable', 'The connection to PostgreSQL is closed.'))
+  readonly #lifetime = new Lifetime(() => new HeadraceError('engine-unavailable', 'The connection to PostgreSQL is closed.'))
   readonly #callPool: ConnectionPool
   readonly #listenPool: ConnectionPool
   /** Gives the number of the session that listens. */
   readonly #listener: PostgresListener<string>
-  readonly #takings = new Batch<Taking, LockAnswer>(byKey, (calls) => this.#take(calls))
-  readonly #extensions = new Batch<Extension, LockEnd>(byHolder, (calls) => this.#extend(calls))
-  readonly #releases = new Batch<Release, LockEnd>(byHolder, (calls) => this.#release(calls))
+  readonly #acquisitions = new CallBatcher<AcquireCall, LockAnswer>(byKey, (calls) => this.#acquire(calls))
+  readonly #extensions = new CallBatcher<ExtendCall, LockEnd>(byHolder, (calls) => this.#extend(calls))
+  readonly #releases = new CallBatcher<ReleaseCall, LockEnd>(byHolder, (calls) => this.#release(calls))
   readonly #schemas: SchemaOptions
   readonly #timeoutMs: number
   readonly #waitersMax: number
@@ -118,10 +125,10 @@ class PostgresLockEngine implements LockEngine {
   readonly #tokenMemoryMs: number
   readonly #setsUp: boolean
   /** They name the schema of the tables, which the set-up finds. */
-  #calls = lockCalls('public')
-  #hiddenSql = ''
+  #statements = lockStatements('public')
+  #rowSecuritySql = ''
   #encoding = completeEncoding
-  #trustedUntil = 0
+  #rowSecurityCheckedUntil = 0
   #events: LockEvents | null = null
   #setUp: Promise<void> | null = null
 
@@ -142,32 +149,32 @@ class PostgresLockEngine implements LockEngine {
     if ((url === undefined) === (pool === undefined))
       throw new HeadraceError('option-invalid', 'Give the url of PostgreSQL or a pool of your own (exactly one of the two).')
     checkSchemaOptions('postgresLocks', options)
-    checkWhole('timeoutMs', timeoutMs, 10, 60_000)
-    checkWhole('connectionsMax', connectionsMax, 1, 1_000)
-    checkWhole('waitersMax', waitersMax, 1, 1_000_000)
-    checkWhole('tokenMemoryMs', tokenMemoryMs, 1_000, 30 * 86_400_000)
+    checkInteger('timeoutMs', timeoutMs, 10, 60_000)
+    checkInteger('connectionsMax', connectionsMax, 1, 1_000)
+    checkInteger('waitersMax', waitersMax, 1, 1_000_000)
+    checkInteger('tokenMemoryMs', tokenMemoryMs, 1_000, 30 * 86_400_000)
     this.#schemas = { headraceSchema, schema }
     this.#timeoutMs = timeoutMs
     this.#waitersMax = waitersMax
     this.#durable = durable
     this.#tokenMemoryMs = tokenMemoryMs
     this.#setsUp = setUp
-    const alike = { name: 'locks', connectTimeoutMs: timeoutMs, statementsMax: preparedStatementsMax }
+    const poolOptions = { name: 'locks', connectTimeoutMs: timeoutMs, statementsMax: preparedStatementsMax }
     const config = {
       ...(url === undefined ? {} : postgresSettings('postgresLocks', url)()),
       application_name: `${sharedLocks.sessions}${this.client.slice(this.client.lastIndexOf(':') + 1)}`,
     }
     const open = (max: number): ConnectionPool =>
-      pool === undefined ? ConnectionPool.open({ ...config, max }, alike) : ConnectionPool.over(pool as unknown as Pool, alike)
+      pool === undefined ? ConnectionPool.open({ ...config, max }, poolOptions) : ConnectionPool.wrap(pool as unknown as Pool, poolOptions)
     this.#callPool = open(connectionsMax)
     this.#listenPool = open(1)
     this.#listener = new PostgresListener({
-      life: this.#life,
+      lifetime: this.#lifetime,
       timeoutMs,
-      take: () => this.#listenPool.take(),
+      acquire: () => this.#listenPool.acquire(),
       listen: listenAsWaiter,
-      hear: (payload) => this.#hear(payload),
-      gap: () => this.#events?.gap(),
+      onNotification: (payload) => this.#onNotification(payload),
+      onReconnected: () => this.#events?.gap(),
     })
   }
 
@@ -178,8 +185,8 @@ class PostgresLockEngine implements LockEngine {
   async acquire(request: LockRequest): Promise<LockAnswer> {
     await this.#ready()
     this.#checkKey(request.key)
-    const session = request.waitMs > 0 ? await this.#within('listening for locks', this.#listener.ready()) : '0'
-    return this.#takings.add({ ...request, session })
+    const session = request.waitMs > 0 ? await this.#withTimeout('listening for locks', this.#listener.ready()) : '0'
+    return this.#acquisitions.add({ ...request, session })
   }
 
   async extend(key: string, id: string, token: number, ttlMs: number): Promise<LockEnd> {
@@ -196,54 +203,56 @@ class PostgresLockEngine implements LockEngine {
 
   /** The server would refuse the whole statement, which has the calls for other keys too. */
   #checkKey(key: string): void {
-    if (this.#encoding.json(key) === key) return
+    if (this.#encoding.encodeJson(key) === key) return
     throw new HeadraceError(
       'lock-key-invalid',
       'The key of a lock has a character that the encoding of the PostgreSQL database lacks. Use another key, or a database in UTF8.',
     )
   }
 
-  async #take(calls: readonly Taking[]): Promise<LockAnswer[]> {
+  async #acquire(calls: readonly AcquireCall[]): Promise<LockAnswer[]> {
     const names = ['key', 'id', 'session', 'permits', 'limit', 'ttlMs', 'waitMs', 'tokenFloor'] as const
-    const rows = await this.#prepared('taking locks', 'acquire', [...listsOf(calls, names), this.#waitersMax, this.#durable])
-    return rows.map(answerOf)
+    const rows = await this.#prepared('taking locks', 'acquire', [...toArrayLiterals(calls, names), this.#waitersMax, this.#durable])
+    return rows.map(toAcquireResult)
   }
 
-  async #extend(calls: readonly Extension[]): Promise<LockEnd[]> {
-    const lists = listsOf(calls, ['key', 'id', 'token', 'ttlMs'])
-    const ends = (await this.#prepared('extending locks', 'extend', [...lists, this.#durable])).map(endOf)
-    if (!ends.some(({ held }) => held)) await this.#refuseHidden()
-    return ends
+  async #extend(calls: readonly ExtendCall[]): Promise<LockEnd[]> {
+    const lists = toArrayLiterals(calls, ['key', 'id', 'token', 'ttlMs'])
+    const results = (await this.#prepared('extending locks', 'extend', [...lists, this.#durable])).map(toLockEnd)
+    if (!results.some(({ held }) => held)) await this.#checkRowSecurity()
+    return results
   }
 
-  async #release(calls: readonly Release[]): Promise<LockEnd[]> {
-    const ends = (await this.#prepared('releasing locks', 'release', [...listsOf(calls, ['key', 'id']), this.#durable])).map(endOf)
-    if (!ends.some(({ held }) => held)) await this.#refuseHidden()
-    return ends
+  async #release(calls: readonly ReleaseCall[]): Promise<LockEnd[]> {
+    const results = (await this.#prepared('releasing locks', 'release', [...toArrayLiterals(calls, ['key', 'id']), this.#durable])).map(
+      toLockEnd,
+    )
+    if (!results.some(({ held }) => held)) await this.#checkRowSecurity()
+    return results
   }
 
   /** Throws 'engine-refused' when row-level security may be the reason why a call found nothing. If this look fails, its answer stands. */
-  async #refuseHidden(): Promise<void> {
-    if (performance.now() < this.#trustedUntil) return
-    const [rights] = await this.#query('checking its tables', this.#hiddenSql, []).catch(() => [])
-    refuseRowSecurity('PostgreSQL', rights?.['hidden'])
-    this.#trustedUntil = performance.now() + trustMs
+  async #checkRowSecurity(): Promise<void> {
+    if (performance.now() < this.#rowSecurityCheckedUntil) return
+    const [privileges] = await this.#query('checking its tables', this.#rowSecuritySql, []).catch(() => [])
+    refuseRowSecurity('PostgreSQL', privileges?.['hidden'])
+    this.#rowSecurityCheckedUntil = performance.now() + rowSecurityCheckTtlMs
   }
 
   async break(key: string, id = ''): Promise<number> {
     await this.#ready()
     this.#checkKey(key)
-    const [row] = await this.#query('breaking a lock', this.#calls.break, [key, id, this.#timeoutMs])
+    const [row] = await this.#query('breaking a lock', this.#statements.break, [key, id, this.#timeoutMs])
     const broken = Number(row?.['broken'])
-    if (broken === 0) await this.#refuseHidden()
+    if (broken === 0) await this.#checkRowSecurity()
     return broken
   }
 
   async list(max: number): Promise<LockStatus[]> {
     await this.#ready()
-    const part: Part = { text: this.#calls.list, values: [String(max)], keep: false, rows: true }
+    const part: PipelineStatement = { text: this.#statements.list, values: [String(max)], cacheable: false, rows: true }
     const rows = await this.#send('listing locks', (connection) => connection.read([part], 'call', this.#timeoutMs))
-    if (rows.length === 0) await this.#refuseHidden()
+    if (rows.length === 0) await this.#checkRowSecurity()
     return rows.map((row) => ({
       key: String(row['key']),
       limit: Number(row['capacity']),
@@ -254,14 +263,14 @@ class PostgresLockEngine implements LockEngine {
   }
 
   close(): Promise<void> {
-    return this.#life.close(() => Promise.all([this.#callPool.close(), this.#listenPool.close()]))
+    return this.#lifetime.close(() => Promise.all([this.#callPool.close(), this.#listenPool.close()]))
   }
 
-  #hear(payload: string): void {
-    const [word, value, id] = payload.split(' ')
+  #onNotification(payload: string): void {
+    const [kind, value, id] = payload.split(' ')
     if (id === undefined) return
-    if (word === 'g') this.#events?.granted(id, Number(value))
-    else if (word === 'b') this.#events?.broken(id)
+    if (kind === 'g') this.#events?.granted(id, Number(value))
+    else if (kind === 'b') this.#events?.broken(id)
   }
 
   #ready(): Promise<void> {
@@ -277,13 +286,13 @@ class PostgresLockEngine implements LockEngine {
   }
 
   async #start(): Promise<void> {
-    const [found] = await this.#query('looking for its tables', placeSql(sharedLocks, this.#schemas), [])
-    const place = placeOf(sharedLocks, this.#schemas, found)
+    const [found] = await this.#query('looking for its tables', sharedLocationSql(sharedLocks, this.#schemas), [])
+    const place = sharedLocationOf(sharedLocks, this.#schemas, found)
     const { schema } = place
-    this.#calls = lockCalls(schema)
-    this.#hiddenSql = hiddenSql(sharedLocks, schema)
-    const [rights] = await this.#query('checking its tables', this.#hiddenSql, [])
-    refuseRowSecurity('PostgreSQL', rights?.['hidden'])
+    this.#statements = lockStatements(schema)
+    this.#rowSecuritySql = hiddenSql(sharedLocks, schema)
+    const [privileges] = await this.#query('checking its tables', this.#rowSecuritySql, [])
+    refuseRowSecurity('PostgreSQL', privileges?.['hidden'])
     const readEncoding = async (connection: PostgresConnection): Promise<Result[]> => {
       this.#encoding = await encodingOf(connection, encodingTimeoutMs)
       return []
@@ -292,7 +301,7 @@ class PostgresLockEngine implements LockEngine {
     // Several statements in one text are one transaction.
     const script = (waitMs: number): string =>
       `set transaction isolation level read committed; set local lock_timeout = ${waitMs}; ${setUpSql(sharedLocks, this.#schemas, place)}`
-    const [row] = await this.#query('looking for its functions', this.#calls.installed, [])
+    const [row] = await this.#query('looking for its functions', this.#statements.installed, [])
     const tables = lockTables(schema)
     const version = Number(row?.['version'])
     if (row?.['installed'] !== true) {
@@ -309,13 +318,13 @@ class PostgresLockEngine implements LockEngine {
       // The first functions work, but may grant a lock to a waiter that is gone. Only their owner can replace them.
       await this.#query('renewing its functions', script(Math.min(renewalWaitMs, this.#timeoutMs))).catch(() => {})
     }
-    const prune = (): Promise<unknown> => this.#query('pruning locks', this.#calls.prune, [this.#tokenMemoryMs, pruneRowsMax])
-    this.#life.every(pruneEveryMs, 'idle', () => prune().catch(() => {}))
+    const prune = (): Promise<unknown> => this.#query('pruning locks', this.#statements.prune, [this.#tokenMemoryMs, pruneRowsMax])
+    this.#lifetime.every(pruneEveryMs, 'idle', () => prune().catch(() => {}))
   }
 
   /** Without `values`, the text may have several statements. */
-  #query(what: string, text: string, values?: readonly unknown[]): Promise<Record<string, unknown>[]> {
-    return this.#send(what, async (connection) =>
+  #query(operation: string, text: string, values?: readonly unknown[]): Promise<Record<string, unknown>[]> {
+    return this.#send(operation, async (connection) =>
       values === undefined
         ? connection.script(text, 'call', this.#timeoutMs)
         : [await connection.query(text, values, 'call', this.#timeoutMs)],
@@ -323,9 +332,14 @@ class PostgresLockEngine implements LockEngine {
   }
 
   /** Planned once for each connection: planning costs a fifth of a call. */
-  #prepared(what: string, call: 'acquire' | 'extend' | 'release', values: readonly unknown[]): Promise<Record<string, unknown>[]> {
-    const part: Part = { text: this.#calls[call], values: [...values, this.#timeoutMs].map(String), keep: true, rows: true }
-    return this.#send(what, (connection) => connection.flight([part], 'call', this.#timeoutMs))
+  #prepared(operation: string, call: 'acquire' | 'extend' | 'release', values: readonly unknown[]): Promise<Record<string, unknown>[]> {
+    const part: PipelineStatement = {
+      text: this.#statements[call],
+      values: [...values, this.#timeoutMs].map(String),
+      cacheable: true,
+      rows: true,
+    }
+    return this.#send(operation, (connection) => connection.sendPipeline([part], 'call', this.#timeoutMs))
   }
 
   /**
@@ -333,38 +347,38 @@ class PostgresLockEngine implements LockEngine {
    * When `send` gives null, it is called again with another connection.
    */
   #send(
-    what: string,
+    operation: string,
     send: (connection: PostgresConnection) => Promise<Result[] | null>,
     timeoutMs = this.#timeoutMs,
   ): Promise<Record<string, unknown>[]> {
-    let isLate = false
+    let hasTimedOut = false
     let taken: PostgresConnection | undefined
-    const ask = async (): Promise<Record<string, unknown>[]> => {
-      taken = await this.#callPool.take()
+    const attempt = async (): Promise<Record<string, unknown>[]> => {
+      taken = await this.#callPool.acquire()
       try {
-        const results = isLate ? [] : await send(taken)
+        const results = hasTimedOut ? [] : await send(taken)
         if (results !== null) return results.at(-1)?.rows ?? []
       } finally {
         taken.release()
       }
-      return ask()
+      return attempt()
     }
-    const giveUp = (): void => {
-      isLate = true
+    const onTimeout = (): void => {
+      hasTimedOut = true
       taken?.destroy()
     }
-    return this.#within(what, ask(), giveUp, timeoutMs)
+    return this.#withTimeout(operation, attempt(), onTimeout, timeoutMs)
   }
 
-  async #within<T>(what: string, work: Promise<T>, giveUp?: () => void, timeoutMs = this.#timeoutMs): Promise<T> {
-    const timedOut = (): never => {
-      giveUp?.()
-      throw new HeadraceError('engine-timeout', `PostgreSQL did not answer within ${timeoutMs} ms while ${what}.`)
+  async #withTimeout<T>(operation: string, work: Promise<T>, onTimeout?: () => void, timeoutMs = this.#timeoutMs): Promise<T> {
+    const throwTimeout = (): never => {
+      onTimeout?.()
+      throw new HeadraceError('engine-timeout', `PostgreSQL did not answer within ${timeoutMs} ms while ${operation}.`)
     }
     try {
-      return await within(work, timeoutMs, timedOut)
+      return await withTimeout(work, timeoutMs, throwTimeout)
     } catch (error) {
-      throw asErrorOfLocks(error as HeadraceError)
+      throw toLockError(error as HeadraceError)
     }
   }
 }
@@ -381,11 +395,11 @@ async function listenAsWaiter(send: (text: string) => Promise<unknown>): Promise
 }
 
 /** For each name the array of what the calls have under it. https://www.postgresql.org/docs/current/arrays.html#ARRAYS-IO */
-function listsOf<Call>(calls: readonly Call[], names: readonly (keyof Call)[]): string[] {
+function toArrayLiterals<Call>(calls: readonly Call[], names: readonly (keyof Call)[]): string[] {
   return names.map((name) => `{${calls.map((call) => `"${String(call[name]).replace(/["\\]/g, '\\$&')}"`).join(',')}}`)
 }
 
-function answerOf(row: Record<string, unknown>): LockAnswer {
+function toAcquireResult(row: Record<string, unknown>): LockAnswer {
   const { state, value, ms, token_before } = row as { state: number; value: string; ms: number; token_before: string }
   const tokenBefore = Number(token_before)
   switch (state) {
@@ -402,7 +416,7 @@ function answerOf(row: Record<string, unknown>): LockAnswer {
   }
 }
 
-function endOf(row: Record<string, unknown>): LockEnd {
+function toLockEnd(row: Record<string, unknown>): LockEnd {
   return { held: row['held'] === true, tokenBefore: row['token_before'] === null ? null : Number(row['token_before']) }
 }
 
@@ -414,17 +428,17 @@ const engineCodes: Partial<Record<ErrorCode, ErrorCode>> = {
   'sql-failed': 'engine-failed',
 }
 
-function asErrorOfLocks(error: HeadraceError): HeadraceError {
+function toLockError(error: HeadraceError): HeadraceError {
   const { code, message, details = {}, cause } = error
-  const as = (other: ErrorCode, said: string): HeadraceError => new HeadraceError(other, said, { details, cause })
-  if (details['sqlState'] === stepsRefused) return error
+  const withCode = (other: ErrorCode, text: string): HeadraceError => new HeadraceError(other, text, { details, cause })
+  if (details['sqlState'] === stepsRefusedSqlState) return error
   if (code === 'tables-missing' || code === 'tables-outdated')
-    return as(
+    return withCode(
       'engine-failed',
       `PostgreSQL lacks the lock tables: ${errorMessage(cause)}. Run postgresLocksSql() in a migration. If the tables were moved, restart this program.`,
     )
-  if (details['sqlState'] === '42501' && refusedByPolicy(cause) === null)
-    return as(code, `${message} Or run postgresLocksSql() as the owner.`)
+  if (details['sqlState'] === '42501' && tableRefusedByPolicy(cause) === null)
+    return withCode(code, `${message} Or run postgresLocksSql() as the owner.`)
   const other = engineCodes[code]
-  return other === undefined ? error : as(other, message)
+  return other === undefined ? error : withCode(other, message)
 }

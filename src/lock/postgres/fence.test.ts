@@ -27,14 +27,14 @@ describe.skipIf(missing !== null)(`the fence in PostgreSQL${missing === null ? '
 
   fenceConformance({ describe, it }, 'postgres', {
     concurrent: true,
-    fenced: (lease, run) => postgresFenced(pool, lease, (client) => run({ ...registers(client), giveBack: () => client.release() })),
+    fenced: (lease, run) => postgresFenced(pool, lease, (client) => run({ ...registers(client), release: () => client.release() })),
     read: (name) => registers(pool).read(name),
     async withoutTable(run) {
       await pool.query('alter table headrace_fence rename to hidden')
       await run()
       await pool.query('alter table hidden rename to headrace_fence')
     },
-    careless: (lease, steps) =>
+    runIgnoringErrors: (lease, steps) =>
       postgresFenced(pool, lease, async (client) => {
         for (const step of steps) {
           const done =
@@ -58,7 +58,7 @@ describe.skipIf(missing !== null)(`the fence in PostgreSQL${missing === null ? '
         }
       },
     },
-    async outside(lease) {
+    async outsideTransaction(lease) {
       const client = await pool.connect()
       try {
         await postgresFence(client, lease)

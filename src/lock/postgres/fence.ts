@@ -8,13 +8,13 @@
  * one wrote.
  */
 import type { PoolClient } from 'pg'
-import { lend, postgresMethods } from '../../connections/scoped-client.ts'
-import { connectionLost, isRefusedAsReadOnly, sqlState } from '../../connections/postgres/errors.ts'
-import { hearClient, hearClients } from '../../connections/postgres/pool.ts'
-import { refusedByPolicy } from '../../connections/postgres/row-security.ts'
+import { withScopedClient, postgresMethods } from '../../connections/scoped-client.ts'
+import { isConnectionLost, isRefusedAsReadOnly, sqlState } from '../../connections/postgres/errors.ts'
+import { guardClientErrors, guardPoolErrors } from '../../connections/postgres/pool.ts'
+import { tableRefusedByPolicy } from '../../connections/postgres/row-security.ts'
 import { refuseRowSecurity } from '../../connections/postgres/schema.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { commitUnknown, FencedError, type Fenceable } from '../contract.ts'
+import { commitUnknownError, FencedError, type Fenceable } from '../contract.ts'
 import { fenceTables } from '../../connections/user-tables/fence.ts'
 import { scriptsOf } from '../../connections/migration-scripts.ts'
 
@@ -26,7 +26,7 @@ export interface PostgresFenceClient {
 /** The table of the fence; run it once, in a migration. */
 export const postgresFenceSql = scriptsOf(fenceTables).postgres
 
-const pass = `
+const raiseTokensSql = `
 with asked as (select * from unnest($1::text[], $2::bigint[]) as asked (resource, token) order by resource),
 passed as (
   insert into headrace_fence as seen (resource, token) select resource, token from asked
@@ -36,12 +36,12 @@ passed as (
 select resource, token from asked where resource not in (select resource from passed)`
 
 /** A statement of its own: the one above may not see what it had to wait for. */
-const read = 'select token from headrace_fence where resource = $1'
+const readTokenSql = 'select token from headrace_fence where resource = $1'
 
-/** For a client that does not tell its status, such as a pool: the server refuses this outside of a transaction. `pass` takes the same lock. */
-const prove = 'lock table headrace_fence in row exclusive mode'
+/** For a client that does not tell its status, such as a pool: the server refuses this outside of a transaction. `raiseTokensSql` takes the same lock. */
+const requireTransactionSql = 'lock table headrace_fence in row exclusive mode'
 
-const noneOpen = (): HeadraceError =>
+const noTransactionError = (): HeadraceError =>
   new HeadraceError('sql-failed', 'The fence must run inside a transaction: send BEGIN first, and pass that client, not the pool.')
 
 /**
@@ -51,22 +51,22 @@ const noneOpen = (): HeadraceError =>
  * Throws `FencedError`: roll back, nothing may be written.
  */
 export async function postgresFence(client: PostgresFenceClient, lease: Fenceable): Promise<void> {
-  if (isOutside(client)) throw noneOpen()
+  if (isOutsideTransaction(client)) throw noTransactionError()
   const keys = [...lease.tokens.keys()].sort()
   try {
-    if (!('getTransactionStatus' in client)) await client.query(prove)
-    const { rows } = await client.query(pass, [keys, keys.map((key) => lease.tokens.get(key))])
+    if (!('getTransactionStatus' in client)) await client.query(requireTransactionSql)
+    const { rows } = await client.query(raiseTokensSql, [keys, keys.map((key) => lease.tokens.get(key))])
     const [refused] = rows
     if (refused === undefined) return
-    const { rows: seen } = await client.query(read, [refused['resource']])
+    const { rows: seen } = await client.query(readTokenSql, [refused['resource']])
     throw new FencedError(
       String(refused['resource']),
       Number(refused['token']),
       seen[0] === undefined ? undefined : Number(seen[0]['token']),
     )
   } catch (error) {
-    refuseRowSecurity('PostgreSQL', refusedByPolicy(error))
-    if (sqlState(error) === '25P01') throw noneOpen()
+    refuseRowSecurity('PostgreSQL', tableRefusedByPolicy(error))
+    if (sqlState(error) === '25P01') throw noTransactionError()
     if (sqlState(error) !== '42P01') throw error
     throw new HeadraceError(
       'sql-failed',
@@ -76,7 +76,8 @@ export async function postgresFence(client: PostgresFenceClient, lease: Fenceabl
 }
 
 /** As the server said with its last answer. */
-const isOutside = (client: object): boolean => (client as { getTransactionStatus?: () => string }).getTransactionStatus?.() === 'I'
+const isOutsideTransaction = (client: object): boolean =>
+  (client as { getTransactionStatus?: () => string }).getTransactionStatus?.() === 'I'
 
 /**
  * Runs `run` in a transaction that begins with the fence, and commits it.
@@ -92,22 +93,22 @@ export async function postgresFenced<T>(
   lease: Fenceable,
   run: (client: PoolClient) => Promise<T>,
 ): Promise<T> {
-  hearClients(pool)
+  guardPoolErrors(pool)
   const client = await pool.connect()
-  hearClient(client)
+  guardClientErrors(client)
   let broken = false
   let isReadOnly = false
   let committing = false
   try {
     await client.query('begin')
     await postgresFence(client, lease)
-    const result = await lend(client, postgresMethods, run, () => isOutside(client))
-    if (isOutside(client)) throw endedBefore()
+    const result = await withScopedClient(client, postgresMethods, run, () => isOutsideTransaction(client))
+    if (isOutsideTransaction(client)) throw endedEarlyError()
     committing = true
     const { command } = await client.query('commit')
     committing = false
     // COMMIT succeeds in a transaction that has failed, and undoes it.
-    if (command === 'ROLLBACK') throw undone()
+    if (command === 'ROLLBACK') throw rolledBackError()
     return result
   } catch (error) {
     await client.query('rollback').catch(() => {
@@ -115,20 +116,20 @@ export async function postgresFenced<T>(
     })
     isReadOnly = isRefusedAsReadOnly(error)
     // A server that refuses to commit goes on, whatever the error; a pooler that has lost its server does not.
-    throw committing && (broken || connectionLost(error)) ? commitUnknown('PostgreSQL', error) : error
+    throw committing && (broken || isConnectionLost(error)) ? commitUnknownError('PostgreSQL', error) : error
   } finally {
     // The address may lead to a new primary by now, and only a new connection gets there.
     client.release(broken || isReadOnly)
   }
 }
 
-const endedBefore = (): HeadraceError =>
+const endedEarlyError = (): HeadraceError =>
   new HeadraceError(
     'transaction-closed',
     'The fenced transaction ended before its COMMIT: one of its statements ended it, such as the COMMIT of a nested transaction. The earlier writes are committed, unless that statement was a ROLLBACK.',
   )
 
-const undone = (): HeadraceError =>
+const rolledBackError = (): HeadraceError =>
   new HeadraceError(
     'sql-failed',
     'PostgreSQL has rolled back the fenced transaction: one of its statements failed, and your code caught the error. Rethrow the error, or set a savepoint before a statement that may fail.',

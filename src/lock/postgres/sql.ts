@@ -76,7 +76,7 @@ export const sharedLocks: SharedTables = {
   option: 'schema',
   lock: stepLocks.locks,
   relations: ['headrace_lock', 'headrace_lock_holder', 'headrace_lock_waiter'],
-  telling: ['headrace_lock'],
+  usageTables: ['headrace_lock'],
   functions: 'headrace_lock1%',
   sessions: 'headrace-lock:',
   scriptName: 'postgresLocksSql',
@@ -218,10 +218,10 @@ end $$;
  * Runs once, before the calls. A statement that waits for a row would go on when its
  * client has given up: it would keep its session, and take locks that nobody knows of.
  */
-const waitsAtMost = (ms: string): string => `where (select set_config('lock_timeout', ${ms}, true)) is not null`
+const lockTimeoutClause = (ms: string): string => `where (select set_config('lock_timeout', ${ms}, true)) is not null`
 
 /** The calls, with their parameters in order. */
-export function lockCalls(schema: string) {
+export function lockStatements(schema: string) {
   const s = quoted(schema)
   return {
     installed: `select to_regprocedure('${s}.headrace_lock1_break(text,text)') is not null as installed,
@@ -233,21 +233,21 @@ export function lockCalls(schema: string) {
       from unnest($1::text[], $2::text[], $3::bigint[], $4::integer[], $5::integer[], $6::integer[], $7::integer[], $8::bigint[])
         with ordinality as call (key, id, client, permits, capacity, ttl_ms, wait_ms, floor, place),
         lateral ${s}.headrace_lock1_acquire(key, id, client, permits, capacity, ttl_ms, wait_ms, floor, $9, $10)
-      ${waitsAtMost('$11')}
+      ${lockTimeoutClause('$11')}
       order by place`,
     // An extension does not take the row of its key, so its token may be from before a grant that is not yet committed.
     extend: `
       select held, null as token_before
       from unnest($1::text[], $2::text[], $3::bigint[], $4::integer[]) with ordinality as call (key, id, token, ttl_ms, place),
         lateral ${s}.headrace_lock1_extend(key, id, token, ttl_ms, $5)
-      ${waitsAtMost('$6')}
+      ${lockTimeoutClause('$6')}
       order by place`,
     release: `
       select held, token_before
       from unnest($1::text[], $2::text[]) with ordinality as call (key, id, place), lateral ${s}.headrace_lock1_release(key, id, $3)
-      ${waitsAtMost('$4')}
+      ${lockTimeoutClause('$4')}
       order by place`,
-    break: `select ${s}.headrace_lock1_break($1, $2) as broken ${waitsAtMost('$3')}`,
+    break: `select ${s}.headrace_lock1_break($1, $2) as broken ${lockTimeoutClause('$3')}`,
     list: `
       select l.key, l.capacity, l.token, coalesce(w.waiting, 0)::integer as waiting, coalesce(h.holders, '[]') as holders
       from ${s}.headrace_lock l

@@ -7,7 +7,7 @@
  * older one asks again. Tokens still grow; the fence in the database is what
  * is safe.
  */
-import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import {
   type LockAnswer,
@@ -17,7 +17,7 @@ import {
   type LockHolder,
   type LockRequest,
   type LockStatus,
-  wholeLimit,
+  readWriteLimit,
 } from '../contract.ts'
 import { clientName } from '../../std/os/client-name.ts'
 import {
@@ -29,8 +29,8 @@ import {
 } from '../../connections/redis/connection.ts'
 import { warnOfEviction } from './eviction-warning.ts'
 import { LockIndex } from './lock-index.ts'
-import { lockScripts, memoryOf, withMemory } from './scripts.ts'
-import { RedisLockWake } from './notifications.ts'
+import { lockScripts, tokenMemoryMsOf, withTokenMemory } from './scripts.ts'
+import { RedisLockNotifications } from './notifications.ts'
 
 export interface RedisLocksOptions extends RedisConnectionOptions {
   /** Starts every key and channel: 1 to 64 of letters, digits, `:`, `_`, `.`, `-`. Default: 'headrace:lock:'. */
@@ -43,7 +43,7 @@ export interface RedisLocksOptions extends RedisConnectionOptions {
 
 /** Keys of a server that one step of a scan looks at, and locks that are read at once. */
 const scanKeys = 1_000
-const readsAtOnce = 200
+const concurrentReadsMax = 200
 
 /** Locks on Redis: `createLocks(redisLocks({ url }))`. */
 export function redisLocks(options: RedisLocksOptions = {}): LockEngine {
@@ -56,9 +56,9 @@ class RedisLockEngine implements LockEngine {
   readonly tellsGaps: boolean
   readonly #connection: RedisConnection
   readonly #prefix: string
-  readonly #wake: RedisLockWake
+  readonly #notifications: RedisLockNotifications
   readonly #index: LockIndex
-  readonly #memoryMs: number
+  readonly #tokenMemoryMs: number
   readonly #scripts: { readonly [K in keyof ReturnType<typeof lockScripts>]: RedisScript }
 
   constructor(options: RedisLocksOptions) {
@@ -66,14 +66,14 @@ class RedisLockEngine implements LockEngine {
     const { prefix = 'headrace:lock:', waitersMax = 10_000, tokenMemoryMs = 3_600_000, ...connection } = options
     if (!/^[A-Za-z0-9:_.-]{1,64}$/.test(prefix))
       throw new HeadraceError('option-invalid', 'prefix must be 1 to 64 letters, digits, colons, dots, dashes or underscores.')
-    checkWhole('waitersMax', waitersMax, 1, 1_000_000)
-    checkWhole('tokenMemoryMs', tokenMemoryMs, 1_000, 30 * 86_400_000)
+    checkInteger('waitersMax', waitersMax, 1, 1_000_000)
+    checkInteger('tokenMemoryMs', tokenMemoryMs, 1_000, 30 * 86_400_000)
     this.#connection = new RedisConnection(connection)
     this.tellsGaps = !this.#connection.cluster
-    this.client = withMemory(clientName(), tokenMemoryMs)
+    this.client = withTokenMemory(clientName(), tokenMemoryMs)
     this.#prefix = prefix
-    this.#memoryMs = tokenMemoryMs
-    this.#wake = new RedisLockWake(this.#connection, prefix, this.client)
+    this.#tokenMemoryMs = tokenMemoryMs
+    this.#notifications = new RedisLockNotifications(this.#connection, prefix, this.client)
     this.#index = new LockIndex(this.#connection, prefix)
     const texts = lockScripts({ prefix, cluster: this.#connection.cluster, waitersMax, memoryMs: tokenMemoryMs })
     this.#scripts = {
@@ -87,56 +87,58 @@ class RedisLockEngine implements LockEngine {
   }
 
   listen(events: LockEvents): void {
-    this.#wake.listen(events)
+    this.#notifications.listen(events)
   }
 
   async acquire(request: LockRequest): Promise<LockAnswer> {
-    const hash = this.#hash(request.key)
+    const redisKey = this.#redisKey(request.key)
     if (request.waitMs > 0) {
       if (this.#connection.cluster) {
         // A channel for each lock: only once it turns out not to be free.
-        const first = await this.#ask(hash, request, 0)
+        const first = await this.#runAcquire(redisKey, request, 0)
         if (first.state !== 'refused') return first
       }
-      await this.#wake.ready(hash, request.waitMs)
+      await this.#notifications.ready(redisKey, request.waitMs)
     }
-    return this.#ask(hash, request, request.waitMs)
+    return this.#runAcquire(redisKey, request, request.waitMs)
   }
 
-  async #ask(hash: string, request: LockRequest, waitMs: number): Promise<LockAnswer> {
+  async #runAcquire(redisKey: string, request: LockRequest, waitMs: number): Promise<LockAnswer> {
     const { key, id, permits, limit, ttlMs, tokenFloor } = request
-    const keepMs = ttlMs + this.#memoryMs
+    const keepMs = ttlMs + this.#tokenMemoryMs
     const floor = String(tokenFloor).padStart(16, '0')
-    const args = permits === wholeLimit ? [id, keepMs, waitMs, floor] : [id, keepMs, waitMs, floor, ` ${permits} ${limit} `]
-    const reply = await this.#connection.script('taking a lock', this.#scripts.acquire, hash, args)
-    const answer = answerOf(reply, ttlMs)
-    if (answer.state === 'granted') this.#index.add(key, id, ttlMs, typeof reply !== 'string')
-    else if (answer.state === 'queued') this.#index.add(key, id, waitMs + ttlMs, true)
-    else if (answer.state === 'refused') this.#index.addHeld(key, answer.endsInMs)
-    return answer
+    const args = permits === readWriteLimit ? [id, keepMs, waitMs, floor] : [id, keepMs, waitMs, floor, ` ${permits} ${limit} `]
+    const reply = await this.#connection.script('taking a lock', this.#scripts.acquire, redisKey, args)
+    const result = toAcquireResult(reply, ttlMs)
+    if (result.state === 'granted') this.#index.add(key, id, ttlMs, typeof reply !== 'string')
+    else if (result.state === 'queued') this.#index.add(key, id, waitMs + ttlMs, true)
+    else if (result.state === 'refused') this.#index.addHeld(key, result.endsInMs)
+    return result
   }
 
   async extend(key: string, id: string, token: number, ttlMs: number): Promise<LockEnd> {
-    const answer = end(await this.#connection.script('extending a lock', this.#scripts.extend, this.#hash(key), [id, token, ttlMs]))
-    if (answer.held) this.#index.add(key, id, ttlMs, true)
-    return answer
+    const result = toLockEnd(
+      await this.#connection.script('extending a lock', this.#scripts.extend, this.#redisKey(key), [id, token, ttlMs]),
+    )
+    if (result.held) this.#index.add(key, id, ttlMs, true)
+    return result
   }
 
   async release(key: string, id: string): Promise<LockEnd> {
-    const answer = end(await this.#connection.script('releasing a lock', this.#scripts.release, this.#hash(key), [id]))
+    const result = toLockEnd(await this.#connection.script('releasing a lock', this.#scripts.release, this.#redisKey(key), [id]))
     this.#index.remove(key, id)
-    return answer
+    return result
   }
 
   async break(key: string, id = ''): Promise<number> {
-    return Number(await this.#connection.script('breaking a lock', this.#scripts.break, this.#hash(key), [id]))
+    return Number(await this.#connection.script('breaking a lock', this.#scripts.break, this.#redisKey(key), [id]))
   }
 
   async list(max: number, scan = false): Promise<LockStatus[]> {
     const found = new Map<string, LockStatus>()
     for await (const keys of this.#keys(scan)) {
-      for (let from = 0; from < keys.length && found.size < max; from += readsAtOnce)
-        for (const status of await Promise.all(keys.slice(from, from + readsAtOnce).map((key) => this.status(key))))
+      for (let from = 0; from < keys.length && found.size < max; from += concurrentReadsMax)
+        for (const status of await Promise.all(keys.slice(from, from + concurrentReadsMax).map((key) => this.status(key))))
           if (status !== null) found.set(status.key, status)
       if (found.size >= max) break
     }
@@ -165,14 +167,14 @@ class RedisLockEngine implements LockEngine {
   }
 
   async status(key: string): Promise<LockStatus | null> {
-    const reply = await this.#connection.script('listing locks', this.#scripts.status, this.#hash(key), [])
+    const reply = await this.#connection.script('listing locks', this.#scripts.status, this.#redisKey(key), [])
     const [time, value, waiters, flat] = reply as [unknown, string, unknown, string[]]
     const now = Number(time)
     const waiting = Number(waiters)
     const [last = '', second = '', third = '', fourth = '', id = ''] = value.slice(1).split(' ')
-    const one = value.startsWith('x')
-    const entries = one
-      ? [id, `${third} ${last} ${Math.floor(Number(last) / 1_000) + Number(second) - memoryOf(id, this.#memoryMs)}`]
+    const hasSingleHolder = value.startsWith('x')
+    const entries = hasSingleHolder
+      ? [id, `${third} ${last} ${Math.floor(Number(last) / 1_000) + Number(second) - tokenMemoryMsOf(id, this.#tokenMemoryMs)}`]
       : flat
     const holders: LockHolder[] = []
     for (let i = 0; i + 1 < entries.length; i += 2) {
@@ -182,7 +184,7 @@ class RedisLockEngine implements LockEngine {
     if (holders.length === 0 && waiting === 0) return null
     return {
       key,
-      limit: Number(one ? fourth : second),
+      limit: Number(hasSingleHolder ? fourth : second),
       lastToken: Number(last),
       holders,
       waiting,
@@ -190,12 +192,12 @@ class RedisLockEngine implements LockEngine {
   }
 
   /** The name of the hash: the key in braces is the hash tag, so everything of a lock is in one slot. */
-  #hash(key: string): string {
+  #redisKey(key: string): string {
     return `${this.#prefix}{${encodeKey(key)}}`
   }
 }
 
-function answerOf(reply: unknown, ttlMs: number): LockAnswer {
+function toAcquireResult(reply: unknown, ttlMs: number): LockAnswer {
   if (typeof reply === 'string') return { state: 'granted', token: Number(reply), remainingMs: ttlMs }
   const [state, value, ms, tokenBefore] = (reply as unknown[]).map(Number) as [number, number, number, number]
   switch (state) {
@@ -212,7 +214,7 @@ function answerOf(reply: unknown, ttlMs: number): LockAnswer {
   }
 }
 
-function end(reply: unknown): LockEnd {
+function toLockEnd(reply: unknown): LockEnd {
   if (!Array.isArray(reply)) return { held: true, tokenBefore: null }
   const [held, tokenBefore] = reply.map(Number) as [number, number]
   return { held: held === 1, tokenBefore }
@@ -220,5 +222,5 @@ function end(reply: unknown): LockEnd {
 
 /** Braces would move the end of the hash tag. */
 const encodeKey = (key: string): string =>
-  /[%{}]/.test(key) ? key.replace(/[%{}]/g, (sign) => `%${sign.charCodeAt(0).toString(16)}`) : key
+  /[%{}]/.test(key) ? key.replace(/[%{}]/g, (character) => `%${character.charCodeAt(0).toString(16)}`) : key
 const decodeKey = (text: string): string => text.replace(/%(25|7b|7d)/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)))

@@ -2,7 +2,7 @@
 import { inspect } from 'node:util'
 import { Redis } from 'ioredis'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { rounds } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/sample.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 import { createLocks, type Locks } from '../index.ts'
 import { type Server, serverMissing, startRedis } from '../../dev-servers/test-support/servers.ts'
@@ -170,7 +170,7 @@ describe.skipIf(missing !== null)(`locks on a Redis with faults${missing === nul
   })
 
   it('need two scripts for a hand-off, with many waiters of five clients, and serve each client in order', async () => {
-    const waiters = rounds({ some: 150, all: 500 })
+    const waiters = repeatCount({ some: 150, all: 500 })
     const clients = Array.from({ length: 5 }, () =>
       createLocks(redisLocks({ url: server.url, timeoutMs: 60_000 }), { ttlMs: 300_000, waitMs: 100_000 }),
     )

@@ -10,19 +10,19 @@
 import { type RedisConnection, redisScript } from '../../connections/redis/connection.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { detach } from '../../std/async/detach.ts'
-import { Rounds } from '../../std/async/coalescer.ts'
+import { Coalescer } from '../../std/async/coalescer.ts'
 
 /** After a write, and after one that has failed. */
-const gatherMs = 25
+const batchDelayMs = 25
 const retryMs = 1_000
 /** Entries that wait to be written. Past it a lease is entered at its next extension. */
-const unwrittenMax = 100_000
+const pendingEntriesMax = 100_000
 /** Entries in one write, and in one listing. */
 const writeEntriesMax = 1_000
 const readEntriesMax = 200_000
 
 /** KEYS[1] index; ARGV entry, ms (0 removes it), … Drops more entries that have ended than it adds. */
-const write = redisScript(`
+const writeScript = redisScript(`
 local I, time = KEYS[1], redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local longest = 0
@@ -40,21 +40,21 @@ if longest > 0 and redis.call('PTTL', I) < longest then redis.call('PEXPIRE', I,
 `)
 
 /** A script, since a client with `scaleReads` would ask a replica. */
-const read = redisScript(`return redis.call('ZRANGE', KEYS[1], -${readEntriesMax}, -1)`)
+const readScript = redisScript(`return redis.call('ZRANGE', KEYS[1], -${readEntriesMax}, -1)`)
 
-interface Unwritten {
+interface PendingEntry {
   readonly ms: number
   /** Whether the index may have the entry already. */
-  readonly isEntered: boolean
+  readonly mayBeIndexed: boolean
 }
 
 export class LockIndex {
   readonly #connection: RedisConnection
   readonly #name: string
-  readonly #writes = new Rounds(() => this.#write())
+  readonly #writes = new Coalescer(() => this.#write())
   /** By entry. */
-  #unwritten = new Map<string, Unwritten>()
-  #gathers = false
+  #pending = new Map<string, PendingEntry>()
+  #isBatching = false
 
   constructor(connection: RedisConnection, prefix: string) {
     this.#connection = connection
@@ -62,9 +62,9 @@ export class LockIndex {
   }
 
   /** An acquisition holds the key or waits for it, for `ms` at most. */
-  add(key: string, id: string, ms: number, isEntered: boolean): void {
+  add(key: string, id: string, ms: number, mayBeIndexed: boolean): void {
     const entry = `${id} ${key}`
-    this.#note(entry, { ms, isEntered: this.#unwritten.get(entry)?.isEntered ?? isEntered })
+    this.#enqueue(entry, { ms, mayBeIndexed: this.#pending.get(entry)?.mayBeIndexed ?? mayBeIndexed })
   }
 
   /** Somebody else holds the key, who may keep no index. */
@@ -74,42 +74,42 @@ export class LockIndex {
 
   remove(key: string, id: string): void {
     const entry = `${id} ${key}`
-    if (this.#unwritten.get(entry)?.isEntered === false) this.#unwritten.delete(entry)
-    else this.#note(entry, { ms: 0, isEntered: true })
+    if (this.#pending.get(entry)?.mayBeIndexed === false) this.#pending.delete(entry)
+    else this.#enqueue(entry, { ms: 0, mayBeIndexed: true })
   }
 
   /** The keys that may be in use, once the other clients have had time to write. */
   async keys(): Promise<string[]> {
-    await Promise.all([this.#writes.next(), pause(2 * gatherMs, this.#connection.life.signal)])
-    const entries = (await this.#connection.script('listing locks', read, this.#name, [])) as string[]
+    await Promise.all([this.#writes.run(), pause(2 * batchDelayMs, this.#connection.lifetime.signal)])
+    const entries = (await this.#connection.script('listing locks', readScript, this.#name, [])) as string[]
     return [...new Set(entries.reverse().map((entry) => entry.slice(entry.indexOf(' ') + 1)))]
   }
 
-  #note(entry: string, unwritten: Unwritten): void {
-    if (this.#unwritten.size < unwrittenMax || this.#unwritten.has(entry)) this.#unwritten.set(entry, unwritten)
-    if (!this.#gathers) detach(this.#writeAndGather())
+  #enqueue(entry: string, pending: PendingEntry): void {
+    if (this.#pending.size < pendingEntriesMax || this.#pending.has(entry)) this.#pending.set(entry, pending)
+    if (!this.#isBatching) detach(this.#flushAndReschedule())
   }
 
-  async #writeAndGather(): Promise<void> {
-    this.#gathers = this.#unwritten.size > 0
-    if (!this.#gathers) return
-    const pauseMs = await this.#writes.next().then(
-      () => gatherMs,
+  async #flushAndReschedule(): Promise<void> {
+    this.#isBatching = this.#pending.size > 0
+    if (!this.#isBatching) return
+    const pauseMs = await this.#writes.run().then(
+      () => batchDelayMs,
       () => retryMs,
     )
-    this.#connection.life.after(pauseMs, 'idle', () => this.#writeAndGather())
+    this.#connection.lifetime.after(pauseMs, 'idle', () => this.#flushAndReschedule())
   }
 
   async #write(): Promise<void> {
-    const left = [...this.#unwritten]
-    this.#unwritten = new Map()
+    const remaining = [...this.#pending]
+    this.#pending = new Map()
     try {
-      for (; left.length > 0; left.splice(0, writeEntriesMax)) {
-        const args = left.slice(0, writeEntriesMax).flatMap(([entry, { ms }]) => [entry, Math.ceil(ms)])
-        await this.#connection.script('writing the index of locks', write, this.#name, args)
+      for (; remaining.length > 0; remaining.splice(0, writeEntriesMax)) {
+        const args = remaining.slice(0, writeEntriesMax).flatMap(([entry, { ms }]) => [entry, Math.ceil(ms)])
+        await this.#connection.script('writing the index of locks', writeScript, this.#name, args)
       }
     } finally {
-      for (const [entry, { ms }] of left) if (!this.#unwritten.has(entry)) this.#note(entry, { ms, isEntered: true })
+      for (const [entry, { ms }] of remaining) if (!this.#pending.has(entry)) this.#enqueue(entry, { ms, mayBeIndexed: true })
     }
   }
 }

@@ -19,9 +19,9 @@ const idleChannelsMax = 256
 /** How long after the last deadline of a waiter a channel may still bring something, in milliseconds. */
 const channelSlackMs = 60_000
 
-export class RedisLockWake {
+export class RedisLockNotifications {
   readonly #connection: RedisConnection
-  readonly #channelOf: (hash: string) => string
+  readonly #channelOf: (redisKey: string) => string
   #events: LockEvents | null = null
   #subscription: RedisSubscription | null = null
   #hasListened = false
@@ -32,7 +32,7 @@ export class RedisLockWake {
 
   constructor(connection: RedisConnection, prefix: string, client: string) {
     this.#connection = connection
-    this.#channelOf = connection.cluster ? (hash) => `${hash}:c:${client}` : () => `${prefix}wake:${client}`
+    this.#channelOf = connection.cluster ? (redisKey) => `${redisKey}:c:${client}` : () => `${prefix}wake:${client}`
   }
 
   listen(events: LockEvents): void {
@@ -40,12 +40,12 @@ export class RedisLockWake {
   }
 
   /** Resolves when a waiter of this lock would be heard, or `gap` will follow; nothing when that is so already. */
-  ready(hash: string, forMs: number): Promise<void> | undefined {
-    if (this.#connection.cluster) return this.#readyInCluster(hash, forMs)
+  ready(redisKey: string, forMs: number): Promise<void> | undefined {
+    if (this.#connection.cluster) return this.#readyInCluster(redisKey, forMs)
     if (this.#hasListened) return undefined
-    this.#subscription ??= new RedisSubscription(this.#connection, 'listening for locks', [this.#channelOf(hash)], {
-      message: (_channel, text) => this.#hear(text),
-      listening: () => {
+    this.#subscription ??= new RedisSubscription(this.#connection, 'listening for locks', [this.#channelOf(redisKey)], {
+      message: (_channel, text) => this.#onMessage(text),
+      onListening: () => {
         if (this.#hasListened) this.#events?.gap()
         this.#hasListened = true
       },
@@ -56,14 +56,14 @@ export class RedisLockWake {
   #open(): RedisClient {
     if (this.#subscriber === null) {
       this.#subscriber = this.#connection.subscriber()
-      this.#subscriber.on('smessage', (_channel: string, message: string) => this.#hear(message))
+      this.#subscriber.on('smessage', (_channel: string, message: string) => this.#onMessage(message))
     }
     return this.#subscriber
   }
 
-  #readyInCluster(hash: string, forMs: number): Promise<void> {
+  #readyInCluster(redisKey: string, forMs: number): Promise<void> {
     const now = performance.now()
-    const channel = this.#channelOf(hash)
+    const channel = this.#channelOf(redisKey)
     const until = now + forMs + channelSlackMs
     const known = this.#channels.get(channel)
     if (known !== undefined) {
@@ -71,9 +71,9 @@ export class RedisLockWake {
       return known.ready
     }
     const subscriber = this.#open()
-    this.#leaveIdle(subscriber, now)
+    this.#unsubscribeIdle(subscriber, now)
     const ready = this.#connection
-      .within('listening for a lock', subscriber.ssubscribe(channel))
+      .withTimeout('listening for a lock', subscriber.ssubscribe(channel))
       .then(() => {})
       .catch((error: unknown) => {
         this.#channels.delete(channel)
@@ -83,7 +83,7 @@ export class RedisLockWake {
     return ready
   }
 
-  #leaveIdle(subscriber: RedisClient, now: number): void {
+  #unsubscribeIdle(subscriber: RedisClient, now: number): void {
     if (this.#channels.size < idleChannelsMax) return
     for (const [channel, { until }] of this.#channels) {
       if (until >= now) continue
@@ -92,10 +92,10 @@ export class RedisLockWake {
     }
   }
 
-  #hear(message: string): void {
-    const [word, value, id] = message.split(' ')
+  #onMessage(message: string): void {
+    const [kind, value, id] = message.split(' ')
     if (id === undefined) return
-    if (word === 'g') this.#events?.granted(id, Number(value))
-    else if (word === 'b') this.#events?.broken(id)
+    if (kind === 'g') this.#events?.granted(id, Number(value))
+    else if (kind === 'b') this.#events?.broken(id)
   }
 }

@@ -25,7 +25,7 @@
  * `memory` milliseconds after the last lease, in case the clock is set back.
  * Calculated numbers go through %.0f: Lua would write large ones as 1.7e+15.
  */
-import { wholeLimit } from '../contract.ts'
+import { readWriteLimit } from '../contract.ts'
 
 export interface LockScriptOptions {
   readonly prefix: string
@@ -47,10 +47,10 @@ const holderPattern = "'^x(%d+) (%d+) (%d+) (%d+) (.*)$'"
 const memoryPattern = ':m(%d+)/'
 
 /** The name of a client, from which others read its memory. */
-export const withMemory = (client: string, memoryMs: number): string => `${client}:m${memoryMs}`
+export const withTokenMemory = (client: string, memoryMs: number): string => `${client}:m${memoryMs}`
 
 /** The memory of the client whose acquisition has this id. */
-export const memoryOf = (id: string, otherwiseMs: number): number => Number(/:m(\d+)\//.exec(id)?.[1] ?? otherwiseMs)
+export const tokenMemoryMsOf = (id: string, defaultMs: number): number => Number(/:m(\d+)\//.exec(id)?.[1] ?? defaultMs)
 
 /**
  * The contended case, over the state that `value` holds: leases that are over
@@ -58,7 +58,7 @@ export const memoryOf = (id: string, otherwiseMs: number): number => Number(/:m(
  * answers how many clients got the push: a waiter whose client does not listen
  * is dead, and is skipped.
  */
-const machine = ({ prefix, cluster, memoryMs }: LockScriptOptions): string => `
+const contendedStateMachine = ({ prefix, cluster, memoryMs }: LockScriptOptions): string => `
 local H, Q, W = L .. ':h', L .. ':q', L .. ':w'
 local last, limit, used, earliest, seq = 0, 0, 0, 0, 0
 local waiting = 0
@@ -169,23 +169,23 @@ end
  * PSETEX, and not SET with PX: inside a script that takes twice as long, since
  * the server writes it anew for its replicas.
  */
-const acquire = (rest: string, { waitersMax, memoryMs }: LockScriptOptions): string => `
+const acquire = (stateMachine: string, { waitersMax, memoryMs }: LockScriptOptions): string => `
 local L, id = KEYS[1], ARGV[1]
 local value = redis.call('GET', L)
 local time = redis.call('TIME')
 if not value or string.byte(value) == 102 then
   local token = time[1] .. string.sub('00000' .. time[2], -6)
   if token > ARGV[4] and (not value or token > string.sub(value, 2)) then
-    redis.call('PSETEX', L, ARGV[2], 'x' .. token .. ' ' .. ARGV[2] .. (ARGV[5] or ' ${wholeLimit} ${wholeLimit} ') .. id)
+    redis.call('PSETEX', L, ARGV[2], 'x' .. token .. ' ' .. ARGV[2] .. (ARGV[5] or ' ${readWriteLimit} ${readWriteLimit} ') .. id)
     return token
   end
 end
 local us = time[1] * 1000000 + time[2]
 local now = math.floor(us / 1000)
-local permits, asked = string.match(ARGV[5] or ' ${wholeLimit} ${wholeLimit} ', ' (%d+) (%d+) ')
+local permits, asked = string.match(ARGV[5] or ' ${readWriteLimit} ${readWriteLimit} ', ' (%d+) (%d+) ')
 permits, asked = tonumber(permits), tonumber(asked)
 local ttl, floor = ARGV[2] - ${memoryMs}, tonumber(ARGV[4])
-${rest}
+${stateMachine}
 if floor > last then last = floor end
 serve()
 local mine = redis.call('HGET', H, id)
@@ -227,7 +227,7 @@ return { 0, before, endsIn(), before }
 `
 
 /** KEYS[1] lock; ARGV id. Answers 1 when it was the one holder, or { held, tokenBefore }. */
-const release = (rest: string): string => `
+const release = (stateMachine: string): string => `
 local L, id = KEYS[1], ARGV[1]
 local value = redis.call('GET', L)
 if not value then return { 0, 0 } end
@@ -238,7 +238,7 @@ if string.byte(value) == 120 then
   return 1
 end
 ${clock}
-${rest}
+${stateMachine}
 local found = 0
 local mine = redis.call('HGET', H, id)
 if mine then
@@ -284,12 +284,12 @@ return { 1, last }
 `
 
 /** KEYS[1] lock; ARGV id (empty for all holders). Answers how many were broken. */
-const breakHolders = (rest: string): string => `
+const breakHolders = (stateMachine: string): string => `
 local L, id = KEYS[1], ARGV[1]
 local value = redis.call('GET', L)
 if not value then return 0 end
 ${clock}
-${rest}
+${stateMachine}
 local broken = 0
 for _, who in ipairs(redis.call('HKEYS', H)) do
   if id == '' or id == who then
@@ -319,6 +319,12 @@ export interface LockScripts {
 }
 
 export function lockScripts(options: LockScriptOptions): LockScripts {
-  const rest = machine(options)
-  return { acquire: acquire(rest, options), release: release(rest), extend: extend(options), break: breakHolders(rest), status }
+  const stateMachine = contendedStateMachine(options)
+  return {
+    acquire: acquire(stateMachine, options),
+    release: release(stateMachine),
+    extend: extend(options),
+    break: breakHolders(stateMachine),
+    status,
+  }
 }

@@ -14,16 +14,16 @@
  * holders too. Tokens go on from the wall clock, in microseconds.
  */
 import type { StatementSyncInstance } from '@photostructure/sqlite'
-import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockHolder, LockRequest, LockStatus } from '../contract.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { within } from '../../std/async/timeout.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
 import { clientName } from '../../std/os/client-name.ts'
 import { checkFile } from '../../connections/sqlite/file.ts'
 import { SqliteWriter } from '../../connections/sqlite/writer.ts'
-import { SocketWake } from './notifications.ts'
+import { SocketNotifications } from './notifications.ts'
 import { stepsSetUp } from '../../connections/sqlite/migration-steps.ts'
 import { lockTables } from './tables.ts'
 
@@ -40,21 +40,21 @@ export interface SqliteLocksOptions {
 
 const pruneEveryMs = 600_000
 /** Longest wait of close() for pushes under way, in milliseconds. */
-const tellMsMax = 1_000
+const pushDrainMsMax = 1_000
 const pruneRowsMax = 10_000
 
 /** A lease is live while it began in the past of this machine and has not run out. */
-const live = 'from_us <= ?2 and from_us + ttl_us > ?2'
+const isLiveSql = 'from_us <= ?2 and from_us + ttl_us > ?2'
 
 const statements = {
   lock: 'select token, capacity from headrace_lock where key = ?1',
   create: 'insert into headrace_lock (key, token, capacity, touched) values (?1, 0, ?2, ?3)',
   save: 'update headrace_lock set token = ?2, capacity = ?3, touched = ?4 where key = ?1',
-  sweep: `delete from headrace_lock_holder where key = ?1 and not (${live})`,
+  sweep: `delete from headrace_lock_holder where key = ?1 and not (${isLiveSql})`,
   taken: 'select coalesce(sum(permits), 0) as permits, min(from_us + ttl_us) as ends from headrace_lock_holder where key = ?1',
   holder: 'select token, permits, from_us + ttl_us as ends from headrace_lock_holder where key = ?1 and id = ?2',
   grant: 'insert into headrace_lock_holder (key, id, token, permits, from_us, ttl_us) values (?1, ?2, ?3, ?4, ?5, ?6)',
-  extend: `update headrace_lock_holder set from_us = ?2, ttl_us = ?3 where key = ?1 and id = ?4 and token = ?5 and ${live}`,
+  extend: `update headrace_lock_holder set from_us = ?2, ttl_us = ?3 where key = ?1 and id = ?4 and token = ?5 and ${isLiveSql}`,
   release: 'delete from headrace_lock_holder where key = ?1 and id = ?2',
   head: 'select seq, id, permits, ttl_us, from_us, wait_us from headrace_lock_waiter where key = ?1 order by seq limit 1',
   waiter: 'select 1 from headrace_lock_waiter where key = ?1 and id = ?2',
@@ -63,8 +63,8 @@ const statements = {
   leave: 'delete from headrace_lock_waiter where key = ?1 and id = ?2',
   holders: "select id from headrace_lock_holder where key = ?1 and (?2 = '' or id = ?2)",
   busy: `select key from headrace_lock_holder where from_us <= ?1 and from_us + ttl_us > ?1 union select key from headrace_lock_waiter order by key limit ?2`,
-  list: `select id, token, permits, from_us + ttl_us - ?2 as left_us from headrace_lock_holder where key = ?1 and ${live} order by token`,
-  pruneHolders: `delete from headrace_lock_holder where key in (select key from headrace_lock where touched < ?1) and not (${live})`,
+  list: `select id, token, permits, from_us + ttl_us - ?2 as left_us from headrace_lock_holder where key = ?1 and ${isLiveSql} order by token`,
+  pruneHolders: `delete from headrace_lock_holder where key in (select key from headrace_lock where touched < ?1) and not (${isLiveSql})`,
   pruneWaiters: `delete from headrace_lock_waiter where key in (select key from headrace_lock where touched < ?1) and not (from_us <= ?2 and from_us + wait_us > ?2)`,
   prune: `delete from headrace_lock where key in (
     select key from headrace_lock l where touched < ?1
@@ -80,7 +80,7 @@ interface Push {
   readonly id: string
   readonly line: string
   /** A grant, or the question whether a waiter lives that holds up others: taken back when nobody listens. */
-  readonly takeBack: boolean
+  readonly releaseIfUndelivered: boolean
 }
 
 /** Locks in a SQLite file: `createLocks(sqliteLocks({ file }))`. Linux and macOS. */
@@ -96,28 +96,34 @@ class SqliteLockEngine implements LockEngine {
   readonly #timeoutMs: number
   readonly #waitersMax: number
   readonly #tokenMemoryMs: number
-  readonly #wake: SocketWake
+  readonly #notifications: SocketNotifications
   readonly #sql: Statements
   /** Keeps the pushes under way. */
-  readonly #life = new Lifetime()
+  readonly #lifetime = new Lifetime()
   /** Of the file and the sockets, which those pushes still need. */
-  readonly #open: Lifetime = new Lifetime(() => new HeadraceError('engine-unavailable', `The locks in ${this.#file.name} are closed.`))
+  readonly #resourceLifetime: Lifetime = new Lifetime(
+    () => new HeadraceError('engine-unavailable', `The locks in ${this.#file.name} are closed.`),
+  )
   #events: LockEvents | null = null
 
   constructor(options: SqliteLocksOptions) {
     checkNames('sqliteLocks', options, ['file', 'timeoutMs', 'waitersMax', 'tokenMemoryMs'])
     const { file, timeoutMs = 1_000, waitersMax = 10_000, tokenMemoryMs = 86_400_000 } = options
     checkFile(file)
-    checkWhole('timeoutMs', timeoutMs, 10, 60_000)
-    checkWhole('waitersMax', waitersMax, 1, 1_000_000)
-    checkWhole('tokenMemoryMs', tokenMemoryMs, 1_000, 30 * 86_400_000)
+    checkInteger('timeoutMs', timeoutMs, 10, 60_000)
+    checkInteger('waitersMax', waitersMax, 1, 1_000_000)
+    checkInteger('tokenMemoryMs', tokenMemoryMs, 1_000, 30 * 86_400_000)
     this.#timeoutMs = timeoutMs
     this.#waitersMax = waitersMax
     this.#tokenMemoryMs = tokenMemoryMs
-    this.#file = new SqliteWriter(file, file, { synchronous: 'normal', setUp: stepsSetUp(lockTables, file), life: this.#open })
+    this.#file = new SqliteWriter(file, file, {
+      synchronous: 'normal',
+      setUp: stepsSetUp(lockTables, file),
+      lifetime: this.#resourceLifetime,
+    })
     this.#sql = this.#file.prepare(statements)
-    this.#wake = new SocketWake(this.#open, file, this.client, (line) => this.#hear(line))
-    this.#life.every(pruneEveryMs, 'idle', () => this.#prune())
+    this.#notifications = new SocketNotifications(this.#resourceLifetime, file, this.client, (line) => this.#onMessage(line))
+    this.#lifetime.every(pruneEveryMs, 'idle', () => this.#prune())
   }
 
   listen(events: LockEvents): void {
@@ -125,13 +131,13 @@ class SqliteLockEngine implements LockEngine {
   }
 
   async acquire(request: LockRequest): Promise<LockAnswer> {
-    if (request.waitMs > 0) await this.#wake.ready()
+    if (request.waitMs > 0) await this.#notifications.ready()
     return this.#transaction((pushes) => this.#acquire(request, pushes))
   }
 
   async extend(key: string, id: string, token: number, ttlMs: number): Promise<LockEnd> {
     return this.#transaction(() => {
-      const tokenBefore = this.#lock(key)?.token ?? 0
+      const tokenBefore = this.#readLock(key)?.token ?? 0
       const { changes } = this.#sql.extend.run(key, nowUs(), ttlMs * 1_000, id, token)
       return { held: Number(changes) === 1, tokenBefore }
     })
@@ -139,9 +145,9 @@ class SqliteLockEngine implements LockEngine {
 
   async release(key: string, id: string): Promise<LockEnd> {
     return this.#transaction((pushes) => {
-      const tokenBefore = this.#lock(key)?.token ?? 0
+      const tokenBefore = this.#readLock(key)?.token ?? 0
       const held = this.#remove(key, id)
-      this.#serve(key, pushes)
+      this.#serveWaiters(key, pushes)
       return { held, tokenBefore }
     })
   }
@@ -151,9 +157,9 @@ class SqliteLockEngine implements LockEngine {
       const holders = this.#sql.holders.all(key, id) as { id: string }[]
       for (const holder of holders) {
         this.#sql.release.run(key, holder.id)
-        pushes.push({ key, id: holder.id, line: `b 0 ${holder.id}`, takeBack: false })
+        pushes.push({ key, id: holder.id, line: `b 0 ${holder.id}`, releaseIfUndelivered: false })
       }
-      this.#serve(key, pushes)
+      this.#serveWaiters(key, pushes)
       return holders.length
     })
   }
@@ -163,13 +169,13 @@ class SqliteLockEngine implements LockEngine {
       const now = nowUs()
       const keys = this.#sql.busy.all(now, max) as { key: string }[]
       return keys.map(({ key }) => {
-        const { token = 0, capacity = 0 } = this.#lock(key) ?? {}
+        const { token = 0, capacity = 0 } = this.#readLock(key) ?? {}
         const holders = this.#sql.list.all(key, now) as { id: string; token: number; permits: number; left_us: number }[]
         return {
           key,
           limit: capacity,
           lastToken: token,
-          waiting: this.#waiting(key),
+          waiting: this.#countWaiters(key),
           holders: holders.map(({ left_us, ...rest }): LockHolder => ({ ...rest, remainingMs: left_us / 1_000 })),
         }
       })
@@ -178,26 +184,26 @@ class SqliteLockEngine implements LockEngine {
 
   /** What was decided is told first: who was granted a lock, or lost it, would otherwise learn of it a lease later. */
   close(): Promise<void> {
-    return this.#life.close(async () => {
-      await within(this.#life.settled(), tellMsMax)
-      await this.#open.close()
+    return this.#lifetime.close(async () => {
+      await withTimeout(this.#lifetime.settled(), pushDrainMsMax)
+      await this.#resourceLifetime.close()
       this.#file.close()
     })
   }
 
   #acquire(request: LockRequest, pushes: Push[]): LockAnswer {
     const { key, id, permits, limit, ttlMs, waitMs, tokenFloor } = request
-    const known = this.#lock(key)
+    const known = this.#readLock(key)
     if (known === null) this.#sql.create.run(key, limit, Date.now())
     const tokenBefore = known?.token ?? 0
-    const served = this.#serve(key, pushes, tokenFloor)
+    const served = this.#serveWaiters(key, pushes, tokenFloor)
     let { capacity } = served
     const { ends } = this.#sql.taken.get(key) as { ends: number | null }
     const endsInMs = ends === null ? 0 : Math.max(0, (ends - nowUs()) / 1_000)
-    const mine = this.#sql.holder.get(key, id) as { token: number; ends: number } | undefined
-    if (mine !== undefined) return { state: 'granted', token: mine.token, remainingMs: (mine.ends - nowUs()) / 1_000 }
+    const holder = this.#sql.holder.get(key, id) as { token: number; ends: number } | undefined
+    if (holder !== undefined) return { state: 'granted', token: holder.token, remainingMs: (holder.ends - nowUs()) / 1_000 }
     if (this.#sql.waiter.get(key, id) !== undefined) return { state: 'queued', endsInMs, tokenBefore }
-    const waiting = this.#waiting(key)
+    const waiting = this.#countWaiters(key)
     if (served.taken === 0 && waiting === 0) capacity = limit
     if (capacity !== limit) return { state: 'limit-differs', limit: capacity }
     if (waiting === 0 && served.taken + permits <= limit) {
@@ -213,18 +219,22 @@ class SqliteLockEngine implements LockEngine {
   }
 
   /** Leases that are over end, then waiters are served while the head of the queue fits. */
-  #serve(key: string, pushes: Push[], tokenFloor = 0): { readonly token: number; readonly capacity: number; readonly taken: number } {
-    const lock = this.#lock(key)
+  #serveWaiters(
+    key: string,
+    pushes: Push[],
+    tokenFloor = 0,
+  ): { readonly token: number; readonly capacity: number; readonly taken: number } {
+    const lock = this.#readLock(key)
     if (lock === null) return { token: 0, capacity: 0, taken: 0 }
     const now = nowUs()
     let token = Math.max(lock.token, tokenFloor)
     this.#sql.sweep.run(key, now)
     let { permits: taken } = this.#sql.taken.get(key) as { permits: number }
-    for (let head = this.#head(key); head !== undefined; head = this.#head(key)) {
+    for (let head = this.#firstWaiter(key); head !== undefined; head = this.#firstWaiter(key)) {
       const late = head.from_us > now || head.from_us + head.wait_us <= now
       if (!late && taken + head.permits > lock.capacity) {
         // With a part of the limit free, a dead head would keep others waiting for nothing.
-        if (taken < lock.capacity) pushes.push({ key, id: head.id, line: 'p', takeBack: true })
+        if (taken < lock.capacity) pushes.push({ key, id: head.id, line: 'p', releaseIfUndelivered: true })
         break
       }
       this.#sql.leave.run(key, head.id)
@@ -232,17 +242,17 @@ class SqliteLockEngine implements LockEngine {
       token = Math.max(token + 1, wallUs())
       taken += head.permits
       this.#sql.grant.run(key, head.id, token, head.permits, now, head.ttl_us)
-      pushes.push({ key, id: head.id, line: `g ${token} ${head.id}`, takeBack: true })
+      pushes.push({ key, id: head.id, line: `g ${token} ${head.id}`, releaseIfUndelivered: true })
     }
     this.#sql.save.run(key, token, lock.capacity, Date.now())
     return { token, capacity: lock.capacity, taken }
   }
 
-  #lock(key: string): { readonly token: number; readonly capacity: number } | null {
+  #readLock(key: string): { readonly token: number; readonly capacity: number } | null {
     return (this.#sql.lock.get(key) as { token: number; capacity: number } | undefined) ?? null
   }
 
-  #head(
+  #firstWaiter(
     key: string,
   ):
     | { readonly id: string; readonly permits: number; readonly ttl_us: number; readonly from_us: number; readonly wait_us: number }
@@ -250,7 +260,7 @@ class SqliteLockEngine implements LockEngine {
     return this.#sql.head.get(key) as never
   }
 
-  #waiting(key: string): number {
+  #countWaiters(key: string): number {
     return (this.#sql.waiting.get(key) as { waiters: number }).waiters
   }
 
@@ -263,29 +273,29 @@ class SqliteLockEngine implements LockEngine {
     return this.#file.whenFree(performance.now() + this.#timeoutMs, () => {
       const pushes: Push[] = []
       const result = this.#file.transaction(() => run(pushes))
-      for (const push of pushes) detach(this.#life.keep(this.#push(push)))
+      for (const push of pushes) detach(this.#lifetime.track(this.#push(push)))
       return result
     })
   }
 
-  async #push({ key, id, line, takeBack }: Push): Promise<void> {
+  async #push({ key, id, line, releaseIfUndelivered }: Push): Promise<void> {
     const client = id.slice(0, id.lastIndexOf('/'))
-    const heard = client === this.client ? this.#hearSoon(line) : await this.#wake.send(client, line)
-    if (heard || !takeBack) return
+    const isDelivered = client === this.client ? this.#deliverLocally(line) : await this.#notifications.send(client, line)
+    if (isDelivered || !releaseIfUndelivered) return
     // Nobody listens: the grant, or the place in the queue, goes to the next one. When this fails, it runs out by itself.
     await this.release(key, id).catch(() => {})
   }
 
-  #hearSoon(line: string): true {
-    queueMicrotask(() => this.#hear(line))
+  #deliverLocally(line: string): true {
+    queueMicrotask(() => this.#onMessage(line))
     return true
   }
 
-  #hear(line: string): void {
-    const [word, value, id] = line.split(' ')
+  #onMessage(line: string): void {
+    const [kind, value, id] = line.split(' ')
     if (id === undefined) return
-    if (word === 'g') this.#events?.granted(id, Number(value))
-    else if (word === 'b') this.#events?.broken(id)
+    if (kind === 'g') this.#events?.granted(id, Number(value))
+    else if (kind === 'b') this.#events?.broken(id)
   }
 
   #prune(): void {

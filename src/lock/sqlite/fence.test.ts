@@ -36,7 +36,7 @@ fenceConformance({ describe, it }, 'sqlite', {
       throw error
     }
   },
-  async careless(lease, steps) {
+  async runIgnoringErrors(lease, steps) {
     sqliteFenced(database, lease, () => {
       for (const step of steps) {
         try {
@@ -58,7 +58,7 @@ fenceConformance({ describe, it }, 'sqlite', {
     await run()
     database.exec('alter table hidden rename to headrace_fence')
   },
-  outside: async (lease) => sqliteFence(database, lease),
+  outsideTransaction: async (lease) => sqliteFence(database, lease),
 })
 
 describe('sqliteFenced', () => {

@@ -28,9 +28,9 @@ export interface SqliteFenceDatabase {
 /** The table of the fence; run it once. */
 export const sqliteFenceSql = scriptsOf(fenceTables).sqlite
 
-const raise =
+const raiseTokenSql =
   'insert into headrace_fence (resource, token) values (?, ?) on conflict (resource) do update set token = excluded.token where headrace_fence.token <= excluded.token'
-const read = 'select token from headrace_fence where resource = ?'
+const readTokenSql = 'select token from headrace_fence where resource = ?'
 
 /**
  * Refuses the transaction that is open when a token of the lease is older than
@@ -39,11 +39,11 @@ const read = 'select token from headrace_fence where resource = ?'
  * Throws `FencedError`: roll back, nothing may be written.
  */
 export function sqliteFence(database: SqliteFenceDatabase, lease: Fenceable): void {
-  if (isOutside(database)) throw new HeadraceError('sql-failed', 'The fence must run inside a transaction: begin one first.')
+  if (isOutsideTransaction(database)) throw new HeadraceError('sql-failed', 'The fence must run inside a transaction: begin one first.')
   try {
     for (const [key, token] of lease.tokens) {
-      if (Number(database.prepare(raise).run(key, token).changes) === 1) continue
-      const seen = database.prepare(read).get(key) as { token: number } | undefined
+      if (Number(database.prepare(raiseTokenSql).run(key, token).changes) === 1) continue
+      const seen = database.prepare(readTokenSql).get(key) as { token: number } | undefined
       throw new FencedError(key, token, seen?.token)
     }
   } catch (error) {
@@ -68,7 +68,7 @@ export function sqliteFenced<T, Database extends SqliteFenceDatabase>(
   try {
     sqliteFence(database, lease)
     const result = run(database)
-    if (isOutside(database))
+    if (isOutsideTransaction(database))
       throw new HeadraceError(
         'transaction-closed',
         'The fenced transaction ended before its commit. Either one of its statements committed it, or SQLite rolled it back because of an error that your code caught. Rethrow such an error. In both cases, the later writes were made without the fence.',
@@ -90,4 +90,5 @@ export function sqliteFenced<T, Database extends SqliteFenceDatabase>(
   }
 }
 
-const isOutside = ({ isTransaction, inTransaction }: SqliteFenceDatabase): boolean => isTransaction === false || inTransaction === false
+const isOutsideTransaction = ({ isTransaction, inTransaction }: SqliteFenceDatabase): boolean =>
+  isTransaction === false || inTransaction === false

@@ -20,9 +20,9 @@ import { once } from 'node:events'
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
-import { followFile, makeFolderFor } from '../../std/os/private-files.ts'
+import { inheritPermissions, makeFolderFor } from '../../std/os/private-files.ts'
 import { fieldOf } from '../../std/errors/thrown.ts'
-import { within } from '../../std/async/timeout.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
 
 /** A socket path must fit in 104 bytes (macOS; Linux has 108). */
 const pathBytesMax = 100
@@ -35,30 +35,30 @@ const ack = 'k'
 
 interface Peer {
   readonly socket: Socket
-  readonly unanswered: Deferred<boolean>[]
+  readonly pendingAcks: Deferred<boolean>[]
 }
 
-export class SocketWake {
-  readonly #life: Lifetime
+export class SocketNotifications {
+  readonly #lifetime: Lifetime
   readonly #file: string
   readonly #directory: string
   readonly #path: string
-  readonly #hear: (line: string) => void
+  readonly #onLine: (line: string) => void
   readonly #peers = new Map<string, Peer>()
   #listening: Promise<void> | null = null
 
-  /** All sockets end with `life`. */
-  constructor(life: Lifetime, file: string, client: string, hear: (line: string) => void) {
-    this.#life = life
+  /** All sockets end with `lifetime`. */
+  constructor(lifetime: Lifetime, file: string, client: string, onLine: (line: string) => void) {
+    this.#lifetime = lifetime
     this.#file = resolve(file)
-    this.#directory = wakeDirectory(file)
+    this.#directory = socketDirectory(file)
     this.#path = this.#pathOf(client)
-    this.#hear = hear
+    this.#onLine = onLine
   }
 
   /** Resolves when this client would be heard. */
   ready(): Promise<void> {
-    this.#listening ??= this.#life
+    this.#listening ??= this.#lifetime
       .call(() => this.#listen())
       .catch((error: unknown) => {
         this.#listening = null
@@ -76,12 +76,12 @@ export class SocketWake {
     return typeof peer === 'string' ? peer === 'unknown' : this.#write(peer, line)
   }
 
-  #adopt(socket: Socket): void {
+  #trackSocket(socket: Socket): void {
     socket.unref()
     socket.on('error', () => {})
     socket.once(
       'close',
-      this.#life.atClose(() => socket.destroy()),
+      this.#lifetime.onClose(() => socket.destroy()),
     )
   }
 
@@ -96,10 +96,10 @@ export class SocketWake {
         `The folder ${this.#directory} belongs to a user who may not write ${this.#file}. Remove the folder.`,
       )
     const server = createServer((socket) => {
-      this.#adopt(socket)
+      this.#trackSocket(socket)
       readLines(socket, (line) => {
         socket.write(ack)
-        this.#hear(line)
+        this.#onLine(line)
       })
     })
     server.listen(this.#path)
@@ -111,45 +111,45 @@ export class SocketWake {
         { cause },
       )
     })
-    followFile(this.#path, this.#file)
+    inheritPermissions(this.#path, this.#file)
     // Each waiter keeps the process alive by its own timer.
     server.unref()
     // A connection that cannot be accepted is its sender's to deal with.
     server.on('error', () => {})
     // This removes the file of the socket, too.
-    this.#life.atClose(() => server.close())
+    this.#lifetime.onClose(() => server.close())
   }
 
   async #connect(client: string): Promise<Peer | 'dead' | 'unknown'> {
     const path = this.#pathOf(client)
     const socket = connect(path)
-    this.#adopt(socket)
+    this.#trackSocket(socket)
     try {
-      await this.#life.during(once(socket, 'connect'))
+      await this.#lifetime.untilClosed(once(socket, 'connect'))
     } catch (error) {
       const code = fieldOf(error, 'code')
       // The process is gone and left its socket behind.
       if (code === 'ECONNREFUSED') await unlink(path).catch(() => {})
       return code === 'ECONNREFUSED' || code === 'ENOENT' ? 'dead' : 'unknown'
     }
-    const peer: Peer = { socket, unanswered: [] }
+    const peer: Peer = { socket, pendingAcks: [] }
     socket.on('data', (chunk: Buffer) => {
-      for (let answers = chunk.length; answers > 0; answers--) peer.unanswered.shift()?.resolve(true)
+      for (let ackCount = chunk.length; ackCount > 0; ackCount--) peer.pendingAcks.shift()?.resolve(true)
     })
     socket.on('close', () => {
       if (this.#peers.get(client) === peer) this.#peers.delete(client)
-      for (const open of peer.unanswered.splice(0)) open.resolve(false)
+      for (const pending of peer.pendingAcks.splice(0)) pending.resolve(false)
     })
-    this.#keep(client, peer)
+    this.#cachePeer(client, peer)
     return peer
   }
 
-  #keep(client: string, peer: Peer): void {
+  #cachePeer(client: string, peer: Peer): void {
     this.#peers.get(client)?.socket.end()
     this.#peers.set(client, peer)
     if (this.#peers.size <= peersMax) return
-    for (const [other, { socket, unanswered }] of this.#peers) {
-      if (unanswered.length > 0) continue
+    for (const [other, { socket, pendingAcks }] of this.#peers) {
+      if (pendingAcks.length > 0) continue
       socket.end()
       this.#peers.delete(other)
       return
@@ -158,27 +158,27 @@ export class SocketWake {
 
   async #write(peer: Peer, line: string): Promise<boolean> {
     if (peer.socket.destroyed) return false
-    const answer = deferred<boolean>()
-    peer.unanswered.push(answer)
+    const acknowledged = deferred<boolean>()
+    peer.pendingAcks.push(acknowledged)
     peer.socket.write(`${line}\n`)
-    return within(answer.promise, ackMs, () => true)
+    return withTimeout(acknowledged.promise, ackMs, () => true)
   }
 }
 
-function readLines(socket: Socket, hear: (line: string) => void): void {
+function readLines(socket: Socket, onLine: (line: string) => void): void {
   let rest = ''
   socket.setEncoding('utf8')
   socket.on('data', (chunk: string) => {
     const lines = (rest + chunk).split('\n')
     rest = lines.pop() ?? ''
-    for (const line of lines) hear(line)
+    for (const line of lines) onLine(line)
   })
 }
 
 /** Beside the file, where whoever shares the file finds it; in the folder for temporary files when that path is too long for a socket. */
-function wakeDirectory(file: string): string {
+function socketDirectory(file: string): string {
   const real = join(realpathSync(dirname(file)), basename(file))
-  const beside = `${real}-wake`
-  if (Buffer.byteLength(beside) + 1 + nameBytes <= pathBytesMax) return beside
+  const siblingPath = `${real}-wake`
+  if (Buffer.byteLength(siblingPath) + 1 + nameBytes <= pathBytesMax) return siblingPath
   return join(tmpdir(), `headrace-${createHash('sha256').update(real).digest('hex').slice(0, 16)}`)
 }

@@ -17,14 +17,14 @@ export interface FencedRegisters {
   read(name: string): Promise<number>
   write(name: string, value: number): Promise<void>
   /** Gives the connection back, as one does with a connection of one's own. Left out: there is no pool. */
-  giveBack?(): void
+  release?(): void
 }
 
 /**
  * What a caller does who goes on whatever fails: a write, a statement that fails,
  * one after which the database has undone the whole transaction, or a COMMIT.
  */
-type CarelessStep = { readonly write: string; readonly value: number } | 'fail' | 'undo' | 'commit'
+type UncheckedStep = { readonly write: string; readonly value: number } | 'fail' | 'undo' | 'commit'
 
 export interface FenceHarness {
   /** Runs a transaction that begins with the fence, on a connection of its own. */
@@ -34,9 +34,9 @@ export interface FenceHarness {
   /** The fence without its table; restored afterwards. */
   withoutTable(run: () => Promise<void>): Promise<void>
   /** The fence on a connection that is in no transaction. */
-  outside: (lease: Fenceable) => Promise<void>
+  outsideTransaction: (lease: Fenceable) => Promise<void>
   /** Runs the steps in the function of the fence that commits, and catches what each of them throws. */
-  careless(lease: Fenceable, steps: readonly CarelessStep[]): Promise<void>
+  runIgnoringErrors(lease: Fenceable, steps: readonly UncheckedStep[]): Promise<void>
   /** Whether nothing is written once the transaction has ended: not where each further statement commits alone. */
   readonly holdsAfterEnd: boolean
   /** How to lose the answer to a commit; null where there is no connection. */
@@ -55,17 +55,17 @@ export interface FenceHarness {
 /** A lease by hand. */
 export const withTokens = (...tokens: readonly (readonly [key: string, token: number])[]): Fenceable => ({ tokens: new Map(tokens) })
 
-/** A proxy that loses the server once it has answered `statement`: clients get `answer` instead, and the end. */
-async function losingProxy(target: number, statement: string, answer: Buffer): Promise<{ readonly port: number; close(): void }> {
+/** A proxy that loses the server once it has answered `statement`: clients get `reply` instead, and the end. */
+async function replyDroppingProxy(target: number, statement: string, reply: Buffer): Promise<{ readonly port: number; close(): void }> {
   const server = createServer((client) => {
     const remote = connect(target, '127.0.0.1')
-    let losing = false
+    let isDropping = false
     client.on('data', (chunk) => {
-      losing ||= chunk.includes(statement)
+      isDropping ||= chunk.includes(statement)
       remote.write(chunk)
     })
     remote.on('data', (chunk) => {
-      if (losing) client.end(answer)
+      if (isDropping) client.end(reply)
       else client.write(chunk)
     })
     client.on('close', () => remote.destroy())
@@ -154,51 +154,51 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
 
     it('says that it has committed only when all that succeeded is written, though a caller caught a failure', async () => {
       const [a, b] = [newName(), newName()]
-      const code = await harness.careless(withTokens([a, 1]), [{ write: a, value: 1 }, 'fail', { write: b, value: 1 }]).then(
+      const code = await harness.runIgnoringErrors(withTokens([a, 1]), [{ write: a, value: 1 }, 'fail', { write: b, value: 1 }]).then(
         () => null,
         (error: unknown) => (HeadraceError.is(error) ? error.code : String(error)),
       )
       assert.ok(code === null || code === 'sql-failed', String(code))
       const written = code === null ? 1 : 0
       assert.deepEqual([await harness.read(a), await harness.read(b)], [written, written])
-      await harness.careless(withTokens([a, 1]), [{ write: a, value: 2 }])
+      await harness.runIgnoringErrors(withTokens([a, 1]), [{ write: a, value: 2 }])
       assert.equal(await harness.read(a), 2)
     })
 
     it('does not say that it has committed when the database undid the transaction, though a caller caught that', async () => {
       const [a, b] = [newName(), newName()]
       await assert.rejects(
-        harness.careless(withTokens([a, 1]), [{ write: a, value: 1 }, 'undo', { write: b, value: 1 }]),
+        harness.runIgnoringErrors(withTokens([a, 1]), [{ write: a, value: 1 }, 'undo', { write: b, value: 1 }]),
         (error) => HeadraceError.is(error) && !error.retryable && /rolled (it )?back/.test(error.message),
       )
       assert.equal(await harness.read(a), 0)
       if (harness.holdsAfterEnd) assert.equal(await harness.read(b), 0)
-      await harness.careless(withTokens([a, 1]), [{ write: a, value: 2 }])
+      await harness.runIgnoringErrors(withTokens([a, 1]), [{ write: a, value: 2 }])
       assert.equal(await harness.read(a), 2)
     })
 
     it('does not say that it has committed when a caller ended the transaction itself, and went on', async () => {
       const [a, b] = [newName(), newName()]
       await assert.rejects(
-        harness.careless(withTokens([a, 1]), [{ write: a, value: 1 }, 'commit', { write: b, value: 1 }]),
+        harness.runIgnoringErrors(withTokens([a, 1]), [{ write: a, value: 1 }, 'commit', { write: b, value: 1 }]),
         (error) => HeadraceError.is(error) && error.code === 'transaction-closed',
       )
       assert.equal(await harness.read(a), 1)
       if (harness.holdsAfterEnd) assert.equal(await harness.read(b), 0)
-      await harness.careless(withTokens([a, 1]), [{ write: a, value: 2 }])
+      await harness.runIgnoringErrors(withTokens([a, 1]), [{ write: a, value: 2 }])
       assert.equal(await harness.read(a), 2)
     })
 
     const { remote } = harness
     if (remote !== null) {
-      for (const [how, answer] of [
+      for (const [failure, reply] of [
         ['is cut', Buffer.alloc(0)],
         ['ends with an error of a pooler', remote.lost],
       ] as const) {
-        it(`says that nobody knows when the connection ${how} at the commit`, async () => {
+        it(`says that nobody knows when the connection ${failure} at the commit`, async () => {
           const key = newName()
           const url = new URL(remote.url())
-          const proxy = await losingProxy(Number(url.port), remote.commit, answer)
+          const proxy = await replyDroppingProxy(Number(url.port), remote.commit, reply)
           url.port = String(proxy.port)
           try {
             await assert.rejects(
@@ -214,7 +214,7 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
     }
 
     it('refuses to work outside of a transaction, where it would hold nothing', async () => {
-      await assert.rejects(harness.outside(withTokens([newName(), 1])), /must run inside a transaction/)
+      await assert.rejects(harness.outsideTransaction(withTokens([newName(), 1])), /must run inside a transaction/)
     })
 
     if (harness.concurrent) {
@@ -241,7 +241,7 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
         const [ours, theirs] = [newName(), newName()]
         const fenced = harness.fenced(withTokens([ours, 1]), async (registers) => {
           await registers.write(ours, 1)
-          registers.giveBack?.()
+          registers.release?.()
           await harness.fenced(withTokens([theirs, 1]), (others) => others.write(theirs, 1))
           throw new Error('changed my mind')
         })
@@ -249,7 +249,7 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
         assert.deepEqual([await harness.read(ours), await harness.read(theirs)], [0, 1])
         await harness.fenced(withTokens([ours, 1]), async (registers) => {
           await registers.write(ours, 2)
-          registers.giveBack?.()
+          registers.release?.()
         })
         assert.equal(await harness.read(ours), 2)
       })
@@ -289,7 +289,7 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
         const key = newName()
         const tokens = random.shuffle(Array.from({ length: 24 }, (_, index) => index + 1))
         let last = 0
-        const ends = await Promise.allSettled(
+        const results = await Promise.allSettled(
           tokens.map((token) =>
             harness.fenced(withTokens([key, token]), async (registers) => {
               assert.ok(token > last, `token ${token} came after ${last}`)
@@ -298,10 +298,10 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
             }),
           ),
         )
-        for (const end of ends)
+        for (const result of results)
           assert.ok(
-            end.status === 'fulfilled' || end.reason instanceof FencedError,
-            `HEADRACE_SEED=${seed}: ${end.status === 'rejected' ? String(end.reason) : ''}`,
+            result.status === 'fulfilled' || result.reason instanceof FencedError,
+            `HEADRACE_SEED=${seed}: ${result.status === 'rejected' ? String(result.reason) : ''}`,
           )
         assert.equal(await harness.read(key), 24)
       })

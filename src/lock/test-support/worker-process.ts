@@ -23,14 +23,14 @@ export class LockWorker extends LineProcess<Line> {
 
   static async start(options: WorkerOptions): Promise<LockWorker> {
     const worker = new LockWorker(new URL('./worker.mjs', import.meta.url), options)
-    await worker.seen((line) => 'ready' in line)
+    await worker.waitForLine((line) => 'ready' in line)
     return worker
   }
 
-  /** Sends a call; `answer` resolves with its line. */
-  call(what: Readonly<Record<string, unknown>>): { readonly n: number; readonly answer: Promise<Line> } {
+  /** Sends a call; `reply` resolves with its line. */
+  call(request: Readonly<Record<string, unknown>>): { readonly n: number; readonly reply: Promise<Line> } {
     const n = ++this.#count
-    this.say({ n, ...what })
-    return { n, answer: this.seen((line) => line.n === n && line.lost === undefined) }
+    this.send({ n, ...request })
+    return { n, reply: this.waitForLine((line) => line.n === n && line.lost === undefined) }
   }
 }

@@ -30,12 +30,12 @@ const pool = databaseUrl === undefined ? null : new pg.Pool({ connectionString: 
 const leases = new Map()
 let ending = false
 
-const say = (line) => writeSync(1, `${JSON.stringify(line)}\n`)
+const send = (line) => writeSync(1, `${JSON.stringify(line)}\n`)
 
 async function acquire({ n, key, ttlMs, waitMs = 60_000, extend = true }) {
   const lease = await locks.acquire(key, { ttlMs, waitMs, extend })
   leases.set(n, lease)
-  lease.signal.addEventListener('abort', () => say({ n, lost: true, held: lease.held }))
+  lease.signal.addEventListener('abort', () => send({ n, lost: true, held: lease.held }))
   return { token: lease.token }
 }
 
@@ -95,9 +95,9 @@ createInterface({ input: process.stdin })
   .on('line', (line) => {
     const call = JSON.parse(line)
     actions[call.do](call).then(
-      (answer) => say({ n: call.n, ...answer }),
-      (error) => say({ n: call.n, error: error.code ?? String(error), message: error.message }),
+      (result) => send({ n: call.n, ...result }),
+      (error) => send({ n: call.n, error: error.code ?? String(error), message: error.message }),
     )
   })
   .on('close', () => process.exit())
-say({ ready: true })
+send({ ready: true })

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { Load } from './admission-control.ts'
+import { AdmissionControl } from './admission-control.ts'
 import { type AppOptions, resolveOptions } from '../../app/options.ts'
 
 const nothing = {
@@ -13,19 +13,20 @@ const nothing = {
   deadEvents: 0,
   oldestAcceptedAt: null,
 }
-const loadOf = (given: AppOptions = {}): Load => new Load(resolveOptions({ batchCommandsMax: 100, ...given }, {}), nothing)
+const admissionOf = (overrides: AppOptions = {}): AdmissionControl =>
+  new AdmissionControl(resolveOptions({ batchCommandsMax: 100, ...overrides }, {}), nothing)
 
 describe('the expected wait', () => {
   it('is none until a batch was seen', () => {
-    const load = loadOf()
+    const load = admissionOf()
     load.inHome = 1_000_000
     load.ready = 1_000
     expect(load.expectedWaitMs).toBe(0)
   })
 
   it('takes every batch to be full until a full one was seen', () => {
-    const load = loadOf()
-    load.served(1, 10)
+    const load = admissionOf()
+    load.recordBatch(1, 10)
     load.inHome = 150
     // Two batches of up to 100, of 10 ms each.
     load.ready = 50
@@ -35,56 +36,56 @@ describe('the expected wait', () => {
   })
 
   it('follows the commands of batches that were at least half full', () => {
-    const load = loadOf()
-    load.served(1, 1_000)
-    load.served(50, 25)
+    const load = admissionOf()
+    load.recordBatch(1, 1_000)
+    load.recordBatch(50, 25)
     load.inHome = 100
     load.ready = 0
     expect(load.expectedWaitMs).toBeCloseTo(50)
-    load.served(49, 9_999)
+    load.recordBatch(49, 9_999)
     load.ready = 0
     expect(load.expectedWaitMs).toBeCloseTo(50)
   })
 
   it('moves towards the newest batches, by a fifth each', () => {
-    const load = loadOf()
-    load.served(100, 100)
+    const load = admissionOf()
+    load.recordBatch(100, 100)
     load.inHome = 1_000
     load.ready = 0
     expect(load.expectedWaitMs).toBeCloseTo(1_000)
-    load.served(100, 600)
+    load.recordBatch(100, 600)
     load.ready = 0
     expect(load.expectedWaitMs).toBeCloseTo(2_000)
-    for (let batch = 0; batch < 60; batch++) load.served(100, 600)
+    for (let batch = 0; batch < 60; batch++) load.recordBatch(100, 600)
     load.ready = 0
     expect(load.expectedWaitMs).toBeCloseTo(6_000, 0)
   })
 
   it.each([1, 100])('leaves out a stop in a batch of %i, unless stops are the rule', (commands) => {
-    const load = loadOf()
+    const load = admissionOf()
     load.ready = 1_000
     for (let stops = 0; stops < 3; stops++) {
-      for (let batch = 0; batch < 10; batch++) load.served(commands, 10)
-      load.served(commands, 9_000)
+      for (let batch = 0; batch < 10; batch++) load.recordBatch(commands, 10)
+      load.recordBatch(commands, 9_000)
     }
     expect(load.expectedWaitMs).toBeCloseTo(100)
-    load.served(commands, 10)
-    load.served(commands, 9_000)
+    load.recordBatch(commands, 10)
+    load.recordBatch(commands, 9_000)
     expect(load.expectedWaitMs).toBeGreaterThan(10_000)
   })
 
   it('is not set by a second stop in the first full batch', () => {
-    const load = loadOf()
-    load.served(1, 10)
-    load.served(1, 4_000)
-    load.served(100, 4_500)
+    const load = admissionOf()
+    load.recordBatch(1, 10)
+    load.recordBatch(1, 4_000)
+    load.recordBatch(100, 4_500)
     load.ready = 1_000
     expect(load.expectedWaitMs).toBeLessThan(10_000)
   })
 
   it('leaves out what waits for its key, and is never negative', () => {
-    const load = loadOf()
-    load.served(100, 100)
+    const load = admissionOf()
+    load.recordBatch(100, 100)
     load.inHome = 50
     load.parked = 40
     load.ready = 5
@@ -97,7 +98,7 @@ describe('the expected wait', () => {
 
 describe('admission', () => {
   it('lets in up to each limit, and not one more', () => {
-    const load = loadOf({ inFlightMax: 10, waitingCommandsMax: 20, waitingBytesMax: 5_000 })
+    const load = admissionOf({ inFlightMax: 10, waitingCommandsMax: 20, waitingBytesMax: 5_000 })
     load.callers = 9
     load.inHome = 19
     load.bytesInHome = 4_000
@@ -110,8 +111,8 @@ describe('admission', () => {
   })
 
   it('refuses a wait that is too long, in words and with a pause of half of it', () => {
-    const load = loadOf({ expectedWaitMsMax: 5_000 })
-    load.served(100, 1_000)
+    const load = admissionOf({ expectedWaitMsMax: 5_000 })
+    load.recordBatch(100, 1_000)
     load.inHome = 400
     load.ready = 100
     expect(load.refusal(1)).toBeNull()
@@ -123,10 +124,10 @@ describe('admission', () => {
   })
 
   it('tells a pause between a second and a minute, whatever the wait', () => {
-    const load = loadOf({ inFlightMax: 1, expectedWaitMsMax: 86_400_000 })
+    const load = admissionOf({ inFlightMax: 1, expectedWaitMsMax: 86_400_000 })
     load.callers = 1
     expect(load.refusal(1)?.retryAfterMs).toBe(1_000)
-    load.served(100, 100_000)
+    load.recordBatch(100, 100_000)
     load.inHome = 100_000
     expect(load.refusal(1)?.retryAfterMs).toBe(60_000)
   })

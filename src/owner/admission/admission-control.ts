@@ -2,16 +2,16 @@
 import { type Limits, limitTable } from '../../app/options.ts'
 import type { DeadLetter, HomeCounts } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { isStop, type TimedBatch } from './grace-period.ts'
+import { isStall, type TimedBatch } from './grace-period.ts'
 
 /** Least and longest pause that a refused caller is told, in milliseconds. */
 const retryAfterMinMs = 1_000
 const retryAfterMaxMs = 60_000
 
 /** Everything that is counted of what waits. */
-export class Load {
+export class AdmissionControl {
   readonly #limits: Limits
-  readonly #pace: Pace
+  readonly #throughput: ThroughputEstimator
   /** Callers that wait for a command. */
   callers = 0
   /** Commands in memory that home does not keep. */
@@ -32,14 +32,14 @@ export class Load {
   deadEvents: number
   readonly deadEventsMax: number
   /** Dead letters in home. */
-  dead: number
+  deadLetters: number
   readonly deadLettersMax: number
   /** The names of the commands that have added a dead letter since there are deadLettersMax. */
-  readonly #dying = new Set<string>()
+  readonly #failingCommands = new Set<string>()
 
   constructor(limits: Limits, counts: HomeCounts) {
     this.#limits = limits
-    this.#pace = new Pace(limits)
+    this.#throughput = new ThroughputEstimator(limits)
     this.inHome = counts.waiting
     this.bytesInHome = counts.waitingBytes
     this.parked = counts.parked
@@ -47,17 +47,17 @@ export class Load {
     this.events = counts.events
     this.deadEvents = counts.deadEvents ?? 0
     this.deadEventsMax = limits.deadEventsMax ?? limitTable.deadEventsMax.default
-    this.dead = counts.dead
+    this.deadLetters = counts.dead
     this.deadLettersMax = limits.deadLettersMax ?? limitTable.deadLettersMax.default
   }
 
   /** The wait that a new command would meet, in milliseconds. Parked commands delay nobody else. */
   get expectedWaitMs(): number {
-    return this.#pace.msOf(this.inFront)
+    return this.#throughput.estimateMs(this.commandsAhead)
   }
 
   /** Commands that a new one would wait for. */
-  get inFront(): number {
+  get commandsAhead(): number {
     return Math.max(0, this.inHome - this.parked) + this.inQueue + this.ready
   }
 
@@ -66,9 +66,9 @@ export class Load {
     return this.inHome >= this.#limits.waitingCommandsMax || this.bytesInHome >= this.#limits.waitingBytesMax
   }
 
-  served(commands: number, ms: number): void {
+  recordBatch(commands: number, ms: number): void {
     this.decided += commands
-    if (commands > 0) this.#pace.served(commands, ms)
+    if (commands > 0) this.#throughput.recordBatch(commands, ms)
   }
 
   /** Why a command of so many bytes is refused now: 'overloaded', 'queue-full' or 'queue-slow', each with a pause. Null when it may come in. */
@@ -113,26 +113,26 @@ export class Load {
 
   /** Why commands of this name are refused now: 'queue-full'. What was accepted before may still become a dead letter: none is ever dropped for room. */
   refusalOf(command: string): HeadraceError | null {
-    if (this.#dying.size === 0 || !this.#dying.has(command)) return null
+    if (this.#failingCommands.size === 0 || !this.#failingCommands.has(command)) return null
     return new HeadraceError(
       'queue-full',
-      `There are ${this.dead} dead letters, and '${command}' has added to them; deadLettersMax is ${this.deadLettersMax}. Redrive or drop some (headrace dlq ls), and send the command again.`,
+      `There are ${this.deadLetters} dead letters, and '${command}' has added to them; deadLettersMax is ${this.deadLettersMax}. Redrive or drop some (headrace dlq ls), and send the command again.`,
       { retryAfterMs: retryAfterMaxMs },
     )
   }
 
-  buried(letters: readonly Pick<DeadLetter, 'command'>[]): void {
-    for (const { command } of letters) if (++this.dead >= this.deadLettersMax) this.#dying.add(command)
+  deadLettersAdded(deadLetters: readonly Pick<DeadLetter, 'command'>[]): void {
+    for (const { command } of deadLetters) if (++this.deadLetters >= this.deadLettersMax) this.#failingCommands.add(command)
   }
 
   /** So many dead letters were redriven or dropped. */
-  raised(letters: number): void {
-    this.dead -= letters
-    if (this.dead < this.deadLettersMax) this.#dying.clear()
+  deadLettersRemoved(count: number): void {
+    this.deadLetters -= count
+    if (this.deadLetters < this.deadLettersMax) this.#failingCommands.clear()
   }
 
   /** A command came into home, or left it. */
-  kept(commands: 1 | -1, bytes: number): void {
+  adjustInHome(commands: 1 | -1, bytes: number): void {
     this.inHome += commands
     this.bytesInHome += commands * bytes
   }
@@ -141,36 +141,36 @@ export class Load {
 /** Weight of the newest batch in the averages. */
 const newestWeight = 0.2
 /** A stop says nothing of the pace, unless there was another within so many batches. */
-const stopsApartMin = 5
+const stallsApartMin = 5
 
 /** How fast batches go, as far as the last ones tell. */
-class Pace {
+class ThroughputEstimator {
   readonly #batchCommandsMax: number
   /** Milliseconds of a batch, whatever its size; null until the first. */
   #batchMs: number | null = null
   /** Milliseconds of a command in a batch that was at least half full; null until the first. */
   #commandMs: number | null = null
   /** The last batch that has counted. */
-  #last: TimedBatch | null = null
-  #sinceStop = stopsApartMin
+  #lastBatch: TimedBatch | null = null
+  #batchesSinceStall = stallsApartMin
 
   constructor({ batchCommandsMax }: Pick<Limits, 'batchCommandsMax'>) {
     this.#batchCommandsMax = batchCommandsMax
   }
 
   /** Tells of a batch that took `ms` from begin to commit. */
-  served(commands: number, ms: number): void {
-    const stood = this.#last !== null && isStop({ commands, ms }, this.#last)
-    const isRare = this.#sinceStop >= stopsApartMin
-    this.#sinceStop = stood ? 0 : this.#sinceStop + 1
-    if (stood && isRare) return
-    this.#last = { commands, ms }
+  recordBatch(commands: number, ms: number): void {
+    const isStalled = this.#lastBatch !== null && isStall({ commands, ms }, this.#lastBatch)
+    const isRare = this.#batchesSinceStall >= stallsApartMin
+    this.#batchesSinceStall = isStalled ? 0 : this.#batchesSinceStall + 1
+    if (isStalled && isRare) return
+    this.#lastBatch = { commands, ms }
     if (commands * 2 >= this.#batchCommandsMax) {
       // A server that has just stood may stand again: that batch must not set the pace alone.
-      if (!isRare) this.#commandMs ??= this.msOf(1) / this.#batchCommandsMax
-      this.#commandMs = averaged(this.#commandMs, ms / commands)
+      if (!isRare) this.#commandMs ??= this.estimateMs(1) / this.#batchCommandsMax
+      this.#commandMs = movingAverage(this.#commandMs, ms / commands)
     }
-    this.#batchMs = averaged(this.#batchMs, ms)
+    this.#batchMs = movingAverage(this.#batchMs, ms)
   }
 
   /**
@@ -179,12 +179,12 @@ class Pace {
    * nothing of what full ones will do: until one was seen, every batch is taken
    * to be full.
    */
-  msOf(commands: number): number {
+  estimateMs(commands: number): number {
     if (this.#commandMs !== null) return commands * this.#commandMs
     return Math.ceil(commands / this.#batchCommandsMax) * (this.#batchMs ?? 0)
   }
 }
 
-function averaged(average: number | null, newest: number): number {
+function movingAverage(average: number | null, newest: number): number {
   return average === null ? newest : average * (1 - newestWeight) + newest * newestWeight
 }

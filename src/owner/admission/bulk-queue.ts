@@ -9,18 +9,18 @@ import type { HeadraceError } from '../../std/errors/errors.ts'
 const commandsMax = 1_000_000
 
 /** Refusals that concern one command, and no others behind it. */
-export const isItsOwn = ({ code }: HeadraceError): boolean => code === 'key-blocked'
+export const isCommandSpecific = ({ code }: HeadraceError): boolean => code === 'key-blocked'
 
-interface AtGate {
+interface QueuedLine {
   readonly entry: { readonly id: string }
   /** When it came, on the monotonic clock. */
   readonly takenAt: number
 }
 
-export class Gate<Line extends AtGate> {
+export class BulkQueue<Line extends QueuedLine> {
   #commands = new Deque<Line>()
   /** How many wait under each id: whoever asks for one must not hold up the owner by a walk through all. */
-  readonly #ids = new Map<string, number>()
+  readonly #countById = new Map<string, number>()
   readonly #waitMsMax: number
 
   constructor(waitMsMax: number) {
@@ -36,27 +36,27 @@ export class Gate<Line extends AtGate> {
   }
 
   has(id: string): boolean {
-    return this.#ids.has(id)
+    return this.#countById.has(id)
   }
 
   push(command: Line): void {
     const { id } = command.entry
     this.#commands.push(command)
-    this.#ids.set(id, (this.#ids.get(id) ?? 0) + 1)
+    this.#countById.set(id, (this.#countById.get(id) ?? 0) + 1)
   }
 
   /** Gives away those for whom there is room, and with a refusal those that have waited for too long. */
-  open(refusalOf: (command: Line) => HeadraceError | null, goes: (command: Line, refusal: HeadraceError | null) => void): void {
+  drain(refusalOf: (command: Line) => HeadraceError | null, onDequeue: (command: Line, refusal: HeadraceError | null) => void): void {
     for (let next = this.#commands.peek(); next !== undefined; next = this.#commands.peek()) {
       const refusal = refusalOf(next)
-      const late = performance.now() - next.takenAt > this.#waitMsMax
-      if (refusal !== null && !isItsOwn(refusal) && !late) return
+      const hasTimedOut = performance.now() - next.takenAt > this.#waitMsMax
+      if (refusal !== null && !isCommandSpecific(refusal) && !hasTimedOut) return
       this.#commands.shift()
       const { id } = next.entry
-      const others = (this.#ids.get(id) ?? 1) - 1
-      if (others === 0) this.#ids.delete(id)
-      else this.#ids.set(id, others)
-      goes(next, refusal)
+      const others = (this.#countById.get(id) ?? 1) - 1
+      if (others === 0) this.#countById.delete(id)
+      else this.#countById.set(id, others)
+      onDequeue(next, refusal)
     }
   }
 
@@ -64,7 +64,7 @@ export class Gate<Line extends AtGate> {
   clear(): Line[] {
     const commands = [...this.#commands]
     this.#commands = new Deque()
-    this.#ids.clear()
+    this.#countById.clear()
     return commands
   }
 }

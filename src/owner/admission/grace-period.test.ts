@@ -1,6 +1,6 @@
 /** Stops that depend on the turns around them. overload.test.ts has the others, on real apps. */
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { CatchUp, type Pressure } from './grace-period.ts'
+import { GracePeriod, type Pressure } from './grace-period.ts'
 
 interface Turn {
   readonly idleMs?: number
@@ -21,12 +21,12 @@ it.each<[string, boolean, Turn[]]>([
 ])('there is time to catch up after %s: %s', (_, hasTime, turns) => {
   vi.useFakeTimers({ toFake: ['performance'] })
   onTestFinished(() => void vi.useRealTimers())
-  const catchUp = new CatchUp(false)
+  const catchUp = new GracePeriod(false)
   for (const { idleMs = 0, ms = 10, commands = 1, pressure = 'calm', fails = false } of [...times(3, {}), ...turns]) {
     vi.advanceTimersByTime(idleMs)
-    catchUp.turnBegins(pressure)
+    catchUp.beginIteration(pressure)
     vi.advanceTimersByTime(ms)
-    catchUp.turnEnded(commands, fails)
+    catchUp.endIteration(commands, fails)
   }
-  expect(catchUp.isUnderWay).toBe(hasTime)
+  expect(catchUp.isActive).toBe(hasTime)
 })

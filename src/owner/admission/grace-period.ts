@@ -8,10 +8,10 @@
  */
 
 /** A stop lasts at least `msMin`, and so many times as long as a usual batch: as a whole, and for each command. */
-const stop = { msMin: 1_000, timesMin: 10, timesEachMin: 3 }
+const stallThreshold = { msMin: 1_000, batchFactorMin: 10, commandFactorMin: 3 }
 /** Time to catch up, as a multiple of the stop: enough for an app that runs at three quarters of what it can write. */
-const timesTheStop = 3
-const catchUpMsMax = 30_000
+const graceFactor = 3
+const graceMsMax = 30_000
 /** A shorter overload may be that of a server which slows down before it stands. */
 const overloadMsMin = 2_000
 /** A new owner does not know for how long there was none. */
@@ -23,14 +23,20 @@ export interface TimedBatch {
 }
 
 /** Whether a batch took far longer than another one lets expect. */
-export function isStop({ commands, ms }: TimedBatch, usual: TimedBatch): boolean {
-  return ms >= Math.max(stop.msMin, usual.ms * Math.max(stop.timesMin, (stop.timesEachMin * commands) / usual.commands))
+export function isStall({ commands, ms }: TimedBatch, usual: TimedBatch): boolean {
+  return (
+    ms >=
+    Math.max(
+      stallThreshold.msMin,
+      usual.ms * Math.max(stallThreshold.batchFactorMin, (stallThreshold.commandFactorMin * commands) / usual.commands),
+    )
+  )
 }
 
 /** What a turn of the loop begins with: room for all, more who may wait, or more who are refused. */
 export type Pressure = 'calm' | 'backlog' | 'overload'
 
-export class CatchUp {
+export class GracePeriod {
   #until: number
   /** When the first stop ended that is not caught up with. */
   #behindSince: number | null = null
@@ -38,52 +44,55 @@ export class CatchUp {
   /** When a turn began or ended last. */
   #markedAt = 0
   /** The turn under way, together with those that failed in a row before it. */
-  #turn: { ms: number; hasFailed: boolean; readonly mayExcuse: boolean } | null = null
+  #iteration: { ms: number; hasFailed: boolean; readonly mayGrantGrace: boolean } | null = null
   /** The last two turns that had a batch, since one of them may have been a stop. */
-  #recent: readonly TimedBatch[] = []
+  #recentBatches: readonly TimedBatch[] = []
 
   constructor(tookOver: boolean) {
     this.#until = tookOver ? performance.now() + afterTakeOverMs : 0
   }
 
-  get isUnderWay(): boolean {
+  get isActive(): boolean {
     return performance.now() < this.#until
   }
 
-  turnBegins(pressure: Pressure): void {
+  beginIteration(pressure: Pressure): void {
     const now = performance.now()
     const idleMs = now - this.#markedAt
     // Writes may fail at once: the stop goes on while commands keep coming. When none came, that was time to catch up.
-    if (this.#turn !== null) this.#turn.ms += idleMs < stop.msMin ? idleMs : -idleMs / timesTheStop
+    if (this.#iteration !== null) this.#iteration.ms += idleMs < stallThreshold.msMin ? idleMs : -idleMs / graceFactor
     this.#markedAt = now
-    if (this.#turn !== null && this.#turn.ms >= 0) return
+    if (this.#iteration !== null && this.#iteration.ms >= 0) return
     if (pressure === 'calm') this.#behindSince = null
     this.#overloadSince = pressure === 'overload' ? (this.#overloadSince ?? now) : null
     // Otherwise an overload with stops in it would never be met.
-    const mayExcuse = now - (this.#overloadSince ?? now) < overloadMsMin && now - (this.#behindSince ?? now) < catchUpMsMax
-    this.#turn = { ms: 0, hasFailed: false, mayExcuse }
+    const mayGrantGrace = now - (this.#overloadSince ?? now) < overloadMsMin && now - (this.#behindSince ?? now) < graceMsMax
+    this.#iteration = { ms: 0, hasFailed: false, mayGrantGrace }
   }
 
-  turnEnded(commands: number, hasFailed: boolean): void {
-    const [turn, now] = [this.#turn, performance.now()]
-    if (turn === null) return
-    turn.ms += now - this.#markedAt
+  endIteration(commands: number, hasFailed: boolean): void {
+    const [iteration, now] = [this.#iteration, performance.now()]
+    if (iteration === null) return
+    iteration.ms += now - this.#markedAt
     this.#markedAt = now
     if (hasFailed) {
       // More would give no more time, and only outlast an idle loop.
-      turn.ms = Math.min(turn.ms, catchUpMsMax / timesTheStop)
-      turn.hasFailed = true
+      iteration.ms = Math.min(iteration.ms, graceMsMax / graceFactor)
+      iteration.hasFailed = true
       return
     }
-    this.#turn = null
-    const batch = { commands, ms: turn.ms }
-    const stood = turn.hasFailed || this.#recent.length === 0 ? turn.ms >= stop.msMin : this.#recent.some((usual) => isStop(batch, usual))
-    if (stood && turn.mayExcuse) {
+    this.#iteration = null
+    const batch = { commands, ms: iteration.ms }
+    const hasStalled =
+      iteration.hasFailed || this.#recentBatches.length === 0
+        ? iteration.ms >= stallThreshold.msMin
+        : this.#recentBatches.some((usual) => isStall(batch, usual))
+    if (hasStalled && iteration.mayGrantGrace) {
       // A stop uses up nothing of what an earlier one has left.
-      const leftMs = this.#behindSince === null ? 0 : Math.max(0, this.#until - (now - turn.ms))
-      this.#until = Math.max(this.#until, now + Math.min(catchUpMsMax, leftMs + timesTheStop * turn.ms))
+      const leftMs = this.#behindSince === null ? 0 : Math.max(0, this.#until - (now - iteration.ms))
+      this.#until = Math.max(this.#until, now + Math.min(graceMsMax, leftMs + graceFactor * iteration.ms))
       this.#behindSince ??= now
     }
-    if (commands > 0 && !turn.hasFailed) this.#recent = [...this.#recent.slice(-1), batch]
+    if (commands > 0 && !iteration.hasFailed) this.#recentBatches = [...this.#recentBatches.slice(-1), batch]
   }
 }

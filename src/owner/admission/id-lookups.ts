@@ -14,64 +14,64 @@ import { pause } from '../../std/async/backoff.ts'
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { digestOfJson, isSameInput } from '../../std/json/json-digest.ts'
 import { parseJson } from '../../std/json/json-input.ts'
-import { Rounds } from '../../std/async/coalescer.ts'
+import { Coalescer } from '../../std/async/coalescer.ts'
 import { checkAddress } from './validate.ts'
 import { scopedId } from '../outcome.ts'
-import type { Waiting } from '../backlog/backlog.ts'
+import type { Backlog } from '../backlog/backlog.ts'
 
 const roundIdsMax = 1_000
 /** With so many ids waiting for a round, lookups that are optional are skipped. */
 const backlogIdsMax = 10_000
 /** A round is charged this multiple of its duration. */
-const chargeTimes = 4
+const chargeFactor = 4
 /** Rounds run without a pause until their charges are so far ahead of the clock, in milliseconds. */
 const burstMs = 50
 /** The longest pause between two rounds, in milliseconds: a round may have waited for home for seconds. */
-const restMsMax = 250
+const pauseMsMax = 250
 /** The pause before a command in progress is looked up again, in milliseconds. */
 const pollMs = 50
 
-/** `kept`: the command would survive a crash. `running`: it is only in memory, or its outcome must not be reported yet. */
-export type Found =
+/** `persisted`: the command would survive a crash. `running`: it is only in memory, or its outcome must not be reported yet. */
+export type IdLookupResult =
   | { readonly state: 'done'; readonly outcome: StoredOutcome }
   | { readonly state: 'kept'; readonly digest: string }
   | { readonly state: 'running' | 'unknown' }
 
-export interface IdLookupsParts {
+export interface IdLookupsDependencies {
   readonly home: Pick<Home, 'waitingAmong' | 'outcomes'>
-  readonly waiting: Pick<Waiting, 'everywhere' | 'callers'>
+  readonly backlog: Pick<Backlog, 'commandLists' | 'callers'>
   /** Ends the pauses. */
   readonly stopped: AbortSignal
 }
 
 export class IdLookups {
-  readonly #parts: IdLookupsParts
+  readonly #dependencies: IdLookupsDependencies
   /** The ids that wait for a round, oldest first. */
-  readonly #asked = new Map<string, Deferred<Found>>()
-  readonly #rounds = new Rounds(() => this.#round())
+  readonly #pending = new Map<string, Deferred<IdLookupResult>>()
+  readonly #coalescer = new Coalescer(() => this.#runRound())
   /** When all earlier rounds are paid for, on the monotonic clock. */
   #paidAt = 0
   #poll: Promise<void> | null = null
 
-  constructor(parts: IdLookupsParts) {
-    this.#parts = parts
+  constructor(dependencies: IdLookupsDependencies) {
+    this.#dependencies = dependencies
   }
 
   get isBehind(): boolean {
-    return this.#asked.size >= backlogIdsMax
+    return this.#pending.size >= backlogIdsMax
   }
 
   /** Looks in memory and in home, after this call. Rejects with the errors of home. */
-  find(id: string): Promise<Found> {
-    const answer = this.#asked.get(id) ?? deferred<Found>()
-    this.#asked.set(id, answer)
-    this.#rounds.ask()
-    return answer.promise
+  find(id: string): Promise<IdLookupResult> {
+    const result = this.#pending.get(id) ?? deferred<IdLookupResult>()
+    this.#pending.set(id, result)
+    this.#coalescer.trigger()
+    return result.promise
   }
 
   /** Resolves when it is time to look again. All callers share one timer, and so the next round. */
   nextPoll(): Promise<void> {
-    this.#poll ??= pause(pollMs, this.#parts.stopped).then(() => {
+    this.#poll ??= pause(pollMs, this.#dependencies.stopped).then(() => {
       this.#poll = null
     })
     return this.#poll
@@ -79,8 +79,8 @@ export class IdLookups {
 
   /** Whether home has this command or its outcome, under the same id and with the same input. Waits while home cannot be read. False after the stop. */
   async isInHome(message: CommandMessage): Promise<boolean> {
-    const id = possibleId(message)
-    while (id !== null && !this.#parts.stopped.aborted) {
+    const id = validScopedId(message)
+    while (id !== null && !this.#dependencies.stopped.aborted) {
       const found = await this.find(id).catch(() => null)
       if (found?.state === 'done') return new RefusedInput(message).matches(found.outcome.digest)
       if (found?.state === 'kept') return new RefusedInput(message).matches(found.digest)
@@ -90,43 +90,43 @@ export class IdLookups {
     return false
   }
 
-  async #round(): Promise<void> {
-    const restMs = this.#paidAt - burstMs - performance.now()
-    if (restMs > 0) await pause(restMs, this.#parts.stopped)
-    const answers = new Map<string, Deferred<Found>>()
-    for (const [id, answer] of this.#asked) {
-      if (answers.size === roundIdsMax) break
-      answers.set(id, answer)
-      this.#asked.delete(id)
+  async #runRound(): Promise<void> {
+    const pauseMs = this.#paidAt - burstMs - performance.now()
+    if (pauseMs > 0) await pause(pauseMs, this.#dependencies.stopped)
+    const results = new Map<string, Deferred<IdLookupResult>>()
+    for (const [id, result] of this.#pending) {
+      if (results.size === roundIdsMax) break
+      results.set(id, result)
+      this.#pending.delete(id)
     }
-    if (answers.size === 0) return
+    if (results.size === 0) return
     const startedAt = performance.now()
     try {
-      const foundOf = await this.#look([...answers.keys()])
-      for (const [id, answer] of answers) answer.resolve(foundOf(id))
+      const resultOf = await this.#lookUp([...results.keys()])
+      for (const [id, result] of results) result.resolve(resultOf(id))
     } catch (error) {
-      for (const answer of answers.values()) answer.reject(error)
+      for (const result of results.values()) result.reject(error)
     }
     const now = performance.now()
-    this.#paidAt = Math.min(Math.max(this.#paidAt, startedAt) + (now - startedAt) * chargeTimes, now + burstMs + restMsMax)
-    if (this.#asked.size > 0) this.#rounds.ask()
+    this.#paidAt = Math.min(Math.max(this.#paidAt, startedAt) + (now - startedAt) * chargeFactor, now + burstMs + pauseMsMax)
+    if (this.#pending.size > 0) this.#coalescer.trigger()
   }
 
   /** The places are searched in the order in which a command passes them, so that none slips through. */
-  async #look(ids: readonly string[]): Promise<(id: string) => Found> {
-    const { home, waiting } = this.#parts
+  async #lookUp(ids: readonly string[]): Promise<(id: string) => IdLookupResult> {
+    const { home, backlog } = this.#dependencies
     const wanted = new Set(ids)
     const inMemory = new Set<string>()
-    for (const commands of waiting.everywhere)
+    for (const commands of backlog.commandLists)
       for (const { entry, stage, inHome } of commands) if (!inHome && stage !== 'over' && wanted.has(entry.id)) inMemory.add(entry.id)
-    const kept = await home.waitingAmong(ids)
+    const persisted = await home.waitingAmong(ids)
     const outcomes = await home.outcomes(ids)
-    const hidden = waiting.callers.hiddenAmong(wanted)
+    const hidden = backlog.callers.hiddenAmong(wanted)
     return (id) => {
       if (hidden.has(id)) return { state: 'running' }
       const outcome = outcomes.get(id)
       if (outcome !== undefined) return { state: 'done', outcome }
-      const digest = kept.get(id)?.digest
+      const digest = persisted.get(id)?.digest
       if (digest !== undefined) return { state: 'kept', digest }
       return { state: inMemory.has(id) ? 'running' : 'unknown' }
     }
@@ -134,7 +134,7 @@ export class IdLookups {
 }
 
 /** The scoped id of a message. Null if no owner can have accepted it: a slash in a name could even address another tenant. */
-export function possibleId(message: CommandMessage): string | null {
+export function validScopedId(message: CommandMessage): string | null {
   try {
     checkAddress(message)
   } catch {

@@ -1,11 +1,20 @@
 import { describe, expect, it } from 'vitest'
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { z } from 'zod'
-import { awaited, codeOf, errorOf, notes, started, stateOf, take, temporaryFolder } from '../../../test/support/apps.ts'
+import {
+  waitForOutcome,
+  codeOf,
+  errorOf,
+  createNotesApp,
+  startForTest,
+  stateOf,
+  sendCommand,
+  temporaryFolder,
+} from '../../../test/support/apps.ts'
 import { type AnyCommand, accept, type App, type AppOptions, command, defineApp } from '../../index.ts'
 
 async function appOf(commands: readonly AnyCommand[], options: AppOptions = {}): Promise<App> {
-  return started(defineApp({ name: 'door', commands, dataDir: temporaryFolder(), ...options }))
+  return startForTest(defineApp({ name: 'door', commands, dataDir: temporaryFolder(), ...options }))
 }
 
 const echo = command('echo.any', { input: z.unknown(), key: () => 'k', run: ({ input }) => accept(input) })
@@ -19,8 +28,8 @@ async function untouched(app: App): Promise<void> {
 
 describe('an input that', () => {
   it('does not fit the schema is refused with each field and why', async () => {
-    const n = notes()
-    await started(n.app)
+    const n = createNotesApp()
+    await startForTest(n.app)
     const error = await errorOf(n.app.submit(n.run, { key: 5, value: 'x' } as never))
     expect(error.code).toBe('input-invalid')
     expect(error.message).toContain("command 'note.run'")
@@ -102,7 +111,7 @@ describe('an input that', () => {
   it('names __proto__ pollutes nothing, neither in memory nor after a stay on disk', async () => {
     const hostile = (): unknown =>
       JSON.parse('{"__proto__":{"polluted":true},"constructor":{"prototype":{"polluted":true}},"key":"a","value":1}')
-    const n = notes({ does: ({ value }) => (value === 1 ? 'accept' : 'reject') })
+    const n = createNotesApp({ does: ({ value }) => (value === 1 ? 'accept' : 'reject') })
     const merge = command('merge.put', {
       input: z.looseObject({ key: z.string() }),
       key: ({ key }) => key,
@@ -110,7 +119,7 @@ describe('an input that', () => {
         accept({ own: Object.getPrototypeOf(input) === Object.prototype, polluted: ({} as { polluted?: boolean }).polluted ?? false }),
     })
     const app = await appOf([merge])
-    await started(n.app)
+    await startForTest(n.app)
     const outcome = await app.submit(merge, hostile() as never)
     expect(outcome).toMatchObject({ status: 'committed', result: { own: true, polluted: false } })
     const receipt = await n.app.enqueue(n.run, hostile() as never)
@@ -191,16 +200,16 @@ describe('what comes with a command', () => {
 
   it('a command that is not there is refused, with the one that was meant', async () => {
     const app = await appOf([echo])
-    const error = await errorOf(take(app, 'echo.ayn', 1).outcome)
+    const error = await errorOf(sendCommand(app, 'echo.ayn', 1).outcome)
     expect(error.code).toBe('command-unknown')
     expect(error.message).toContain("did you mean 'echo.any'?")
     expect(await codeOf(stateOf(app, 'no.such', 'x'))).toBe('command-unknown')
-    expect(await codeOf(awaited(app, 'no.such', 'x', AbortSignal.timeout(30_000)))).toBe('command-unknown')
+    expect(await codeOf(waitForOutcome(app, 'no.such', 'x', AbortSignal.timeout(30_000)))).toBe('command-unknown')
   })
 
   it('a signal stops the waiting, not the command', async () => {
-    const n = notes()
-    await started(n.app)
+    const n = createNotesApp()
+    await startForTest(n.app)
     const release = await n.hold()
     const control = new AbortController()
     const waiting = codeOf(n.app.submit(n.run, { key: 'a', value: 1 }, { id: 'x', signal: control.signal }))
@@ -208,15 +217,15 @@ describe('what comes with a command', () => {
     expect(await waiting).toBe('wait-aborted')
     expect(await codeOf(n.app.submit(n.run, { key: 'a', value: 1 }, { id: 'x', signal: AbortSignal.abort() }))).toBe('wait-aborted')
     await release()
-    expect(await awaited(n.app, 'note.run', 'x', AbortSignal.timeout(30_000))).toMatchObject({
+    expect(await waitForOutcome(n.app, 'note.run', 'x', AbortSignal.timeout(30_000))).toMatchObject({
       status: 'committed',
     })
     expect(n.effects()).toHaveLength(1)
   })
 
   it('a caller whose signal has aborted takes no room', async () => {
-    const n = notes({ inFlightMax: 1, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value === 1 ? 'throw' : 'accept') })
-    await started(n.app)
+    const n = createNotesApp({ inFlightMax: 1, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value === 1 ? 'throw' : 'accept') })
+    await startForTest(n.app)
     await n.app.submit(n.run, { key: 'a', value: 1 })
     expect(await codeOf(n.app.submit(n.run, { key: 'a', value: 2 }, { signal: AbortSignal.timeout(10) }))).toBe('wait-aborted')
     await expect.poll(async () => (await n.app.status()).inFlight).toBe(0)

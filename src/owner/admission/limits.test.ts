@@ -1,6 +1,16 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
-import { codeOf, errorOf, heard, next, notes, type NotesOptions, started, stateOf, temporaryFolder } from '../../../test/support/apps.ts'
+import {
+  codeOf,
+  errorOf,
+  collectEvents,
+  nextEvent,
+  createNotesApp,
+  type NotesOptions,
+  startForTest,
+  stateOf,
+  temporaryFolder,
+} from '../../../test/support/apps.ts'
 import { accept, command, defineApp } from '../../index.ts'
 import { deferred } from '../../std/async/deferred.ts'
 
@@ -14,15 +24,15 @@ const blocking: NotesOptions = {
 
 describe('a full app', () => {
   it('refuses at once past inFlightMax, with a pause, and keeps nothing of what it refused', async () => {
-    const n = notes({ inFlightMax: 5 })
-    await started(n.app)
+    const n = createNotesApp({ inFlightMax: 5 })
+    await startForTest(n.app)
     const release = await n.hold()
-    const answers = heard('headrace:admission')
+    const admissions = collectEvents('headrace:admission')
     const taken = [1, 2, 3, 4].map((value) => n.app.submit(n.run, { key: 'a', value }))
     const refused = await errorOf(n.app.submit(n.run, { key: 'a', value: 5 }, { id: 'x' }))
     expect(refused).toMatchObject({ code: 'overloaded', status: 429, retryable: true })
     expect(refused.retryAfterMs).toBeGreaterThanOrEqual(1_000)
-    expect(answers.map(({ answer }) => answer)).toEqual(['taken', 'taken', 'taken', 'taken', 'overloaded'])
+    expect(admissions.map(({ answer }) => answer)).toEqual(['taken', 'taken', 'taken', 'taken', 'overloaded'])
     expect(await stateOf(n.app, 'note.run', 'x')).toEqual({ state: 'unknown' })
     // A repeated id is not one more command.
     await release()
@@ -40,24 +50,24 @@ describe('a full app', () => {
       return checked.promise
     }
     const slow = command('thing.check', { input: z.object({ id: z.string().refine(isKnown) }), key: ({ id }) => id, run: () => accept() })
-    const app = await started(defineApp({ name: 'a', commands: [slow], inFlightMax: 3, dataDir: temporaryFolder() }))
-    const answers = Array.from({ length: 10 }, (_, n) => codeOf(app.submit(slow, { id: String(n) })))
-    expect(await Promise.all(answers.slice(3))).toEqual(Array.from({ length: 7 }, () => 'overloaded'))
+    const app = await startForTest(defineApp({ name: 'a', commands: [slow], inFlightMax: 3, dataDir: temporaryFolder() }))
+    const admissions = Array.from({ length: 10 }, (_, n) => codeOf(app.submit(slow, { id: String(n) })))
+    expect(await Promise.all(admissions.slice(3))).toEqual(Array.from({ length: 7 }, () => 'overloaded'))
     expect((await app.status()).inFlight).toBe(3)
     expect(ids.size).toBe(3)
     checked.resolve(true)
-    expect(await Promise.all(answers.slice(0, 3))).toEqual(['nothing', 'nothing', 'nothing'])
+    expect(await Promise.all(admissions.slice(0, 3))).toEqual(['nothing', 'nothing', 'nothing'])
     expect((await app.status()).inFlight).toBe(0)
   })
 
   it('refuses past waitingCommandsMax', async () => {
-    const n = notes({ ...blocking, waitingCommandsMax: 3 })
-    await started(n.app)
+    const n = createNotesApp({ ...blocking, waitingCommandsMax: 3 })
+    await startForTest(n.app)
     const { position } = await n.app.submit(n.run, { key: 'a', value: -1 })
     for (let value = 1; value <= 3; value++) await n.app.enqueue(n.run, { key: 'a', value })
     const refused = await errorOf(n.app.submit(n.run, { key: 'b', value: 4 }))
     expect(refused).toMatchObject({ code: 'queue-full', status: 503, retryAfterMs: expect.any(Number) })
-    const free = next('headrace:batch', ({ commands }) => commands === 3)
+    const free = nextEvent('headrace:batch', ({ commands }) => commands === 3)
     await n.app.deadLetters.drop(position)
     await free
     expect(await n.app.submit(n.run, { key: 'a', value: 4 })).toMatchObject({ status: 'committed' })
@@ -66,8 +76,8 @@ describe('a full app', () => {
 
   it('refuses past waitingBytesMax, and counts down what is decided, dead-lettered, redriven and dropped', async () => {
     let poisoned = true
-    const n = notes({ ...blocking, waitingBytesMax: 1024, does: ({ value }) => (value < 0 && poisoned ? 'throw' : 'accept') })
-    await started(n.app)
+    const n = createNotesApp({ ...blocking, waitingBytesMax: 1024, does: ({ value }) => (value < 0 && poisoned ? 'throw' : 'accept') })
+    await startForTest(n.app)
     const key = 'x'.repeat(100)
     const raise = async (position: number, healed: boolean): Promise<void> => {
       poisoned = !healed
@@ -82,10 +92,10 @@ describe('a full app', () => {
     expect((await n.app.status()).counts).toMatchObject({ waiting: 0, waitingBytes: 0 })
     poisoned = true
     const { position } = await n.app.submit(n.run, { key, value: -1 })
-    const room = Math.floor(1024 / JSON.stringify({ key, value: 1 }).length)
-    for (let value = 1; value <= room; value++) await n.app.enqueue(n.run, { key, value })
+    const capacity = Math.floor(1024 / JSON.stringify({ key, value: 1 }).length)
+    for (let value = 1; value <= capacity; value++) await n.app.enqueue(n.run, { key, value })
     expect(await codeOf(n.app.enqueue(n.run, { key, value: 9 }))).toBe('queue-full')
-    const free = next('headrace:batch', ({ commands }) => commands === room)
+    const free = nextEvent('headrace:batch', ({ commands }) => commands === capacity)
     await raise(position, false)
     await free
     expect(await n.app.submit(n.run, { key, value: 9 })).toMatchObject({ status: 'committed' })
@@ -93,8 +103,8 @@ describe('a full app', () => {
   })
 
   it('refuses when the wait would be longer than expectedWaitMsMax', async () => {
-    const n = notes({ expectedWaitMsMax: 1, batchCommandsMax: 1, memoryCommandsMax: 16 })
-    await started(n.app)
+    const n = createNotesApp({ expectedWaitMsMax: 1, batchCommandsMax: 1, memoryCommandsMax: 16 })
+    await startForTest(n.app)
     // A slow batch tells how long the next ones take.
     const held = n.app.submit(n.pass, { gate: 'slow' })
     await n.gates.reached('slow')
@@ -111,8 +121,8 @@ describe('a full app', () => {
   })
 
   it('does not count what waits behind a blocked key as a wait for others', async () => {
-    const n = notes(blocking)
-    await started(n.app)
+    const n = createNotesApp(blocking)
+    await startForTest(n.app)
     await n.app.submit(n.run, { key: 'a', value: -1 })
     for (let value = 1; value <= 20; value++) await n.app.enqueue(n.run, { key: 'a', value })
     await n.app.submit(n.run, { key: 'b', value: 1 })
@@ -136,8 +146,8 @@ describe('stored outcomes', () => {
   }
 
   it('are never forgotten for want of room: past outcomesMax new commands are refused, until their retention is over', async () => {
-    const n = notes({ outcomesMax: 1_000, outcomeRetentionMs: 1_000 })
-    await started(n.app)
+    const n = createNotesApp({ outcomesMax: 1_000, outcomeRetentionMs: 1_000 })
+    await startForTest(n.app)
     const upTo1000 = Array.from({ length: 1_000 }, (_, value) =>
       n.app.submit(n.batch, { key: `k${value % 50}`, value }, { id: `id${value}` }),
     )
@@ -150,8 +160,8 @@ describe('stored outcomes', () => {
   })
 
   it('are dropped past their retention, and not before', async () => {
-    const n = notes({ outcomeRetentionMs: 1_000 })
-    await started(n.app)
+    const n = createNotesApp({ outcomeRetentionMs: 1_000 })
+    await startForTest(n.app)
     await n.app.submit(n.run, { key: 'a', value: 1 }, { id: 'old' })
     await pass(900)
     expect(await stateOf(n.app, 'note.run', 'old')).toMatchObject({ state: 'done' })

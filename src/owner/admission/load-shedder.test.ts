@@ -5,7 +5,7 @@ import { entryFor } from '../../../test/support/commands.ts'
 import { accept, command } from '../../app/command.ts'
 import type { Priority } from '../../queue/contract.ts'
 import { CommandState } from '../command.ts'
-import { Crowd } from './load-shedder.ts'
+import { LoadShedder } from './load-shedder.ts'
 
 const batchCommandsMax = 4
 
@@ -16,7 +16,7 @@ afterEach(() => {
   vi.useRealTimers()
 })
 
-interface Arrival extends Partial<Pick<CommandState, 'stage' | 'inHome' | 'keepAsked'>> {
+interface Arrival extends Partial<Pick<CommandState, 'stage' | 'inHome' | 'persistRequested'>> {
   readonly tenant?: string
   readonly priority?: Priority
 }
@@ -40,22 +40,22 @@ function commandOf(position: number, { tenant = 'default', priority, ...state }:
 
 /** Returns the shed commands of each turn, as indexes into the arrivals of that turn. A command of an earlier turn has a negative index. */
 function shedIn(turns: readonly Turn[], tookOver = false): number[][] {
-  const crowd = new Crowd(tookOver)
+  const shedder = new LoadShedder(tookOver)
   let waiting: CommandState[] = []
   let next = 1
   return turns.map(({ idleMs = 0, arrivals, enqueued = 0, batchMs = 50 }) => {
     vi.advanceTimersByTime(idleMs)
     const first = next
     const arrived = (typeof arrivals === 'number' ? times(arrivals, {}) : arrivals).map((arrival) => commandOf(next++, arrival))
-    for (const each of arrived) crowd.join(each)
+    for (const each of arrived) shedder.add(each)
     waiting.push(...arrived.filter(({ stage }) => stage !== 'over'))
-    const shed = crowd.tooMany(waiting.length + enqueued, batchCommandsMax)
+    const shed = shedder.selectToShed(waiting.length + enqueued, batchCommandsMax)
     for (const each of shed) each.stage = 'over'
     waiting = waiting.filter(({ stage }) => stage !== 'over')
     const batch = waiting.splice(0, batchCommandsMax)
-    crowd.taken = batch.at(-1)?.entry.position ?? crowd.taken
+    shedder.lastBatchedPosition = batch.at(-1)?.entry.position ?? shedder.lastBatchedPosition
     vi.advanceTimersByTime(batchMs)
-    crowd.turnEnded(batch.length, false)
+    shedder.endIteration(batch.length, false)
     return shed.map(({ entry }) => entry.position - first).sort((a, b) => a - b)
   })
 }
@@ -142,7 +142,7 @@ describe('the commands that are shed in an overload', () => {
     ['have normal priority before high priority', [{}, {}, high, high, high], [1]],
     ['may have high priority, if their tenant exceeds its share', [...times(4, high), { ...low, tenant: 'b' }], [3]],
     ['are never stored in home', [...times(4, {}), { inHome: true }], [3]],
-    ['are never about to be acknowledged', [...times(4, {}), { keepAsked: true }], [3]],
+    ['are never about to be acknowledged', [...times(4, {}), { persistRequested: true }], [3]],
     ['are never in a batch', [...times(4, {}), { stage: 'batch' }], [3]],
     ['may be on their way to home', [...times(4, {}), { stage: 'home' }], [4]],
     ['make no room for commands that have ended', [{}, { stage: 'over' }, ...times(4, {})], [5]],

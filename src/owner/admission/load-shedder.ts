@@ -5,8 +5,8 @@
  * for longer than that, a long queue serves nobody sooner: it only lets all of
  * them wait. (RFC 8289 tells the two apart in the same way.)
  *
- *   open ──more wait than have room, and no fewer lastingMs later──> full
- *   full ──nobody came, or all had room, for lastingMs──> open
+ *   open ──more wait than have room, and no fewer overloadIntervalMs later──> full
+ *   full ──nobody came, or all had room, for overloadIntervalMs──> open
  *
  * It stays open while the loop catches up after a stop (grace-period.ts).
  *
@@ -19,14 +19,14 @@
 import type { Priority } from '../../queue/contract.ts'
 import { Deque } from '../../std/collections/deque.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { CatchUp } from './grace-period.ts'
+import { GracePeriod } from './grace-period.ts'
 import type { CommandState } from '../command.ts'
 
 /** How long a crowd must last to be one, in milliseconds: the interval of RFC 8289. */
-const lastingMs = 100
+const overloadIntervalMs = 100
 
 /** What callers hear who have to go: one error for all of them, since they are many. */
-export const crowded = new HeadraceError(
+export const overloadError = new HeadraceError(
   'queue-slow',
   'Commands arrive faster than they can be written. Send the command again after the pause.',
   {
@@ -34,32 +34,32 @@ export const crowded = new HeadraceError(
   },
 )
 
-export class Crowd {
-  readonly #catchUp: CatchUp
+export class LoadShedder {
+  readonly #gracePeriod: GracePeriod
   /** Those that came since the last look. */
   #newest: CommandState[] = []
   /** The others, in order of position. Some that were refused or answered are still among them. */
   #commands = new Deque<CommandState>()
-  #full = false
+  #isShedding = false
   /** When more began to wait than have room, and how many did. */
-  #since = 0
-  #countThen = 0
+  #intervalStartedAt = 0
+  #countAtIntervalStart = 0
   /** Position of the last command that went into a batch. */
-  taken = 0
+  lastBatchedPosition = 0
   /** When more were seen last than have room. */
-  #seenAt = Number.NEGATIVE_INFINITY
+  #overCapacityAt = Number.NEGATIVE_INFINITY
 
   constructor(tookOver: boolean) {
-    this.#catchUp = new CatchUp(tookOver)
+    this.#gracePeriod = new GracePeriod(tookOver)
   }
 
-  join(command: CommandState): void {
+  add(command: CommandState): void {
     this.#newest.push(command)
   }
 
-  /** The loop is through with what it took after `tooMany`. */
-  turnEnded(commands: number, hasFailed: boolean): void {
-    this.#catchUp.turnEnded(commands, hasFailed)
+  /** The loop is through with what it took after `selectToShed`. */
+  endIteration(commands: number, hasFailed: boolean): void {
+    this.#gracePeriod.endIteration(commands, hasFailed)
   }
 
   /**
@@ -67,73 +67,73 @@ export class Crowd {
    * takes; or as many as there are commands that nobody waits for, since these
    * make callers wait whoever is refused; and for who had room before.
    */
-  tooMany(inFront: number, batchCommandsMax: number): readonly CommandState[] {
+  selectToShed(commandsAhead: number, batchCommandsMax: number): readonly CommandState[] {
     const commands = this.#commands
-    const waits = ({ stage, entry }: CommandState): boolean => stage !== 'over' && entry.position > this.taken
-    for (let first = commands.peek(); first !== undefined && !waits(first); first = commands.peek()) commands.shift()
-    const hadRoom = this.#full ? commands.length : 0
-    for (const command of this.#newest) if (waits(command)) commands.push(command)
+    const isWaiting = ({ stage, entry }: CommandState): boolean => stage !== 'over' && entry.position > this.lastBatchedPosition
+    for (let first = commands.peek(); first !== undefined && !isWaiting(first); first = commands.peek()) commands.shift()
+    const previousCapacity = this.#isShedding ? commands.length : 0
+    for (const command of this.#newest) if (isWaiting(command)) commands.push(command)
     this.#newest = []
-    const room = Math.max(batchCommandsMax, inFront - commands.length, hadRoom)
-    const fits = commands.length <= room
-    const isBacklog = !fits && this.#catchUp.isUnderWay
-    if (isBacklog) this.#seenAt = Number.NEGATIVE_INFINITY
-    const isFull = !fits && !isBacklog && this.#lasts(commands)
+    const capacity = Math.max(batchCommandsMax, commandsAhead - commands.length, previousCapacity)
+    const fits = commands.length <= capacity
+    const isBacklog = !fits && this.#gracePeriod.isActive
+    if (isBacklog) this.#overCapacityAt = Number.NEGATIVE_INFINITY
+    const mustShed = !fits && !isBacklog && this.#isSustained(commands)
     // One batch with room for all does not end an overload.
-    const isOverload = this.#full && performance.now() - this.#seenAt < lastingMs
-    this.#catchUp.turnBegins(isOverload ? 'overload' : fits ? 'calm' : 'backlog')
-    return isFull ? this.#deal(room) : []
+    const isOverload = this.#isShedding && performance.now() - this.#overCapacityAt < overloadIntervalMs
+    this.#gracePeriod.beginIteration(isOverload ? 'overload' : fits ? 'calm' : 'backlog')
+    return mustShed ? this.#shedByFairShare(capacity) : []
   }
 
   /** More wait than have room: whether they are more than a burst. */
-  #lasts(commands: Deque<CommandState>): boolean {
+  #isSustained(commands: Deque<CommandState>): boolean {
     const now = performance.now()
     // The first of them came long after the last crowd: nobody came in between, or all had room.
-    const isNew = (commands.peek() as CommandState).takenAt - this.#seenAt >= lastingMs
-    this.#seenAt = now
-    if (isNew) this.#full = false
-    else if (this.#full || now - this.#since < lastingMs) return this.#full
-    else this.#full = commands.length >= this.#countThen
+    const isNew = (commands.peek() as CommandState).takenAt - this.#overCapacityAt >= overloadIntervalMs
+    this.#overCapacityAt = now
+    if (isNew) this.#isShedding = false
+    else if (this.#isShedding || now - this.#intervalStartedAt < overloadIntervalMs) return this.#isShedding
+    else this.#isShedding = commands.length >= this.#countAtIntervalStart
     // It has just begun, or may be a burst on its way out.
-    this.#since = now
-    this.#countThen = commands.length
-    return this.#full
+    this.#intervalStartedAt = now
+    this.#countAtIntervalStart = commands.length
+    return this.#isShedding
   }
 
   /** Gives each tenant a place in turn, and returns those for whom none is left. */
-  #deal(room: number): readonly CommandState[] {
+  #shedByFairShare(capacity: number): readonly CommandState[] {
     const ranked: Record<Priority, CommandState[]> = { high: [], normal: [], low: [] }
     /** How many places each tenant has. */
-    const places = new Map<string, number>()
-    const placeOf = ({ entry: { tenant } }: CommandState): number => {
-      const place = places.get(tenant) ?? 0
-      places.set(tenant, place + 1)
-      return place
+    const slotsByTenant = new Map<string, number>()
+    const takeSlot = ({ entry: { tenant } }: CommandState): number => {
+      const slot = slotsByTenant.get(tenant) ?? 0
+      slotsByTenant.set(tenant, slot + 1)
+      return slot
     }
-    let left = room
+    let left = capacity
     for (const command of this.#commands) {
-      if (mayGo(command)) ranked[command.definition?.options.priority ?? 'normal'].push(command)
+      if (mayShed(command)) ranked[command.definition?.options.priority ?? 'normal'].push(command)
       else {
-        placeOf(command)
+        takeSlot(command)
         left -= 1
       }
     }
-    const turns: CommandState[][] = []
+    const rounds: CommandState[][] = []
     for (const command of [...ranked.high, ...ranked.normal, ...ranked.low]) {
-      const place = placeOf(command)
-      const turn = turns[place]
-      if (turn === undefined) turns[place] = [command]
-      else turn.push(command)
+      const slot = takeSlot(command)
+      const round = rounds[slot]
+      if (round === undefined) rounds[slot] = [command]
+      else round.push(command)
     }
-    const gone = new Set(turns.flat().slice(Math.max(0, left)))
+    const shed = new Set(rounds.flat().slice(Math.max(0, left)))
     const staying = new Deque<CommandState>()
-    for (const command of this.#commands) if (!gone.has(command)) staying.push(command)
+    for (const command of this.#commands) if (!shed.has(command)) staying.push(command)
     this.#commands = staying
-    return [...gone]
+    return [...shed]
   }
 }
 
 /** Whether it may still be refused: it is written nowhere, and nobody was told that it is kept, or is about to be. */
-function mayGo({ stage, inHome, keepAsked }: CommandState): boolean {
-  return (stage === 'ready' || stage === 'home') && !inHome && !keepAsked
+function mayShed({ stage, inHome, persistRequested }: CommandState): boolean {
+  return (stage === 'ready' || stage === 'home') && !inHome && !persistRequested
 }

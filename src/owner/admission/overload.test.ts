@@ -6,11 +6,20 @@ import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
-import { afterTest, next, type Notes, notes, started, take, temporaryFolder, type TestReceipt } from '../../../test/support/apps.ts'
+import {
+  afterTest,
+  nextEvent,
+  type Notes,
+  createNotesApp,
+  startForTest,
+  sendCommand,
+  temporaryFolder,
+  type TestReceipt,
+} from '../../../test/support/apps.ts'
 import { accept, type App, command, defineApp, type HeadraceError } from '../../index.ts'
 
-const room = 20
-const limits = { batchCommandsMax: room, memoryCommandsMax: 1_000 }
+const capacity = 20
+const limits = { batchCommandsMax: capacity, memoryCommandsMax: 1_000 }
 const small = Array.from({ length: 9 }, (_, index) => `small-${index}`)
 
 // Here a batch takes as long as a test says, however fast the machine is.
@@ -23,11 +32,11 @@ afterEach(() => {
 
 /** Requests whose clients wait for the outcome. */
 const send = (app: App, commands: number, tenant = 'greedy', name = 'note.batch', key = tenant): TestReceipt[] =>
-  Array.from({ length: commands }, (_, value) => take(app, name, { key, value }, { tenant, prompt: true }))
+  Array.from({ length: commands }, (_, value) => sendCommand(app, name, { key, value }, { tenant, prompt: true }))
 
 /** The moment at which the next batch is committed, after 30 ms, and the one behind it is not taken yet. */
 async function batch(): Promise<void> {
-  await next('headrace:batch')
+  await nextEvent('headrace:batch')
   vi.advanceTimersByTime(30)
 }
 
@@ -36,7 +45,7 @@ async function overload(app: App, name?: string): Promise<void> {
   let refused = false
   while (!refused) {
     const after = batch()
-    for (const { outcome } of send(app, room * 5, 'greedy', name))
+    for (const { outcome } of send(app, capacity * 5, 'greedy', name))
       outcome.catch(() => {
         refused = true
       })
@@ -44,7 +53,7 @@ async function overload(app: App, name?: string): Promise<void> {
   }
 }
 
-async function answersOf(receipts: readonly TestReceipt[]): Promise<string[]> {
+async function resultsOf(receipts: readonly TestReceipt[]): Promise<string[]> {
   return Promise.all(
     receipts.map(({ outcome }) =>
       outcome.then(
@@ -56,25 +65,25 @@ async function answersOf(receipts: readonly TestReceipt[]): Promise<string[]> {
 }
 
 const committed = async (receipts: readonly TestReceipt[]): Promise<number> =>
-  (await answersOf(receipts)).filter((answer) => answer === 'committed').length
+  (await resultsOf(receipts)).filter((result) => result === 'committed').length
 
-async function running(options: Parameters<typeof notes>[0] = limits): Promise<Notes> {
-  const n = notes(options)
-  await started(n.app)
+async function running(options: Parameters<typeof createNotesApp>[0] = limits): Promise<Notes> {
+  const n = createNotesApp(options)
+  await startForTest(n.app)
   return n
 }
 
 describe('more than can be written', () => {
   it('is written all the same while it is a burst', async () => {
     const { app } = await running()
-    expect(await committed(send(app, room * 40))).toBe(room * 40)
+    expect(await committed(send(app, capacity * 40))).toBe(capacity * 40)
   })
 
   it('is refused at once when it lasts, but for one batch', async () => {
     const { app } = await running()
     await overload(app)
-    const receipts = send(app, room * 5)
-    expect(await committed(receipts)).toBe(room)
+    const receipts = send(app, capacity * 5)
+    expect(await committed(receipts)).toBe(capacity)
     const errors = await Promise.all(receipts.map(({ outcome }) => outcome.catch((error: unknown) => error)))
     expect(errors.at(-1)).toMatchObject({ code: 'queue-slow', status: 503, retryAfterMs: 1_000 })
   })
@@ -86,36 +95,36 @@ describe('more than can be written', () => {
     const ofSmall: TestReceipt[] = []
     for (const greedyFirst of [true, false]) {
       const after = batch()
-      if (greedyFirst) ofGreedy.push(...send(app, room * 5))
+      if (greedyFirst) ofGreedy.push(...send(app, capacity * 5))
       for (const tenant of small) ofSmall.push(...send(app, 2, tenant))
-      if (!greedyFirst) ofGreedy.push(...send(app, room * 5))
+      if (!greedyFirst) ofGreedy.push(...send(app, capacity * 5))
       await after
     }
     expect(await committed(ofSmall)).toBe(2 * 2 * small.length)
-    expect(await committed(ofGreedy)).toBe(2 * (room - 2 * small.length))
+    expect(await committed(ofGreedy)).toBe(2 * (capacity - 2 * small.length))
   })
 
   it('is taken of the greedy one as far as the others leave room', async () => {
     const { app } = await running()
     await overload(app)
-    const receipts = send(app, room * 5)
-    expect(await committed([...send(app, 1, 'small'), ...receipts])).toBe(room)
-    expect(await committed(receipts)).toBe(room - 1)
+    const receipts = send(app, capacity * 5)
+    expect(await committed([...send(app, 1, 'small'), ...receipts])).toBe(capacity)
+    expect(await committed(receipts)).toBe(capacity - 1)
   })
 
   it('is refused, too, when the burst before did not fit in memory', async () => {
-    const { app } = await running({ ...limits, memoryCommandsMax: room })
+    const { app } = await running({ ...limits, memoryCommandsMax: capacity })
     await overload(app)
-    expect(await committed(send(app, room * 5))).toBeLessThanOrEqual(room)
+    expect(await committed(send(app, capacity * 5))).toBeLessThanOrEqual(capacity)
   })
 
   it('may wait behind a backlog that was acknowledged', async () => {
     const { app, batch: note } = await running()
     await overload(app)
     const after = batch()
-    for (let value = 0; value < room * 10; value++) void app.enqueue(note, { key: 'later', value })
+    for (let value = 0; value < capacity * 10; value++) void app.enqueue(note, { key: 'later', value })
     await after
-    expect(await committed(send(app, room * 3))).toBe(room * 3)
+    expect(await committed(send(app, capacity * 3))).toBe(capacity * 3)
   })
 
   it.each(['fewer come', 'nobody comes'])('is a burst again after a moment in which %s', async (moment) => {
@@ -126,10 +135,10 @@ describe('more than can be written', () => {
     else
       for (let batches = 0; batches < 6; batches++) {
         const after = batch()
-        receipts.push(...send(app, room - 1))
+        receipts.push(...send(app, capacity - 1))
         await after
       }
-    receipts.push(...send(app, room * 5))
+    receipts.push(...send(app, capacity * 5))
     expect(await committed(receipts)).toBe(receipts.length)
   })
 })
@@ -140,17 +149,17 @@ describe('what has gathered while nothing was written', () => {
     const receipts: TestReceipt[] = []
     for (let batches = 0; batches < 10; batches++) {
       const after = batch()
-      receipts.push(...send(app, room * 2))
+      receipts.push(...send(app, capacity * 2))
       await after
     }
-    const answers = await answersOf(receipts)
+    const results = await resultsOf(receipts)
     await new Promise(setImmediate)
-    return [...new Set(answers)]
+    return [...new Set(results)]
   }
 
   /** One batch takes so long, as when its server is silent. */
   async function stand(n: Notes, ms: number, commands = 1): Promise<void> {
-    const after = next('headrace:batch')
+    const after = nextEvent('headrace:batch')
     send(n.app, commands)
     await after
     vi.advanceTimersByTime(ms)
@@ -175,7 +184,7 @@ describe('what has gathered while nothing was written', () => {
     for (const from = performance.now(); performance.now() - from < 2_500; ) await overload(app)
   }
 
-  async function inUse(options: Parameters<typeof notes>[0] = limits): Promise<Notes> {
+  async function inUse(options: Parameters<typeof createNotesApp>[0] = limits): Promise<Notes> {
     const n = await running(options)
     for (let batches = 0; batches < 8; batches++) await stand(n, 30)
     return n
@@ -206,12 +215,12 @@ describe('what has gathered while nothing was written', () => {
   it('is no excuse where too much came before', async () => {
     const { app } = await inUse()
     await lastingOverload(app)
-    const after = next('headrace:batch')
-    void answersOf(send(app, room * 5))
+    const after = nextEvent('headrace:batch')
+    void resultsOf(send(app, capacity * 5))
     await after
-    const receipts = send(app, room * 5)
+    const receipts = send(app, capacity * 5)
     vi.advanceTimersByTime(2_000)
-    expect(await committed(receipts)).toBe(room)
+    expect(await committed(receipts)).toBe(capacity)
   })
 
   it('is no excuse in an overload, though one batch had room for all', async () => {
@@ -224,7 +233,7 @@ describe('what has gathered while nothing was written', () => {
   it('is no excuse where a batch takes long for its size', async () => {
     const n = await running()
     await stand(n, 100)
-    await stand(n, 100 * room, room)
+    await stand(n, 100 * capacity, capacity)
     expect(await backlog(n.app)).toContain('queue-slow')
   })
 
@@ -248,7 +257,7 @@ describe('what has gathered while nothing was written', () => {
     let isRefused = false
     for (let batches = 1; !isRefused && batches < 100; batches++) {
       const after = batch()
-      for (const { outcome } of send(n.app, room + 5)) outcome.catch(() => (isRefused = true))
+      for (const { outcome } of send(n.app, capacity + 5)) outcome.catch(() => (isRefused = true))
       await after
       if (batches % 4 === 0) vi.advanceTimersByTime(5_000)
     }
@@ -259,7 +268,7 @@ describe('what has gathered while nothing was written', () => {
   it('is no excuse long after a write has failed', async () => {
     const n = await inUse({ ...limits, batchRetriesMax: 0 })
     const unlock = lock(n)
-    expect(await answersOf(send(n.app, 1))).toEqual(['sql-busy'])
+    expect(await resultsOf(send(n.app, 1))).toEqual(['sql-busy'])
     unlock()
     await new Promise(setImmediate)
     vi.advanceTimersByTime(600_000)
@@ -272,10 +281,10 @@ describe('what has gathered while nothing was written', () => {
     const unlock = lock(n)
     const receipts: TestReceipt[] = []
     for (let batches = 0; batches < 12; batches++) {
-      receipts.push(...send(n.app, room * 3))
-      await next('headrace:retry')
+      receipts.push(...send(n.app, capacity * 3))
+      await nextEvent('headrace:retry')
     }
-    expect(new Set(await answersOf(receipts))).toEqual(new Set(['sql-busy']))
+    expect(new Set(await resultsOf(receipts))).toEqual(new Set(['sql-busy']))
     unlock()
     await stand(n, 30)
     expect(await backlog(n.app)).toEqual(['committed'])
@@ -287,11 +296,11 @@ describe('while others are refused', () => {
     const { app } = await running()
     await overload(app)
     const acknowledged = send(app, 5)
-    void Promise.allSettled(acknowledged.map((receipt) => receipt.kept()))
+    void Promise.allSettled(acknowledged.map((receipt) => receipt.persisted()))
     const again = Array.from({ length: 5 }, (_, value) =>
-      take(app, 'note.batch', { key: 'again', value }, { tenant: 'greedy', prompt: true, suspect: true }),
+      sendCommand(app, 'note.batch', { key: 'again', value }, { tenant: 'greedy', prompt: true, suspect: true }),
     )
-    send(app, room * 5)
+    send(app, capacity * 5)
     for (const tenant of small) send(app, 3, tenant)
     expect(await committed([...acknowledged, ...again])).toBe(10)
   })
@@ -301,12 +310,12 @@ describe('while others are refused', () => {
     await overload(app)
     for (let round = 0; round < 5; round++) {
       const after = batch()
-      for (const tenant of ['greedy', ...small, 'greedy']) send(app, tenant === 'greedy' ? room : 2, tenant, 'note.batch', 'shared')
+      for (const tenant of ['greedy', ...small, 'greedy']) send(app, tenant === 'greedy' ? capacity : 2, tenant, 'note.batch', 'shared')
       await after
     }
     await app.submit(run, { key: 'last', value: 1 })
     const positions = effects().flatMap(({ key, position }) => (key === 'shared' ? [position] : []))
-    expect(positions.length).toBe(5 * room)
+    expect(positions.length).toBe(5 * capacity)
     expect(positions).toEqual(positions.toSorted((a, b) => a - b))
   })
 
@@ -323,12 +332,12 @@ describe('while others are refused', () => {
         },
       }),
     )
-    const app = await started(defineApp({ name: 'tickets', commands, dataDir: temporaryFolder(), ...limits }))
+    const app = await startForTest(defineApp({ name: 'tickets', commands, dataDir: temporaryFolder(), ...limits }))
     await overload(app, 'ticket.normal')
     const sent = (['low', 'normal', 'high', 'low'] as const).map((priority, index) =>
-      send(app, [room, 15, 8, 5][index] as number, 'anybody', `ticket.${priority}`),
+      send(app, [capacity, 15, 8, 5][index] as number, 'anybody', `ticket.${priority}`),
     )
     expect(await Promise.all(sent.map(committed))).toEqual([0, 12, 8, 0])
-    expect(applied.slice(-room)).toEqual([...Array<string>(12).fill('normal'), ...Array<string>(8).fill('high')])
+    expect(applied.slice(-capacity)).toEqual([...Array<string>(12).fill('normal'), ...Array<string>(8).fill('high')])
   })
 })

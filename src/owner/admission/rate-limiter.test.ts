@@ -1,13 +1,13 @@
 import { describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
-import { codeOf, errorOf, started, take, temporaryFolder } from '../../../test/support/apps.ts'
+import { codeOf, errorOf, startForTest, sendCommand, temporaryFolder } from '../../../test/support/apps.ts'
 import { accept, command, defineApp, type Rates } from '../../index.ts'
-import { RateCounts } from './rate-limiter.ts'
+import { RateLimiter } from './rate-limiter.ts'
 
 /** Counts on a clock that the test moves. */
 function counts(app: Rates, ofBuy: Rates = {}) {
   let now = 5_000
-  const rates = new RateCounts(
+  const rates = new RateLimiter(
     app,
     new Map([
       ['buy', { options: { rates: ofBuy } }],
@@ -68,7 +68,7 @@ const sendSms = (rates: Rates) =>
 describe('an app with rates', () => {
   it('counts what it takes, and nothing that it refuses for another reason', async () => {
     const sms = sendSms({ key: { commands: 2, seconds: 3_600 } })
-    const app = await started(
+    const app = await startForTest(
       defineApp({ name: 'sms', commands: [sms], rates: { tenant: { commands: 3, seconds: 3_600 } }, dataDir: temporaryFolder() }),
     )
     await app.submit(sms, { to: 'ann' })
@@ -83,7 +83,7 @@ describe('an app with rates', () => {
 
   it('counts a command once, also when an edge or a node sends it again', async () => {
     const sms = sendSms({ key: { commands: 3, seconds: 3_600 } })
-    const app = await started(defineApp({ name: 'sms', commands: [sms], dataDir: temporaryFolder() }))
+    const app = await startForTest(defineApp({ name: 'sms', commands: [sms], dataDir: temporaryFolder() }))
     const send = (number: number, again: boolean): Promise<unknown> =>
       new Promise((resolve) => {
         const message = { command: 'sms.send', id: `${number}`, tenant: 'default', caller: '', input: '{"to":"ann"}' }
@@ -99,8 +99,8 @@ describe('an app with rates', () => {
 
   it('takes as much of the backlog of an earlier owner as the rate allows in two minutes, and is left with no debt', async () => {
     const sms = sendSms({ key: { commands: 2, seconds: 120 } })
-    const app = await started(defineApp({ name: 'sms', commands: [sms], dataDir: temporaryFolder() }))
-    const backlog = Array.from({ length: 5 }, () => codeOf(take(app, 'sms.send', { to: 'ann' }, { again: true }).outcome))
+    const app = await startForTest(defineApp({ name: 'sms', commands: [sms], dataDir: temporaryFolder() }))
+    const backlog = Array.from({ length: 5 }, () => codeOf(sendCommand(app, 'sms.send', { to: 'ann' }, { again: true }).outcome))
     expect(await Promise.all(backlog)).toEqual([...Array(4).fill('nothing'), 'rate-limited'])
     const refused = await errorOf(app.submit(sms, { to: 'ann' }))
     expect(refused.code).toBe('rate-limited')
@@ -114,7 +114,7 @@ describe('an app with rates', () => {
       command('fast', { ...parts, input: z.object({}) }),
     ]
     const rates = { tenant: { commands: 1, seconds: 10 } }
-    const app = await started(defineApp({ name: 'sms', commands, rates, dataDir: temporaryFolder() }))
+    const app = await startForTest(defineApp({ name: 'sms', commands, rates, dataDir: temporaryFolder() }))
     const backlog = ['slow', 'slow', 'fast'].map(
       (name, number) =>
         new Promise((resolve) => {
@@ -145,7 +145,7 @@ describe('an app with rates', () => {
 
 it('does not walk through its names for each command, and still forgets those that are made up for', () => {
   let now = 0
-  const rates = new RateCounts({ key: { commands: 1, seconds: 1 } }, new Map([['c', { options: {} }]]), () => now)
+  const rates = new RateLimiter({ key: { commands: 1, seconds: 1 } }, new Map([['c', { options: {} }]]), () => now)
   const walks = vi.spyOn(Map.prototype as unknown as { walk(): unknown }, Symbol.iterator as unknown as 'walk')
   for (; now < 5_000; now++) rates.count('c', { tenant: 't', key: `k${now}` })
   const walked = [...walks.mock.contexts] as Map<string, number>[]

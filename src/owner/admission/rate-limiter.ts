@@ -22,12 +22,12 @@ const sweepEveryCommands = 1_024
 const backlogMsMax = 120_000
 
 /** The sender and the key of a command. */
-type Names = { readonly [K in keyof Rates]-?: string }
+type RateSubjects = { readonly [K in keyof Rates]-?: string }
 
-export class RateCounts {
-  readonly #ofApp: readonly Count[]
+export class RateLimiter {
+  readonly #appCounters: readonly RateCounter[]
   /** By name of the command. */
-  readonly #ofCommands: ReadonlyMap<string, readonly Count[]>
+  readonly #countersByCommand: ReadonlyMap<string, readonly RateCounter[]>
 
   /** `now` is a monotonic clock, in milliseconds. */
   constructor(
@@ -35,96 +35,96 @@ export class RateCounts {
     commands: ReadonlyMap<string, { readonly options: { readonly rates?: Rates | undefined } }>,
     now: () => number = () => performance.now(),
   ) {
-    this.#ofApp = countsOf('', app ?? {}, now)
-    this.#ofCommands = new Map(
-      [...commands].map(([name, { options }]) => [name, [...this.#ofApp, ...countsOf(`${name}/`, options.rates ?? {}, now)]]),
+    this.#appCounters = createCounters('', app ?? {}, now)
+    this.#countersByCommand = new Map(
+      [...commands].map(([name, { options }]) => [name, [...this.#appCounters, ...createCounters(`${name}/`, options.rates ?? {}, now)]]),
     )
   }
 
   /** Throws 'rate-limited' when a command may not come now. */
-  check(command: string, names: Names): void {
-    for (const count of this.#ofCommands.get(command) ?? []) count.check(names)
+  check(command: string, subjects: RateSubjects): void {
+    for (const counter of this.#countersByCommand.get(command) ?? []) counter.check(subjects)
   }
 
   /** A command has come. */
-  count(command: string, names: Names): void {
-    for (const count of this.#ofCommands.get(command) ?? []) count.add(names)
+  count(command: string, subjects: RateSubjects): void {
+    for (const counter of this.#countersByCommand.get(command) ?? []) counter.add(subjects)
   }
 
   /** In place of `check`, for a command that an earlier owner may have accepted. */
-  checkBacklog(command: string, names: Names): void {
-    const counts = (this.#ofCommands.get(command) ?? []).map(({ ofBacklog }) => ofBacklog)
-    for (const count of counts) count.check(names)
-    for (const count of counts) count.add(names)
+  checkBacklog(command: string, subjects: RateSubjects): void {
+    const counters = (this.#countersByCommand.get(command) ?? []).map(({ backlogCounter }) => backlogCounter)
+    for (const counter of counters) counter.check(subjects)
+    for (const counter of counters) counter.add(subjects)
   }
 }
 
-function countsOf(prefix: string, rates: Rates, now: () => number): Count[] {
-  return (['tenant', 'key'] as const).flatMap((of) => {
-    const rate = rates[of]
-    return rate === undefined ? [] : [new Count(of, `${prefix}${of}`, rate, now)]
+function createCounters(prefix: string, rates: Rates, now: () => number): RateCounter[] {
+  return (['tenant', 'key'] as const).flatMap((scope) => {
+    const rate = rates[scope]
+    return rate === undefined ? [] : [new RateCounter(scope, `${prefix}${scope}`, rate, now)]
   })
 }
 
-class Count {
-  readonly #of: keyof Rates
+class RateCounter {
+  readonly #scope: keyof Rates
   /** What a client is told: `policy` is `tenant`, or `order.buy/key`. */
   readonly #limit: Rate & { readonly policy: string }
   readonly #now: () => number
   /** When everything that came is made up for, by name; the one that came last is the last. */
-  readonly #evenAt = new Map<string, number>()
+  readonly #emptyAt = new Map<string, number>()
   /** The count allows a further burst of what the rate allows in so many milliseconds. */
   readonly #extraMs: number
   #sinceSweep = 0
-  #ofBacklog: Count | null = null
+  #backlogCounter: RateCounter | null = null
 
-  constructor(of: keyof Rates, policy: string, { commands, seconds }: Rate, now: () => number, extraMs = 0) {
-    this.#of = of
+  constructor(scope: keyof Rates, policy: string, { commands, seconds }: Rate, now: () => number, extraMs = 0) {
+    this.#scope = scope
     this.#extraMs = extraMs
     this.#limit = { policy, commands, seconds }
     this.#now = now
   }
 
-  get ofBacklog(): Count {
-    this.#ofBacklog ??= new Count(this.#of, this.#limit.policy, this.#limit, this.#now, backlogMsMax)
-    return this.#ofBacklog
+  get backlogCounter(): RateCounter {
+    this.#backlogCounter ??= new RateCounter(this.#scope, this.#limit.policy, this.#limit, this.#now, backlogMsMax)
+    return this.#backlogCounter
   }
 
-  check(names: Names): void {
-    const evenAt = this.#evenAt.get(names[this.#of])
-    if (evenAt === undefined) return
+  check(subjects: RateSubjects): void {
+    const emptyAt = this.#emptyAt.get(subjects[this.#scope])
+    if (emptyAt === undefined) return
     const { commands, seconds } = this.#limit
     const windowMs = seconds * 1_000
-    const waitMs = evenAt + windowMs / commands - windowMs - this.#extraMs - this.#now()
+    const waitMs = emptyAt + windowMs / commands - windowMs - this.#extraMs - this.#now()
     // Times are sums of fractions.
     if (waitMs <= 1e-6) return
     throw new HeadraceError(
       'rate-limited',
-      `This ${this.#of} has reached its limit of ${commands} commands in ${seconds} s. Send the command again after the pause.`,
-      { retryAfterMs: waitMs, details: { of: this.#of, rateLimit: this.#limit } },
+      `This ${this.#scope} has reached its limit of ${commands} commands in ${seconds} s. Send the command again after the pause.`,
+      { retryAfterMs: waitMs, details: { of: this.#scope, rateLimit: this.#limit } },
     )
   }
 
-  add(names: Names): void {
-    const name = names[this.#of]
+  add(subjects: RateSubjects): void {
+    const name = subjects[this.#scope]
     const { commands, seconds } = this.#limit
     const now = this.#now()
     const windowMs = seconds * 1_000
     // A backlog may use up the rate for new commands, but leaves no debt.
-    const evenAt = Math.min(now + windowMs + this.#extraMs, Math.max(now, this.#evenAt.get(name) ?? now) + windowMs / commands)
-    this.#evenAt.delete(name)
-    this.#evenAt.set(name, evenAt)
+    const emptyAt = Math.min(now + windowMs + this.#extraMs, Math.max(now, this.#emptyAt.get(name) ?? now) + windowMs / commands)
+    this.#emptyAt.delete(name)
+    this.#emptyAt.set(name, emptyAt)
     this.#sinceSweep = (this.#sinceSweep + 1) % sweepEveryCommands
     if (this.#sinceSweep === 0) this.#sweep(now)
   }
 
   /** Two of the oldest go for each that came, as far as nothing is held against them. */
   #sweep(now: number): void {
-    let looked = 0
-    for (const [oldest, theirs] of this.#evenAt) {
-      if (this.#evenAt.size <= namesMax && (theirs > now || looked >= 2 * sweepEveryCommands)) return
-      this.#evenAt.delete(oldest)
-      looked += 1
+    let deleted = 0
+    for (const [oldest, oldestEmptyAt] of this.#emptyAt) {
+      if (this.#emptyAt.size <= namesMax && (oldestEmptyAt > now || deleted >= 2 * sweepEveryCommands)) return
+      this.#emptyAt.delete(oldest)
+      deleted += 1
     }
   }
 }

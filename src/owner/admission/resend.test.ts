@@ -7,12 +7,12 @@ import {
   afterTest,
   codeOf,
   Gates,
-  heard,
+  collectEvents,
   type NotesOptions,
-  notes,
-  started,
+  createNotesApp,
+  startForTest,
   stateOf,
-  take,
+  sendCommand,
   temporaryFolder,
 } from '../../../test/support/apps.ts'
 import { Throttle } from '../../edge/admission/throttle.ts'
@@ -62,10 +62,10 @@ describe('a command that a check would refuse by now', () => {
     ['key', 'key-invalid'],
   ] as const)('gets its outcome, and no other input, id or tenant gets that outcome: %s', async (check, code) => {
     const { app, send, state } = fickle(check)
-    await started(app)
+    await startForTest(app)
     const outcome = await send('x')
     state.fails = true
-    const admissions = heard('headrace:admission')
+    const admissions = collectEvents('headrace:admission')
     expect(await send('x')).toEqual(outcome)
     expect(await Promise.all([send('x', 2), send('y'), send('x', 1, 'other')].map(codeOf))).toEqual([code, code, code])
     expect(admissions.map(({ answer }) => answer)).toEqual(['taken', code, code, code])
@@ -73,7 +73,7 @@ describe('a command that a check would refuse by now', () => {
 
   it('waits for its first copy while that is being applied', async () => {
     const { app, put, state, gates } = fickle('input')
-    await started(app)
+    await startForTest(app)
     const send = () => app.submit(put, { value: 1, gate: 'g' }, { id: 'x' })
     const first = send()
     await gates.reached('g')
@@ -86,7 +86,7 @@ describe('a command that a check would refuse by now', () => {
 
   it('is refused as outcome-unknown when home cannot be read', async () => {
     const { app, send, state } = fickle('input')
-    await started(app)
+    await startForTest(app)
     state.fails = true
     spyOnReads().mockRejectedValue(new HeadraceError('engine-unavailable'))
     expect(await codeOf(send('x'))).toBe('outcome-unknown')
@@ -94,13 +94,13 @@ describe('a command that a check would refuse by now', () => {
 
   it('is refused as outcome-unknown after three seconds when home does not respond', async () => {
     const { app, send, state } = fickle('input')
-    await started(app)
+    await startForTest(app)
     state.fails = true
     spyOnReads().mockReturnValue(new Promise(() => {}))
     vi.useFakeTimers({ toFake: ['performance', 'setTimeout', 'clearTimeout'] })
     afterTest(() => void vi.useRealTimers())
     let code = ''
-    const sent = codeOf(send('x')).then((heardCode) => (code = heardCode))
+    const sent = codeOf(send('x')).then((receivedCode) => (code = receivedCode))
     await vi.advanceTimersByTimeAsync(2_900)
     expect(code).toBe('')
     await vi.advanceTimersByTimeAsync(200)
@@ -122,9 +122,9 @@ describe('a command that a check would refuse by now', () => {
       ...{ body: JSON.stringify({ value }), publishedAt: Date.now(), availableAt: null },
     })
     await topic.append([message(1), message(2)])
-    const letters = async () => (await topic.deadLetters({ group: 'apply', limit: 10 })).map(({ message: { id } }) => id)
-    await expect.poll(letters).toContain('value-2')
-    expect(await letters()).toEqual(['value-2'])
+    const deadLetters = async () => (await topic.deadLetters({ group: 'apply', limit: 10 })).map(({ message: { id } }) => id)
+    await expect.poll(deadLetters).toContain('value-2')
+    expect(await deadLetters()).toEqual(['value-2'])
     expect(await send('x')).toEqual(outcome)
     expect(await codeOf(send('y'))).toBe('input-invalid')
   })
@@ -138,16 +138,16 @@ describe('a command that a limit would refuse by now', () => {
     ['key-blocked', { keyParkedMax: 1 }],
     ['queue-full', { waitingCommandsMax: 1 }],
   ])('gets its outcome, or hears that it is kept, or waits for its outcome: %s', async (code, limits) => {
-    const n = notes({ ...failing, onDeadLetter: 'block', ...limits })
-    await started(n.app)
-    const send = (id: string, value: number) => take(n.app, 'note.run', { key: 'a', value }, { id })
+    const n = createNotesApp({ ...failing, onDeadLetter: 'block', ...limits })
+    await startForTest(n.app)
+    const send = (id: string, value: number) => sendCommand(n.app, 'note.run', { key: 'a', value }, { id })
     const { body } = await send('done', 1).outcome
     const { position } = await n.app.submit(n.run, { key: 'a', value: -1 })
-    await send('parked', 2).kept()
+    await send('parked', 2).persisted()
     await expect.poll(async () => (await n.app.status()).counts.parked).toBe(1)
     expect(await codeOf(send('new', 3).outcome)).toBe(code)
     expect(await send('done', 1).outcome).toMatchObject({ body })
-    await send('parked', 2).kept()
+    await send('parked', 2).persisted()
     for (const id of ['done', 'parked']) expect(await codeOf(send(id, 9).outcome)).toBe('id-reused')
     const waiting = send('parked', 2).outcome
     await n.app.deadLetters.drop(position)
@@ -156,13 +156,13 @@ describe('a command that a limit would refuse by now', () => {
   })
 
   it('parses its input once, and reads nothing while it waits for a parked command', async () => {
-    const n = notes({ ...failing, onDeadLetter: 'block', keyParkedMax: 1 })
-    await started(n.app)
+    const n = createNotesApp({ ...failing, onDeadLetter: 'block', keyParkedMax: 1 })
+    await startForTest(n.app)
     const { position } = await n.app.submit(n.run, { key: 'a', value: -1 })
     await n.app.enqueue(n.run, { key: 'a', value: 2 }, { id: 'x' })
     await expect.poll(async () => (await n.app.status()).counts.parked).toBe(1)
     const reads = spyOnReads()
-    const resend = take(n.app, 'note.run', { key: 'a', value: 2 }, { id: 'x' }).outcome
+    const resend = sendCommand(n.app, 'note.run', { key: 'a', value: 2 }, { id: 'x' }).outcome
     const parses = vi.spyOn(JSON, 'parse')
     afterTest(() => parses.mockRestore())
     await expect.poll(() => reads.mock.calls.length).toBeGreaterThan(1)
@@ -176,8 +176,8 @@ describe('a command that a limit would refuse by now', () => {
   })
 
   it('gets its outcome at deadLettersMax', async () => {
-    const n = notes({ ...failing, deadLettersMax: 1 })
-    await started(n.app)
+    const n = createNotesApp({ ...failing, deadLettersMax: 1 })
+    await startForTest(n.app)
     const send = (id: string) => n.app.submit(n.run, { key: 'a', value: -1 }, { id })
     const outcome = await send('x')
     expect(await codeOf(send('y'))).toBe('queue-full')
@@ -185,8 +185,8 @@ describe('a command that a limit would refuse by now', () => {
   })
 
   it('gets the retryable refusal when home does not respond', async () => {
-    const n = notes({ rates: { key: { commands: 1, seconds: 3_600 } } })
-    await started(n.app)
+    const n = createNotesApp({ rates: { key: { commands: 1, seconds: 3_600 } } })
+    await startForTest(n.app)
     const send = () => n.app.submit(n.run, { key: 'a', value: 1 }, { id: 'x' })
     await send()
     spyOnReads().mockReturnValue(new Promise(() => {}))
@@ -195,8 +195,8 @@ describe('a command that a limit would refuse by now', () => {
 })
 
 it('a flood of invalid commands shares its reads of home, and is refused as overloaded past the limit of lookups', async () => {
-  const n = notes({ inFlightMax: 2_000 })
-  await started(n.app)
+  const n = createNotesApp({ inFlightMax: 2_000 })
+  await startForTest(n.app)
   const reads = spyOnReads()
   const codes: string[] = []
   const caller = { settled: () => {}, kept: () => {}, refused: ({ code }: HeadraceError) => void codes.push(code) }
@@ -271,17 +271,17 @@ describe('with a queue in front', () => {
 })
 
 it('invalid bulk lines do not count toward the limit of lookups, and that limit makes no edge throttle valid commands', async () => {
-  const n = notes({ inFlightMax: 1_000 })
-  await started(n.app)
+  const n = createNotesApp({ inFlightMax: 1_000 })
+  await startForTest(n.app)
   const throttle = new Throttle(new Registry())
   const codes: string[] = []
   const refused = (error: HeadraceError): void => {
     codes.push(error.code)
-    throttle.heard('note.run', 'default', error)
+    throttle.recordResult('note.run', 'default', error)
   }
   const message = { command: 'note.run', tenant: 'default', caller: '', input: '{}', prompt: false, again: false, suspect: false }
   for (let id = 0; id <= 2_000; id++)
     n.app.link.take({ ...message, id: String(id), patient: id < 1_000 }, { settled: () => {}, kept: () => {}, refused })
   expect(codes).toEqual(['overloaded'])
-  expect(Array.from({ length: 200 }, () => throttle.refusal('note.run', 'default')).filter(Boolean)).toEqual([])
+  expect(Array.from({ length: 200 }, () => throttle.checkRefusal('note.run', 'default')).filter(Boolean)).toEqual([])
 })

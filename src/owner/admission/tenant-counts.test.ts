@@ -4,12 +4,12 @@ import { TenantCounts } from './tenant-counts.ts'
 test('names the greediest tenant among any number of quiet ones, with its refusals for too much', () => {
   const counts = new TenantCounts(() => 0)
   for (let number = 0; number < 5_000; number++) {
-    counts.taken(`quiet-${number}`)
-    if (number % 10 === 0) counts.taken('greedy')
+    counts.recordAdmitted(`quiet-${number}`)
+    if (number % 10 === 0) counts.recordAdmitted('greedy')
   }
-  counts.refused('greedy', 'queue-slow', true)
-  counts.refused('greedy', 'rate-limited')
-  counts.refused('greedy', 'input-invalid')
+  counts.recordRefused('greedy', 'queue-slow', true)
+  counts.recordRefused('greedy', 'rate-limited')
+  counts.recordRefused('greedy', 'input-invalid')
 
   expect(counts.read(1)).toMatchObject({ refused: 2, limited: 1, greediest: [{ tenant: 'greedy', taken: 499, refused: 2 }] })
   expect(counts.read(10_000).greediest.length).toBeLessThanOrEqual(1_000)
@@ -18,7 +18,7 @@ test('names the greediest tenant among any number of quiet ones, with its refusa
 test('forgets a flood ten seconds after its end', () => {
   let now = 0
   const counts = new TenantCounts(() => now)
-  counts.refused('greedy', 'overloaded')
+  counts.recordRefused('greedy', 'overloaded')
   const after = (ms: number) => {
     now += ms
     counts.tick()

@@ -9,11 +9,11 @@
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 
 /** "Lately" is the span under way and the one before it, each of so many milliseconds. */
-const spanMs = 5_000
+const windowMs = 5_000
 /** Tenants that one span remembers. Past it the quieter half is forgotten. */
 const tenantsMax = 1_000
 
-const ofTooMuch: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['overloaded', 'queue-full', 'queue-slow', 'rate-limited'])
+const overloadCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['overloaded', 'queue-full', 'queue-slow', 'rate-limited'])
 
 interface Count {
   taken: number
@@ -24,7 +24,7 @@ export interface TenantCount extends Readonly<Count> {
   readonly tenant: string
 }
 
-export interface TenantsLately {
+export interface RecentTenantCounts {
   /** The time that was counted, in milliseconds: 5 to 10 seconds, and less after a start. */
   readonly overMs: number
   /** Of all tenants. */
@@ -35,64 +35,64 @@ export interface TenantsLately {
   readonly greediest: readonly TenantCount[]
 }
 
-const sent = ({ taken, refused }: Count): number => taken + refused
-const newSpan = (since: number) => ({ since, refused: 0, limited: 0, tenants: new Map<string, Count>() })
+const totalSent = ({ taken, refused }: Count): number => taken + refused
+const newWindow = (since: number) => ({ since, refused: 0, limited: 0, tenants: new Map<string, Count>() })
 
 export class TenantCounts {
   readonly #now: () => number
-  #span: ReturnType<typeof newSpan>
-  #before: ReturnType<typeof newSpan>
+  #window: ReturnType<typeof newWindow>
+  #previousWindow: ReturnType<typeof newWindow>
 
   /** `now` is a monotonic clock, in milliseconds. */
   constructor(now: () => number = () => performance.now()) {
     this.#now = now
-    this.#span = newSpan(now())
-    this.#before = newSpan(now())
+    this.#window = newWindow(now())
+    this.#previousWindow = newWindow(now())
   }
 
-  taken(tenant: string): void {
+  recordAdmitted(tenant: string): void {
     this.#countOf(tenant).taken += 1
   }
 
-  /** `wasTaken`: the command was counted as taken, and had to go. */
-  refused(tenant: string, code: ErrorCode, wasTaken = false): void {
-    if (!ofTooMuch.has(code)) return
+  /** `wasAdmitted`: the command was counted as taken, and had to go. */
+  recordRefused(tenant: string, code: ErrorCode, wasAdmitted = false): void {
+    if (!overloadCodes.has(code)) return
     const count = this.#countOf(tenant)
-    if (wasTaken && count.taken > 0) count.taken -= 1
+    if (wasAdmitted && count.taken > 0) count.taken -= 1
     count.refused += 1
-    this.#span.refused += 1
-    if (code === 'rate-limited') this.#span.limited += 1
+    this.#window.refused += 1
+    if (code === 'rate-limited') this.#window.limited += 1
   }
 
   /** To be called about once a second, so that no command has to read the clock. */
   tick(): void {
     const now = this.#now()
-    if (now - this.#span.since < spanMs) return
-    this.#before = this.#span
-    this.#span = newSpan(now)
+    if (now - this.#window.since < windowMs) return
+    this.#previousWindow = this.#window
+    this.#window = newWindow(now)
   }
 
-  read(limit: number): TenantsLately {
+  read(limit: number): RecentTenantCounts {
     const sums = new Map<string, TenantCount>()
-    for (const [tenant, count] of [...this.#before.tenants, ...this.#span.tenants]) {
+    for (const [tenant, count] of [...this.#previousWindow.tenants, ...this.#window.tenants]) {
       const { taken = 0, refused = 0 } = sums.get(tenant) ?? {}
       sums.set(tenant, { tenant, taken: taken + count.taken, refused: refused + count.refused })
     }
     return {
-      overMs: this.#now() - this.#before.since,
-      refused: this.#before.refused + this.#span.refused,
-      limited: this.#before.limited + this.#span.limited,
-      greediest: [...sums.values()].sort((a, b) => sent(b) - sent(a)).slice(0, limit),
+      overMs: this.#now() - this.#previousWindow.since,
+      refused: this.#previousWindow.refused + this.#window.refused,
+      limited: this.#previousWindow.limited + this.#window.limited,
+      greediest: [...sums.values()].sort((a, b) => totalSent(b) - totalSent(a)).slice(0, limit),
     }
   }
 
   #countOf(tenant: string): Count {
-    const known = this.#span.tenants.get(tenant)
+    const known = this.#window.tenants.get(tenant)
     if (known !== undefined) return known
-    if (this.#span.tenants.size >= tenantsMax)
-      this.#span.tenants = new Map([...this.#span.tenants].sort(([, a], [, b]) => sent(b) - sent(a)).slice(0, tenantsMax / 2))
+    if (this.#window.tenants.size >= tenantsMax)
+      this.#window.tenants = new Map([...this.#window.tenants].sort(([, a], [, b]) => totalSent(b) - totalSent(a)).slice(0, tenantsMax / 2))
     const count = { taken: 0, refused: 0 }
-    this.#span.tenants.set(tenant, count)
+    this.#window.tenants.set(tenant, count)
     return count
   }
 }

@@ -6,7 +6,7 @@ import { type AnyCommand, unknownCommand } from '../../app/command.ts'
 import { checkTenant } from '../../app/identify.ts'
 import { keyOf } from '../../app/command-key.ts'
 import type { Limits } from '../../app/options.ts'
-import { validCaller, validInput } from '../../app/validate.ts'
+import { validateCaller, validateCommandInput } from '../../app/validate.ts'
 import type { CommandAddress, CommandMessage } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { parseJson } from '../../std/json/json-input.ts'
@@ -16,12 +16,12 @@ import { scopedId } from '../outcome.ts'
 const idPattern = /^[\x21-\x7e]{1,128}$/
 
 /** What the schemas of a command made of its input and its caller. */
-export interface Given {
+export interface ValidatedInput {
   readonly value: unknown
   readonly caller: unknown
 }
 
-export interface Checked extends Given {
+export interface ValidatedCommand extends ValidatedInput {
   readonly command: AnyCommand
   readonly key: string
   /** Unique in all of home. */
@@ -32,7 +32,7 @@ export interface Checked extends Given {
 }
 
 /** A command that was checked when it was accepted, and whose schemas are asked again when it is applied. */
-export interface Accepted extends Omit<Checked, 'command' | keyof Given> {
+export interface AcceptedCommand extends Omit<ValidatedCommand, 'command' | keyof ValidatedInput> {
   /** Null when the app has no such command any more. */
   readonly command: AnyCommand | null
 }
@@ -44,13 +44,13 @@ export interface Accepted extends Omit<Checked, 'command' | keyof Given> {
  * 'caller-unknown', 'caller-refused', 'input-invalid', 'key-invalid' and
  * 'handler-timeout'.
  */
-export function check(
+export function validateCommand(
   commands: ReadonlyMap<string, AnyCommand>,
   limits: Pick<Limits, 'inputBytesMax' | 'handlerTimeoutMs'>,
   message: CommandMessage,
   now: () => number = Date.now,
-): Checked | Promise<Checked> {
-  const command = knownCommand(commands, message.command)
+): ValidatedCommand | Promise<ValidatedCommand> {
+  const command = requireCommand(commands, message.command)
   checkAddress(message)
   const { input } = message
   if (input.length > limits.inputBytesMax || (input.length * 3 > limits.inputBytesMax && Buffer.byteLength(input) > limits.inputBytesMax))
@@ -58,10 +58,10 @@ export function check(
       'body-too-large',
       `The input of command '${command.name}' has more than ${limits.inputBytesMax} bytes as JSON (inputBytesMax).`,
     )
-  const sent = parseJson(input, { name: 'The input' })
+  const rawInput = parseJson(input, { name: 'The input' })
   // Before a schema sees it, and may change it.
-  const digest = digestOfJson(sent)
-  const checked = ({ value, caller }: Given): Checked => ({
+  const digest = digestOfJson(rawInput)
+  const toCommand = ({ value, caller }: ValidatedInput): ValidatedCommand => ({
     command,
     value,
     caller,
@@ -70,17 +70,28 @@ export function check(
     digest,
     acceptedAt: now(),
   })
-  const given = givenOf(command, sent, message.caller, limits.handlerTimeoutMs)
-  return given instanceof Promise ? given.then(checked) : checked(given)
+  const validated = validateInputAndCaller(command, rawInput, message.caller, limits.handlerTimeoutMs)
+  return validated instanceof Promise ? validated.then(toCommand) : toCommand(validated)
 }
 
 /** What the schemas of the app make of an input and of the text of its caller. Throws, or rejects with, what they refuse with. */
-export function givenOf(command: AnyCommand, input: unknown, caller: string, timeoutMs: number): Given | Promise<Given> {
-  const who = validCaller(`command '${command.name}'`, command.options.caller, caller, timeoutMs)
+export function validateInputAndCaller(
+  command: AnyCommand,
+  input: unknown,
+  caller: string,
+  timeoutMs: number,
+): ValidatedInput | Promise<ValidatedInput> {
+  const validatedCaller = validateCaller(`command '${command.name}'`, command.options.caller, caller, timeoutMs)
   // Whoever may not send it is not told what is wrong with the input.
-  if (who instanceof Promise) return who.then(async (known) => ({ value: await validInput(command, input, timeoutMs), caller: known }))
-  const value = validInput(command, input, timeoutMs)
-  return value instanceof Promise ? value.then((checked) => ({ value: checked, caller: who })) : { value, caller: who }
+  if (validatedCaller instanceof Promise)
+    return validatedCaller.then(async (resolvedCaller) => ({
+      value: await validateCommandInput(command, input, timeoutMs),
+      caller: resolvedCaller,
+    }))
+  const value = validateCommandInput(command, input, timeoutMs)
+  return value instanceof Promise
+    ? value.then((checked) => ({ value: checked, caller: validatedCaller }))
+    : { value, caller: validatedCaller }
 }
 
 /** Throws 'tenant-invalid' and 'id-invalid'. */
@@ -94,7 +105,7 @@ export function checkAddress({ tenant, id }: Pick<CommandAddress, 'tenant' | 'id
 }
 
 /** Throws 'command-unknown'. */
-export function knownCommand(commands: ReadonlyMap<string, AnyCommand>, name: string): AnyCommand {
+export function requireCommand(commands: ReadonlyMap<string, AnyCommand>, name: string): AnyCommand {
   const command = commands.get(name)
   if (command !== undefined) return command
   throw unknownCommand(name, [...commands.keys()])

@@ -15,178 +15,183 @@ import type { Caller, CommandAddress, CommandMessage, Taken } from '../../link/c
 import { detach } from '../../std/async/detach.ts'
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { Checked } from './validate.ts'
+import type { ValidatedCommand } from './validate.ts'
 import { isFatal } from '../failures/retry-policy.ts'
-import { type Told, Waiter } from '../backlog/waiter.ts'
+import { type Reply, Waiter } from '../backlog/waiter.ts'
 
 /** So many refused commands may wait for a lookup even if inFlightMax is lower. */
 const lookupsMin = 1_000
 
 /** These pass within moments, and come when the owner has no time to spare: their ids are not looked up. */
-const ofOverload: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['overloaded', 'queue-slow'])
+const overloadCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['overloaded', 'queue-slow'])
 
-export interface ArrivalsParts {
+export interface ValidationQueueDependencies {
   /** Also bounds the refused commands that wait for the lookup of their id, or for the command that was accepted under it. */
   readonly inFlightMax: number
   /** Throws what refuses the command. */
-  readonly letIn: (checked: Checked, message: CommandMessage, caller: Caller) => Taken
+  readonly admit: (checked: ValidatedCommand, message: CommandMessage, caller: Caller) => Taken
   /** Resolves with the response to a resend of an accepted command, or with null if the refusal stands. */
-  readonly past: (arrival: Arrival, refusal: HeadraceError) => Promise<Told | null>
+  readonly resolveResend: (incoming: IncomingCommand, refusal: HeadraceError) => Promise<Reply | null>
   /** A command is not let in. Others may wait for its id. */
-  readonly gone: (address: CommandAddress, error: HeadraceError) => void
+  readonly onNotAdmitted: (address: CommandAddress, error: HeadraceError) => void
   /** The caller of a command that was not let in is told this. */
-  readonly answered: (message: CommandMessage, told: Told) => void
+  readonly onReply: (message: CommandMessage, reply: Reply) => void
 }
 
-export class Arrival extends Waiter implements Taken {
+export class IncomingCommand extends Waiter implements Taken {
   readonly message: CommandMessage
-  #keep = false
-  #taken: Taken | null = null
+  #persistRequested = false
+  #delegate: Taken | null = null
 
   constructor(message: CommandMessage, caller: Caller) {
     super(caller)
     this.message = message
   }
 
-  get keepAsked(): boolean {
-    return this.#keep
+  get persistRequested(): boolean {
+    return this.#persistRequested
   }
 
   keep(): void {
-    this.#keep = true
-    this.#taken?.keep()
+    this.#persistRequested = true
+    this.#delegate?.keep()
   }
 
   /** Who is told from now on, or at once, that the caller asks to have it kept. */
-  goesOn(taken: Taken): void {
-    this.#taken = taken
-    if (this.#keep) taken.keep()
+  delegateTo(handle: Taken): void {
+    this.#delegate = handle
+    if (this.#persistRequested) handle.keep()
   }
 }
 
-export class Arrivals {
-  readonly #parts: ArrivalsParts
+export class ValidationQueue {
+  readonly #dependencies: ValidationQueueDependencies
   /** The commands that are being checked. */
-  readonly #here = new Set<Arrival>()
+  readonly #validating = new Set<IncomingCommand>()
   /** The commands whose refusal waits for a lookup. */
-  readonly #refusing = new Set<Arrival>()
+  readonly #awaitingLookup = new Set<IncomingCommand>()
   /** How many of the commands that wait for a lookup came as single requests. */
-  #singlesRefusing = 0
+  #singlesAwaitingLookup = 0
   /** Resolves when the last command of this name has gone that takes time to check. */
-  readonly #checking = new Map<string, Promise<void>>()
+  readonly #lastValidationByName = new Map<string, Promise<void>>()
 
-  constructor(parts: ArrivalsParts) {
-    this.#parts = parts
+  constructor(dependencies: ValidationQueueDependencies) {
+    this.#dependencies = dependencies
   }
 
   /** How many callers wait here. */
   get size(): number {
-    return this.#here.size + this.#refusing.size
+    return this.#validating.size + this.#awaitingLookup.size
   }
 
   /** Whether a command is here under this id. */
   has({ command, tenant, id }: CommandAddress): boolean {
-    for (const { message } of this.#here) if (message.id === id && message.command === command && message.tenant === tenant) return true
+    for (const { message } of this.#validating)
+      if (message.id === id && message.command === command && message.tenant === tenant) return true
     return false
   }
 
   /** Whether commands of this name are being checked: who comes now waits behind them. */
-  isChecking(command: string): boolean {
-    return this.#checking.size > 0 && this.#checking.has(command)
+  isValidating(command: string): boolean {
+    return this.#lastValidationByName.size > 0 && this.#lastValidationByName.has(command)
   }
 
   /** Throws 'overloaded' when so many callers wait here. Lines of bulk requests and what is sent again have limits of their own. */
-  checkRoom({ patient, again }: CommandMessage, callersMax: number): void {
-    if (patient || again || this.#here.size < callersMax) return
+  checkCapacity({ patient, again }: CommandMessage, callersMax: number): void {
+    if (patient || again || this.#validating.size < callersMax) return
     throw new HeadraceError(
       'overloaded',
-      `${this.#here.size} commands are being checked; inFlightMax is ${callersMax}. Send the command again after the pause.`,
+      `${this.#validating.size} commands are being checked; inFlightMax is ${callersMax}. Send the command again after the pause.`,
       { retryAfterMs: 1_000 },
     )
   }
 
   /** Lets a command in when it is checked, and those of its name have gone that came before. */
-  add(checking: Checked | Promise<Checked>, message: CommandMessage, caller: Caller): Taken {
-    const arrival = new Arrival(message, caller)
-    this.#here.add(arrival)
-    const gone = this.#letIn(arrival, checking, this.#checking.get(message.command))
-    this.#checking.set(message.command, gone)
+  add(validation: ValidatedCommand | Promise<ValidatedCommand>, message: CommandMessage, caller: Caller): Taken {
+    const incoming = new IncomingCommand(message, caller)
+    this.#validating.add(incoming)
+    const finished = this.#admit(incoming, validation, this.#lastValidationByName.get(message.command))
+    this.#lastValidationByName.set(message.command, finished)
     detach(
-      gone.then(() => {
-        if (this.#checking.get(message.command) === gone) this.#checking.delete(message.command)
+      finished.then(() => {
+        if (this.#lastValidationByName.get(message.command) === finished) this.#lastValidationByName.delete(message.command)
       }),
     )
-    return arrival
+    return incoming
   }
 
   /** Refuses a command, unless the same command was accepted before. */
   refuse(message: CommandMessage, caller: Caller, cause: unknown): Taken {
-    const arrival = new Arrival(message, caller)
+    const incoming = new IncomingCommand(message, caller)
     // The first copy of the command may be among those that are being checked.
-    detach(this.#refuse(arrival, cause, this.#checking.get(message.command)))
-    return arrival
+    detach(this.#refuse(incoming, cause, this.#lastValidationByName.get(message.command)))
+    return incoming
   }
 
   /** Refuses everybody who is here. What is checked later is not let in. */
   close(error: HeadraceError): void {
-    for (const arrival of [...this.#here, ...this.#refusing]) arrival.tell(error)
-    this.#here.clear()
-    this.#refusing.clear()
+    for (const incoming of [...this.#validating, ...this.#awaitingLookup]) incoming.sendReply(error)
+    this.#validating.clear()
+    this.#awaitingLookup.clear()
   }
 
   /** Never rejects. */
-  async #letIn(arrival: Arrival, checking: Checked | Promise<Checked>, before: Promise<void> | undefined): Promise<void> {
+  async #admit(
+    incoming: IncomingCommand,
+    validation: ValidatedCommand | Promise<ValidatedCommand>,
+    previous: Promise<void> | undefined,
+  ): Promise<void> {
     try {
-      const [checked] = await Promise.all([checking, before])
+      const [checked] = await Promise.all([validation, previous])
       // Nobody waits for it once this is closed.
-      if (arrival.caller !== null) {
-        const taken = this.#parts.letIn(checked, arrival.message, arrival.caller)
-        arrival.leave()
-        arrival.goesOn(taken)
+      if (incoming.caller !== null) {
+        const handle = this.#dependencies.admit(checked, incoming.message, incoming.caller)
+        incoming.detachCaller()
+        incoming.delegateTo(handle)
       }
-      this.#here.delete(arrival)
+      this.#validating.delete(incoming)
     } catch (error) {
-      await before
-      this.#here.delete(arrival)
-      detach(this.#refuse(arrival, error))
+      await previous
+      this.#validating.delete(incoming)
+      detach(this.#refuse(incoming, error))
     }
   }
 
   /** Never rejects. */
-  async #refuse(arrival: Arrival, cause: unknown, before?: Promise<void>): Promise<void> {
-    const { message } = arrival
+  async #refuse(incoming: IncomingCommand, cause: unknown, previous?: Promise<void>): Promise<void> {
+    const { message } = incoming
     const error = HeadraceError.is(cause) ? cause : new HeadraceError('internal', undefined, { cause })
-    this.#parts.gone(message, error)
-    if (arrival.caller === null) return
-    const told = this.#withoutLookup(message, error) ?? (await this.#lookUp(arrival, error, before))
-    if (arrival.caller === null) return
-    this.#parts.answered(message, told)
-    arrival.tell(told)
+    this.#dependencies.onNotAdmitted(message, error)
+    if (incoming.caller === null) return
+    const reply = this.#refusalWithoutLookup(message, error) ?? (await this.#lookUp(incoming, error, previous))
+    if (incoming.caller === null) return
+    this.#dependencies.onReply(message, reply)
+    incoming.sendReply(reply)
   }
 
   /** Null when the id is to be looked up. Lines of bulk requests and what is sent again have limits of their own. */
-  #withoutLookup({ again, patient }: CommandMessage, error: HeadraceError): HeadraceError | null {
+  #refusalWithoutLookup({ again, patient }: CommandMessage, error: HeadraceError): HeadraceError | null {
     if (again) return null
-    if (ofOverload.has(error.code)) return error
-    if (patient || this.#singlesRefusing < Math.max(lookupsMin, this.#parts.inFlightMax)) return null
+    if (overloadCodes.has(error.code)) return error
+    if (patient || this.#singlesAwaitingLookup < Math.max(lookupsMin, this.#dependencies.inFlightMax)) return null
     return error.retryable ? error : tooManyLookups
   }
 
   /** Never rejects. */
-  async #lookUp(arrival: Arrival, error: HeadraceError, before: Promise<void> | undefined): Promise<Told> {
-    const singles = arrival.message.patient || arrival.message.again ? 0 : 1
-    this.#refusing.add(arrival)
-    this.#singlesRefusing += singles
+  async #lookUp(incoming: IncomingCommand, error: HeadraceError, previous: Promise<void> | undefined): Promise<Reply> {
+    const singles = incoming.message.patient || incoming.message.again ? 0 : 1
+    this.#awaitingLookup.add(incoming)
+    this.#singlesAwaitingLookup += singles
     try {
-      if (before !== undefined && !error.retryable) await before
-      return (await this.#parts.past(arrival, error)) ?? error
+      if (previous !== undefined && !error.retryable) await previous
+      return (await this.#dependencies.resolveResend(incoming, error)) ?? error
     } catch (cause) {
       // Home is lost or left: the next owner knows.
       if (HeadraceError.is(cause) && (cause.code === 'stopping' || isFatal(cause))) return cause
-      return error.retryable && !arrival.message.again ? error : new HeadraceError('outcome-unknown', undefined, { cause })
+      return error.retryable && !incoming.message.again ? error : new HeadraceError('outcome-unknown', undefined, { cause })
     } finally {
-      this.#refusing.delete(arrival)
-      this.#singlesRefusing -= singles
+      this.#awaitingLookup.delete(incoming)
+      this.#singlesAwaitingLookup -= singles
     }
   }
 }

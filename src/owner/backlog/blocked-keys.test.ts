@@ -1,6 +1,6 @@
 import { describe, expect, it, onTestFinished } from 'vitest'
-import { notes, started } from '../../../test/support/apps.ts'
-import { BlockedKeys, listOf } from './blocked-keys.ts'
+import { createNotesApp, startForTest } from '../../../test/support/apps.ts'
+import { BlockedKeys, listBlockedKeys } from './blocked-keys.ts'
 import { keyFindings } from '../health/key-findings.ts'
 
 /** Keys that are due in this order, with so many commands each. */
@@ -15,9 +15,9 @@ describe('keys that are due', () => {
   it('are taken a batch at a time, and one that has more commands goes behind the others', () => {
     const keys = due({ a: 9, b: 9, c: 9 })
     expect(keys.takeDue(2).keys).toEqual(['a', 'b'])
-    keys.goOn('a')
+    keys.continueOrFree('a')
     expect(keys.takeDue(2).keys).toEqual(['c', 'a'])
-    expect(keys.anyDue).toBe(false)
+    expect(keys.hasDueKeys).toBe(false)
   })
 
   it.each([
@@ -31,8 +31,8 @@ describe('keys that are due', () => {
 
   it('are all applied, each in its order, when they are more than a batch', async () => {
     let fails = true
-    const n = notes({ batchCommandsMax: 2, retries: 0, onDeadLetter: 'block', does: () => (fails ? 'throw' : 'accept') })
-    await started(n.app)
+    const n = createNotesApp({ batchCommandsMax: 2, retries: 0, onDeadLetter: 'block', does: () => (fails ? 'throw' : 'accept') })
+    await startForTest(n.app)
     const keys = [...'abcde']
     for (const key of keys) await n.app.submit(n.run, { key, value: 0 })
     for (const value of [1, 2]) await Promise.all(keys.map((key) => n.app.enqueue(n.run, { key, value })))
@@ -46,7 +46,7 @@ describe('keys that are due', () => {
 it('lists keys by name, without one that only waits to be freed', () => {
   const keys = due({ c: 1, b: 0 })
   keys.block('a', null)
-  expect(listOf(keys.all())).toEqual([
+  expect(listBlockedKeys(keys.all())).toEqual([
     { key: 'a', retryAt: null, parked: 0 },
     { key: 'c', retryAt: 0, parked: 1 },
   ])
@@ -55,6 +55,6 @@ it('lists keys by name, without one that only waits to be freed', () => {
 it('compares the errors of some keys for a doctor, counts the rest, and misses no dead letter behind them', () => {
   const cause = { id: 'x', command: 'add', position: 1, acceptedAt: Date.now(), code: 'handler-failed', message: 'no' }
   const blocked = Array.from({ length: 5_001 }, (_, n) => ({ key: `k${n}`, retryAt: n < 5_000 ? 0 : null, parked: 1, cause }))
-  const findings = keyFindings(blocked, { answer: { dead: 1, deadEvents: 0, events: 0, first: [] } })
+  const findings = keyFindings(blocked, { answer: { dead: 1, deadEvents: 0, events: 0, oldest: [] } })
   expect(findings.map(({ details }) => details?.['count'])).toEqual([1, 2_000, 3_000])
 })

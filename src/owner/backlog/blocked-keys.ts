@@ -9,33 +9,33 @@
  */
 import type { Limits } from '../../app/options.ts'
 import type { BlockedKey, DeadLetter, Entry, ParkedPage } from '../../home/contract.ts'
-import { quotedMax } from '../../link/finding-contract.ts'
+import { quotedCharactersMax } from '../../link/finding-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import type { Judged } from '../failures/retry-policy.ts'
+import type { RetryDecision } from '../failures/retry-policy.ts'
 
 /**
  * How long after a start what is parked waits, in milliseconds: until edges have
  * sent again what the last owner did not answer. A command that ends its process
  * would else be tried before them, again and again.
  */
-const returnMs = 100
+const startupDelayMs = 100
 
 /** How many commands a key's window gains for each command that gets its outcome. It thus grows fourfold with each batch. */
 const windowGrowth = 3
 
 /** The command that blocks a key, and its last error. */
-export type Cause = Pick<DeadLetter, 'id' | 'command' | 'position' | 'acceptedAt' | 'code' | 'message'>
+export type BlockCause = Pick<DeadLetter, 'id' | 'command' | 'position' | 'acceptedAt' | 'code' | 'message'>
 
-export interface Blocked extends BlockedKey {
+export interface BlockedKeyInfo extends BlockedKey {
   /** Null when no command of the key has failed under this owner: it may only be put off. */
-  readonly cause: Cause | null
+  readonly cause: BlockCause | null
 }
 
-export type Due = Pick<ParkedPage, 'keys' | 'keyLimit'>
+export type DueKeys = Pick<ParkedPage, 'keys' | 'keyLimit'>
 
 interface Block {
-  cause: Cause | null
+  cause: BlockCause | null
   /** Milliseconds since 1970, or null. */
   retryAt: number | null
   parked: number
@@ -56,26 +56,26 @@ export class BlockedKeys {
   readonly #due = new Set<string>()
   readonly #limits: Pick<Limits, 'keyParkedMax' | 'retryMaxMs'>
   readonly #onDue: () => void
-  readonly #life = new Lifetime()
+  readonly #lifetime = new Lifetime()
 
   /** `blocked`: the keys that were blocked when home was opened. */
   constructor(limits: Pick<Limits, 'keyParkedMax' | 'retryMaxMs'>, blocked: readonly BlockedKey[], onDue: () => void) {
     this.#limits = limits
     this.#onDue = onDue
-    const returned = Date.now() + returnMs
+    const startupEndsAt = Date.now() + startupDelayMs
     // One timer for all whose time has come: they may be a million.
-    const returning = (): void => {}
+    const startupMarker = (): void => {}
     for (const { key, retryAt, parked } of blocked) {
-      if (retryAt === null || retryAt > returned) this.block(key, retryAt, parked)
-      else this.#blocks.set(key, { retryAt, parked, window: Infinity, cancel: returning, cause: null })
+      if (retryAt === null || retryAt > startupEndsAt) this.block(key, retryAt, parked)
+      else this.#blocks.set(key, { retryAt, parked, window: Infinity, cancel: startupMarker, cause: null })
     }
     if (blocked.length > 0)
-      this.#life.after(Math.min(returnMs, limits.retryMaxMs), 'busy', () => {
-        for (const [key, block] of this.#blocks) if (block.cancel === returning) this.#timeCame(key, block)
+      this.#lifetime.after(Math.min(startupDelayMs, limits.retryMaxMs), 'busy', () => {
+        for (const [key, block] of this.#blocks) if (block.cancel === startupMarker) this.#onRetryTime(key, block)
       })
   }
 
-  get anyDue(): boolean {
+  get hasDueKeys(): boolean {
     return this.#due.size > 0
   }
 
@@ -115,32 +115,34 @@ export class BlockedKeys {
     if (retryAt === null) return
     // Wall clocks jump: no key waits longer than the longest pause.
     const ms = Math.min(retryAt - Date.now(), this.#limits.retryMaxMs)
-    if (ms <= 0) return this.#becomeDue(key)
-    block.cancel = this.#life.after(ms, 'busy', () => this.#timeCame(key, block))
+    if (ms <= 0) return this.#markDue(key)
+    block.cancel = this.#lifetime.after(ms, 'busy', () => this.#onRetryTime(key, block))
   }
 
   /** Notes why a key is blocked: for operators, and for the size of its next batch. */
-  explain({ entry: { id, key, command, position, acceptedAt }, letter, failure = letter ?? undefined }: Judged): void {
+  recordCause({ entry: { id, key, command, position, acceptedAt }, deadLetter, failure = deadLetter ?? undefined }: RetryDecision): void {
     const block = this.#blocks.get(key)
     if (block === undefined) return
-    if (letter === null && failure !== undefined) block.window = 1
-    block.cause = failure ? { id, command, position, acceptedAt, code: failure.code, message: failure.message.slice(0, quotedMax) } : null
+    if (deadLetter === null && failure !== undefined) block.window = 1
+    block.cause = failure
+      ? { id, command, position, acceptedAt, code: failure.code, message: failure.message.slice(0, quotedCharactersMax) }
+      : null
   }
 
   /** Those that were blocked first come first. */
-  *all(): Iterable<Blocked> {
+  *all(): Iterable<BlockedKeyInfo> {
     for (const [key, { retryAt, parked, cause }] of this.#blocks) yield { key, retryAt, parked, cause }
   }
 
   /** One more command is parked behind the others of its key. */
-  parkMore(key: string): void {
+  incrementParked(key: string): void {
     const block = this.#blocks.get(key)
     if (block === undefined) this.block(key, 0, 1)
     else block.parked += 1
   }
 
   /** A parked command has its outcome. */
-  parkedLess(key: string): void {
+  decrementParked(key: string): void {
     const block = this.#blocks.get(key)
     if (block === undefined) return
     block.parked -= 1
@@ -153,7 +155,7 @@ export class BlockedKeys {
    * `keyLimit` shares a batch of `limit` commands among them: what a key with few commands leaves goes to the others.
    * It is no higher than the largest window of these keys.
    */
-  takeDue(limit: number): Due {
+  takeDue(limit: number): DueKeys {
     const keys: string[] = []
     for (const key of this.#due) {
       if (keys.length === limit) break
@@ -161,12 +163,12 @@ export class BlockedKeys {
       keys.push(key)
     }
     const sizes = keys.map((key) => this.#blocks.get(key)?.parked ?? 0).sort((a, b) => a - b)
-    let room = limit
+    let remaining = limit
     let keyLimit = limit
     for (const [index, size] of sizes.entries()) {
-      keyLimit = Math.ceil(room / (sizes.length - index))
+      keyLimit = Math.ceil(remaining / (sizes.length - index))
       if (size >= keyLimit) break
-      room -= size
+      remaining -= size
     }
     const wanted = keys.reduce((most, key) => {
       const { parked = 0, window = 0 } = this.#blocks.get(key) ?? {}
@@ -176,10 +178,10 @@ export class BlockedKeys {
   }
 
   /** After some of its commands were applied: the next of them are due, or the key is free, unless one has failed meanwhile. */
-  goOn(key: string): void {
+  continueOrFree(key: string): void {
     const block = this.#blocks.get(key)
     if (block === undefined || block.retryAt === null || block.cancel !== null) return
-    if (block.parked > 0) this.#becomeDue(key)
+    if (block.parked > 0) this.#markDue(key)
     else this.free(key)
   }
 
@@ -190,22 +192,22 @@ export class BlockedKeys {
   }
 
   stop(): void {
-    this.#life.end()
+    this.#lifetime.end()
   }
 
-  #timeCame(key: string, block: Block): void {
+  #onRetryTime(key: string, block: Block): void {
     block.cancel = null
-    this.#becomeDue(key)
+    this.#markDue(key)
   }
 
-  #becomeDue(key: string): void {
+  #markDue(key: string): void {
     this.#due.add(key)
     this.#onDue()
   }
 }
 
 /** As home has them, by key. A key that has nothing left behind a dropped letter is free there, and here only after its turn. */
-export function listOf(blocked: Iterable<Blocked>): BlockedKey[] {
+export function listBlockedKeys(blocked: Iterable<BlockedKeyInfo>): BlockedKey[] {
   const keys: BlockedKey[] = []
   for (const { key, retryAt, parked } of blocked) if (retryAt === null || parked > 0) keys.push({ key, retryAt, parked })
   return keys.sort((a, b) => (a.key < b.key ? -1 : 1))

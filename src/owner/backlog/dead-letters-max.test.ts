@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest'
-import { codeOf, errorOf, type NotesOptions, notes, started } from '../../../test/support/apps.ts'
+import { codeOf, errorOf, type NotesOptions, createNotesApp, startForTest } from '../../../test/support/apps.ts'
 
 /** An app with room for two dead letters, whose notes fail when their value is negative. */
 async function open(options: NotesOptions = {}) {
-  const n = notes({ deadLettersMax: 2, retries: 0, does: ({ value }) => (value < 0 ? 'throw' : 'accept'), ...options })
-  await started(n.app)
+  const n = createNotesApp({ deadLettersMax: 2, retries: 0, does: ({ value }) => (value < 0 ? 'throw' : 'accept'), ...options })
+  await startForTest(n.app)
   return { ...n, send: (value: number) => n.app.submit(n.run, { key: 'a', value }) }
 }
 

@@ -2,20 +2,29 @@
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
-import { afterTest, awaited, codeOf, notes, started, stateOf, take, temporaryFolder } from '../../../test/support/apps.ts'
+import {
+  afterTest,
+  waitForOutcome,
+  codeOf,
+  createNotesApp,
+  startForTest,
+  stateOf,
+  sendCommand,
+  temporaryFolder,
+} from '../../../test/support/apps.ts'
 import { accept, type App, command, defineApp } from '../../index.ts'
 import { openApp } from '../../cluster/open.ts'
 import { sqliteQueue } from '../../queue/sqlite/engine.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { KnownIds } from './id-status.ts'
+import { IdStatus } from './id-status.ts'
 
 const soon = (): AbortSignal => AbortSignal.timeout(10_000)
 
 /** Asks for a command that waits, lets it go on, and hears what became of it. */
 async function waits(app: App, name: string, id: string, goOn: () => unknown): Promise<void> {
   expect(await stateOf(app, name, id)).toEqual({ state: 'pending' })
-  const outcome = awaited(app, name, id, soon())
+  const outcome = waitForOutcome(app, name, id, soon())
   // Somebody waits for the outcome by now, and that does not make a command of it.
   expect(await stateOf(app, name, 'never')).toEqual({ state: 'unknown' })
   await goOn()
@@ -24,40 +33,40 @@ async function waits(app: App, name: string, id: string, goOn: () => unknown): P
 
 describe('a command waits for whoever asks', () => {
   it('while it is applied', async () => {
-    const n = notes()
-    await started(n.app)
-    take(n.app, 'gate.pass', { gate: 'x' }, { id: 'x' })
+    const n = createNotesApp()
+    await startForTest(n.app)
+    sendCommand(n.app, 'gate.pass', { gate: 'x' }, { id: 'x' })
     await n.gates.reached('x')
     await waits(n.app, 'gate.pass', 'x', () => n.gates.open('x'))
   })
 
   it('while it is a line of a bulk request for which there is no room', async () => {
-    const n = notes({ inFlightMax: 1 })
-    await started(n.app)
+    const n = createNotesApp({ inFlightMax: 1 })
+    await startForTest(n.app)
     const release = await n.hold()
-    take(n.app, 'note.run', { key: 'a', value: 1 }, { id: 'x', patient: true })
+    sendCommand(n.app, 'note.run', { key: 'a', value: 1 }, { id: 'x', patient: true })
     // Whoever asks takes the room of one caller, too.
     expect(await stateOf(n.app, 'note.run', 'x')).toEqual({ state: 'pending' })
     await release()
-    expect(await awaited(n.app, 'note.run', 'x', soon())).toMatchObject({ status: 'committed' })
+    expect(await waitForOutcome(n.app, 'note.run', 'x', soon())).toMatchObject({ status: 'committed' })
   })
 
   it('while a schema takes time to check it', async () => {
     const checked = deferred<boolean>()
     const input = z.object({ id: z.string().refine(() => checked.promise) })
     const slow = command('thing.check', { input, key: ({ id }) => id, run: () => accept() })
-    const app = await started(defineApp({ name: 'a', commands: [slow], dataDir: temporaryFolder() }))
-    take(app, 'thing.check', { id: 'a' }, { id: 'x' })
+    const app = await startForTest(defineApp({ name: 'a', commands: [slow], dataDir: temporaryFolder() }))
+    sendCommand(app, 'thing.check', { id: 'a' }, { id: 'x' })
     await waits(app, 'thing.check', 'x', () => checked.resolve(true))
   })
 })
 
 it('whoever waits for a command that is refused hears that there is none', async () => {
-  const n = notes({ inFlightMax: 1, expectedWaitMsMax: 1 })
-  await started(n.app)
+  const n = createNotesApp({ inFlightMax: 1, expectedWaitMsMax: 1 })
+  await startForTest(n.app)
   const release = await n.hold()
-  const line = codeOf(take(n.app, 'note.run', { key: 'a', value: 1 }, { id: 'x', patient: true }).outcome)
-  const waiting = codeOf(awaited(n.app, 'note.run', 'x', soon()))
+  const line = codeOf(sendCommand(n.app, 'note.run', { key: 'a', value: 1 }, { id: 'x', patient: true }).outcome)
+  const waiting = codeOf(waitForOutcome(n.app, 'note.run', 'x', soon()))
   await release()
   expect(await line).toBe('overloaded')
   expect(await waiting).toBe('outcome-missing')
@@ -67,9 +76,9 @@ it('whoever waits for a command that its schema refuses hears that there is none
   const checked = deferred<boolean>()
   const input = z.object({ id: z.string().refine(() => checked.promise) })
   const slow = command('thing.check', { input, key: ({ id }) => id, run: () => accept() })
-  const app = await started(defineApp({ name: 'a', commands: [slow], dataDir: temporaryFolder() }))
-  const sent = codeOf(take(app, 'thing.check', { id: 'a' }, { id: 'x' }).outcome)
-  const waiting = codeOf(awaited(app, 'thing.check', 'x', soon()))
+  const app = await startForTest(defineApp({ name: 'a', commands: [slow], dataDir: temporaryFolder() }))
+  const sent = codeOf(sendCommand(app, 'thing.check', { id: 'a' }, { id: 'x' }).outcome)
+  const waiting = codeOf(waitForOutcome(app, 'thing.check', 'x', soon()))
   await expect.poll(async () => (await app.status()).inFlight).toBe(2)
   expect(await stateOf(app, 'thing.check', 'x')).toEqual({ state: 'pending' })
   checked.resolve(false)
@@ -81,107 +90,107 @@ describe('a command that is sent again past the rate of its key', () => {
   const rates = { key: { commands: 2, seconds: 3_600 } }
 
   it('gets the outcome of its own input alone', async () => {
-    const n = notes({ rates })
-    await started(n.app)
+    const n = createNotesApp({ rates })
+    await startForTest(n.app)
     for (const id of ['x', 'y']) await n.app.submit(n.run, { key: 'a', value: 1 }, { id })
-    const again = (value: number) => take(n.app, 'note.run', { value, key: 'a' }, { id: 'x', again: true }).outcome
+    const again = (value: number) => sendCommand(n.app, 'note.run', { value, key: 'a' }, { id: 'x', again: true }).outcome
     expect(await again(1)).toMatchObject({ status: 'committed' })
     expect(await codeOf(again(2))).toBe('id-reused')
   })
 
   it('is told that home keeps it', { timeout: 30_000 }, async () => {
-    const n = notes({ rates, retries: 0, onDeadLetter: 'block', does: () => 'throw' })
-    await started(n.app)
+    const n = createNotesApp({ rates, retries: 0, onDeadLetter: 'block', does: () => 'throw' })
+    await startForTest(n.app)
     await n.app.submit(n.run, { key: 'a', value: 1 })
     await n.app.enqueue(n.run, { key: 'a', value: 2 }, { id: 'x' })
-    const again = (value: number) => take(n.app, 'note.run', { key: 'a', value }, { id: 'x', again: true })
+    const again = (value: number) => sendCommand(n.app, 'note.run', { key: 'a', value }, { id: 'x', again: true })
     const same = again(2)
     await expect.poll(async () => (await n.app.status()).inFlight).toBe(1)
-    await same.kept()
+    await same.persisted()
     expect(await codeOf(again(3).outcome)).toBe('id-reused')
   })
 })
 
 it('whoever asks while the queue in front may still have a command hears when it has none', async () => {
-  const { app } = notes({ queuePartitions: 1 })
+  const { app } = createNotesApp({ queuePartitions: 1 })
   afterTest(() => app.stop())
   await app.start({ queue: sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') }) })
-  const asked = codeOf(awaited(app, 'note.run', 'never', soon()))
+  const pending = codeOf(waitForOutcome(app, 'note.run', 'never', soon()))
   expect(await stateOf(app, 'note.run', 'never')).toEqual({ state: 'pending' })
-  expect(await asked).toBe('outcome-missing')
+  expect(await pending).toBe('outcome-missing')
 })
 
 it('whoever asks for a dead letter while it is redriven hears that it waits', async () => {
   const redriven = [{ position: 1, key: 'k', known: undefined, blocked: true }]
-  const told = deferred<void>()
-  let [moved, heard] = [false, false]
-  const ids = new KnownIds({
+  const acknowledged = deferred<void>()
+  let [moved, isAcknowledged] = [false, false]
+  const ids = new IdStatus({
     commands: new Map([['thing.put', {} as never]]),
     // As on a server: others see what is committed before the owner has heard of it.
     home: {
-      waitingAmong: async (ids) => new Map(heard ? ids.map((id) => [id, { id, known: 'waiting', digest: '' }]) : []),
+      waitingAmong: async (ids) => new Map(isAcknowledged ? ids.map((id) => [id, { id, known: 'waiting', digest: '' }]) : []),
       outcomes: async () => new Map(moved ? [] : [['thing.put/default/x', {} as never]]),
       async redrive() {
         moved = true
-        await told.promise
-        heard = true
+        await acknowledged.promise
+        isAcknowledged = true
         return redriven
       },
     },
-    waiting: { has: () => false, callers: { hides: () => false, closed: null } } as never,
-    arrivals: { has: () => false },
+    backlog: { has: () => false, callers: { isHidden: () => false, closed: null } } as never,
+    validationQueue: { has: () => false },
     mayBeQueued: () => false,
-    lateMs: 0,
-    lookForNext: undefined,
+    resendWindowMs: 0,
+    checkOwnership: undefined,
     stopped: soon(),
   })
   const redriving = ids.redrive([1])
-  const asked = ids.state({ command: 'thing.put', tenant: 'default', id: 'x' })
+  const pending = ids.state({ command: 'thing.put', tenant: 'default', id: 'x' })
   await new Promise(setImmediate)
-  told.resolve()
-  expect(await asked).toEqual({ state: 'pending' })
+  acknowledged.resolve()
+  expect(await pending).toEqual({ state: 'pending' })
   expect(await redriving).toBe(redriven)
 })
 
 describe('an owner that knows no id, while home is away', () => {
   const address = { command: 'thing.put', tenant: 'default', id: 'x' }
 
-  function owner(lateMs: number) {
-    const callers = { hides: () => false, hiddenAmong: () => new Set(), closed: null as Error | null }
-    const lookForNext = vi.fn((): Promise<void> => Promise.reject(new HeadraceError('engine-unavailable')))
-    const ids = new KnownIds({
+  function owner(resendWindowMs: number) {
+    const callers = { isHidden: () => false, hiddenAmong: () => new Set(), closed: null as Error | null }
+    const checkOwnership = vi.fn((): Promise<void> => Promise.reject(new HeadraceError('engine-unavailable')))
+    const ids = new IdStatus({
       commands: new Map([['thing.put', {} as never]]),
       home: { waitingAmong: async () => new Map(), outcomes: async () => new Map(), redrive: async () => [] },
-      waiting: { has: () => false, isAwaited: () => false, everywhere: [], callers } as never,
-      arrivals: { has: () => false },
+      backlog: { has: () => false, isAwaited: () => false, commandLists: [], callers } as never,
+      validationQueue: { has: () => false },
       mayBeQueued: () => false,
-      lateMs,
-      lookForNext,
+      resendWindowMs,
+      checkOwnership,
       stopped: soon(),
     })
-    return { ids, callers, lookForNext, untilAskedAgain: () => expect.poll(() => lookForNext.mock.calls.length).toBeGreaterThan(1) }
+    return { ids, callers, checkOwnership, untilCheckedAgain: () => expect.poll(() => checkOwnership.mock.calls.length).toBeGreaterThan(1) }
   }
 
   it.each([
-    ['a question', (ids: KnownIds) => ids.state(address)],
-    ['a final refusal', (ids: KnownIds) => ids.past({ message: address } as never, new HeadraceError('input-invalid'))],
-  ])('lets %s wait, and refuses it when it hears of the next owner', async (_, ask) => {
-    const { ids, callers, untilAskedAgain } = owner(0)
-    const asked = codeOf(ask(ids))
-    await untilAskedAgain()
+    ['a question', (ids: IdStatus) => ids.state(address)],
+    ['a final refusal', (ids: IdStatus) => ids.resolveResend({ message: address } as never, new HeadraceError('input-invalid'))],
+  ])('lets %s wait, and refuses it when it hears of the next owner', async (_, request) => {
+    const { ids, callers, untilCheckedAgain } = owner(0)
+    const pending = codeOf(request(ids))
+    await untilCheckedAgain()
     callers.closed = new HeadraceError('home-taken')
-    expect(await asked).toBe('home-taken')
+    expect(await pending).toBe('home-taken')
   })
 
   it('calls no id unknown that could still come when it was looked for', async () => {
     vi.useFakeTimers({ toFake: ['performance'] })
     afterTest(() => void vi.useRealTimers())
-    const { ids, lookForNext, untilAskedAgain } = owner(5_000)
-    const asked = ids.state(address)
-    await untilAskedAgain()
+    const { ids, checkOwnership, untilCheckedAgain } = owner(5_000)
+    const pending = ids.state(address)
+    await untilCheckedAgain()
     vi.advanceTimersByTime(5_000)
-    lookForNext.mockResolvedValue()
-    expect(await asked).toEqual({ state: 'pending' })
+    checkOwnership.mockResolvedValue()
+    expect(await pending).toEqual({ state: 'pending' })
   })
 })
 
@@ -194,12 +203,12 @@ describe('an owner that follows another one', () => {
       definition: defineApp({ name: 'a', commands: [put] }).definition,
       dataDir: temporaryFolder(),
       leaveQueue: false,
-      past: { suspects: [], killed: true },
+      previousOwner: { suspects: [], killed: true },
       watch: null,
       identify: none,
       openLoader: async () => ({ load: none }),
       services: {},
-      life: { name: 'a', life: 'a' },
+      nodeIdentity: { name: 'a', life: 'a' },
       version: '0',
     })
     afterTest(() => owner.stop())

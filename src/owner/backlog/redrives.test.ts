@@ -1,80 +1,88 @@
 import { describe, expect, it } from 'vitest'
-import { type NotesOptions, notes, started, take } from '../../../test/support/apps.ts'
-import type { ListedLetter } from '../../link/contract.ts'
-import { passOn } from '../../link/forward.ts'
+import { type NotesOptions, createNotesApp, startForTest, sendCommand } from '../../../test/support/apps.ts'
+import type { ListedDeadLetter } from '../../link/contract.ts'
+import { forward } from '../../link/forward.ts'
 
 /** An app with a dead letter on each of these keys. Their values count from 0. */
-async function withLetters(keys: readonly string[], options: NotesOptions = {}) {
+async function withDeadLetters(keys: readonly string[], options: NotesOptions = {}) {
   const state = { fails: (_value: number): boolean => true }
-  const n = notes({ retries: 0, does: ({ value }) => (state.fails(value) ? 'throw' : 'accept'), ...options })
-  await started(n.app)
+  const n = createNotesApp({ retries: 0, does: ({ value }) => (state.fails(value) ? 'throw' : 'accept'), ...options })
+  await startForTest(n.app)
   const send = (key: string, value: number) => n.app.submit(n.run, { key, value })
   for (const [value, key] of keys.entries()) await send(key, value)
   state.fails = () => false
-  const { redriveMany } = passOn(() => n.app.link).operations
-  const ends = async (letters: readonly ListedLetter[]) => (await redriveMany(letters)).ends
+  const { redriveMany } = forward(() => n.app.link).operations
+  const ends = async (deadLetters: readonly ListedDeadLetter[]) => (await redriveMany(deadLetters)).ends
   const applied = (values: readonly number[]) => expect.poll(() => n.effects().map(({ value }) => value), { interval: 2 }).toEqual(values)
   return { n, state, send, redriveMany, ends, applied, letters: await n.app.deadLetters.list() }
 }
 
 describe('a step of a redrive', () => {
   it('takes no letter twice, also not one that has failed again since it was listed', async () => {
-    const { n, state, ends, applied, letters } = await withLetters(['a', 'a', 'b'])
-    await expect.poll(Date.now, { interval: 1 }).toBeGreaterThan(letters[2]?.diedAt ?? 0)
+    const { n, state, ends, applied, letters: deadLetters } = await withDeadLetters(['a', 'a', 'b'])
+    await expect.poll(Date.now, { interval: 1 }).toBeGreaterThan(deadLetters[2]?.diedAt ?? 0)
     state.fails = (value) => value === 2
-    expect(await Promise.all([ends(letters), ends(letters)])).toEqual([Array(3).fill('queued'), Array(3).fill('gone')])
+    expect(await Promise.all([ends(deadLetters), ends(deadLetters)])).toEqual([Array(3).fill('queued'), Array(3).fill('gone')])
     await applied([0, 1])
     expect(await n.app.deadLetters.list()).toMatchObject([{ key: 'b' }])
   })
 
   it.each([{ batchCommandsMax: 2 }, { batchBytesMax: 1024 }])('is one batch at most, with %j', async (limits) => {
-    const { ends, letters } = await withLetters([...'abc'].map((key) => key.repeat(200)).concat('d'.repeat(200), 'e'.repeat(200)), limits)
-    expect((await ends(letters)).length).toBe('batchCommandsMax' in limits ? 2 : 4)
+    const { ends, letters: deadLetters } = await withDeadLetters(
+      [...'abc'].map((key) => key.repeat(200)).concat('d'.repeat(200), 'e'.repeat(200)),
+      limits,
+    )
+    expect((await ends(deadLetters)).length).toBe('batchCommandsMax' in limits ? 2 : 4)
   })
 
   it('leaves half of keyParkedMax to live callers, and lets no letter pass one of its key', async () => {
-    const { ends, applied, letters } = await withLetters(['a', 'a', 'a', 'b', 'a'], { keyParkedMax: 4 })
-    expect(await ends(letters)).toEqual(['queued', 'queued', 'later', 'queued', 'later'])
-    expect(await ends(letters)).toEqual(['gone', 'gone', 'queued', 'gone', 'queued'])
+    const { ends, applied, letters: deadLetters } = await withDeadLetters(['a', 'a', 'a', 'b', 'a'], { keyParkedMax: 4 })
+    expect(await ends(deadLetters)).toEqual(['queued', 'queued', 'later', 'queued', 'later'])
+    expect(await ends(deadLetters)).toEqual(['gone', 'gone', 'queued', 'gone', 'queued'])
     await applied([0, 1, 3, 2, 4])
   })
 
   it('leaves half of waitingCommandsMax to live callers, and says so', async () => {
-    const { redriveMany, letters } = await withLetters(['a', 'b', 'c'], { waitingCommandsMax: 4 })
-    expect(await redriveMany(letters)).toMatchObject({
+    const { redriveMany, letters: deadLetters } = await withDeadLetters(['a', 'b', 'c'], { waitingCommandsMax: 4 })
+    expect(await redriveMany(deadLetters)).toMatchObject({
       ends: ['queued', 'queued', 'later'],
       reason: expect.stringContaining('waitingCommandsMax is 4'),
     })
   })
 
   it('takes the letter that blocks a key although what waits behind it has filled home', async () => {
-    const { n, ends, applied, letters } = await withLetters(['a'], { onDeadLetter: 'block', waitingCommandsMax: 2, keyParkedMax: 2 })
+    const {
+      n,
+      ends,
+      applied,
+      letters: deadLetters,
+    } = await withDeadLetters(['a'], { onDeadLetter: 'block', waitingCommandsMax: 2, keyParkedMax: 2 })
     for (const value of [1, 2]) await n.app.enqueue(n.run, { key: 'a', value })
-    expect(await ends(letters)).toEqual(['queued'])
+    expect(await ends(deadLetters)).toEqual(['queued'])
     await applied([0, 1, 2])
   })
 
   it('leaves half of waitingCommandsMax in all when letters only join a key that stays blocked', async () => {
-    const { n, letters } = await withLetters(['a', 'a', 'a', 'a'])
+    const { n, letters: deadLetters } = await withDeadLetters(['a', 'a', 'a', 'a'])
     await n.app.stop()
-    const { ends } = await withLetters(['a'], { dataDir: n.dataDir, onDeadLetter: 'block', waitingCommandsMax: 4 })
-    await ends(letters)
-    expect(await ends(letters)).toEqual(['gone', 'gone', 'later', 'later'])
+    const { ends } = await withDeadLetters(['a'], { dataDir: n.dataDir, onDeadLetter: 'block', waitingCommandsMax: 4 })
+    await ends(deadLetters)
+    expect(await ends(deadLetters)).toEqual(['gone', 'gone', 'later', 'later'])
   })
 
   it('reads a bounded number of bytes, also of letters that it does not take', async () => {
-    const { n, state, ends } = await withLetters([], { batchBytesMax: 256 * 1024 })
+    const { n, state, ends } = await withDeadLetters([], { batchBytesMax: 256 * 1024 })
     state.fails = () => true
-    for (let value = 0; value < 9; value++) await take(n.app, 'note.run', { key: 'a', value, more: 'x'.repeat(200_000) }).outcome
+    for (let value = 0; value < 9; value++) await sendCommand(n.app, 'note.run', { key: 'a', value, more: 'x'.repeat(200_000) }).outcome
     const others = (await n.app.deadLetters.list()).map(({ position }) => ({ position, diedAt: 1 }))
     expect(await ends(others)).toEqual(Array(7).fill('gone'))
   })
 
   it('puts nothing more on a key that waits for its next try', async () => {
-    const failing = await withLetters(['a', 'a', 'b'])
+    const failing = await withDeadLetters(['a', 'a', 'b'])
     await failing.n.app.stop()
     const { dataDir } = failing.n
-    const { state, ends } = await withLetters([], { dataDir, retries: 1, retryBaseMs: 60_000, retryMaxMs: 60_000 })
+    const { state, ends } = await withDeadLetters([], { dataDir, retries: 1, retryBaseMs: 60_000, retryMaxMs: 60_000 })
     state.fails = () => true
     expect(await ends(failing.letters.slice(0, 1))).toEqual(['queued'])
     expect(await ends(failing.letters.slice(1))).toEqual(['later', 'queued'])

@@ -14,99 +14,99 @@
  * nothing of the key is applied, so its letters fill half of a limit in all.
  */
 import type { Limits } from '../../app/options.ts'
-import type { DeadLetter, Home, Redriven } from '../../home/contract.ts'
-import type { ListedLetter, RedriveStep } from '../../link/contract.ts'
+import type { DeadLetter, Home, RedriveResult } from '../../home/contract.ts'
+import type { ListedDeadLetter, RedrivePage } from '../../link/contract.ts'
 import { pause } from '../../std/async/backoff.ts'
-import { Permits } from '../../std/async/semaphore.ts'
-import type { KnownIds } from './id-status.ts'
+import { Semaphore } from '../../std/async/semaphore.ts'
+import type { IdStatus } from './id-status.ts'
 import type { Loop } from '../loop.ts'
-import type { Waiting } from './backlog.ts'
+import type { Backlog } from './backlog.ts'
 
 /** Longest wait of a step for the one before it, and the pause between two looks, in milliseconds. */
-const appliedMsMax = 1_000
-const lookMs = 2
+const applyWaitMsMax = 1_000
+const pollMs = 2
 /** Bytes that a step reads beyond batchBytesMax: letters have keys and errors besides their inputs. */
-const besidesBytesMax = 1024 ** 2
+const overheadBytesMax = 1024 ** 2
 
 export class Redrives {
   readonly #limits: Limits
-  readonly #waiting: Waiting
-  readonly #ids: Pick<KnownIds, 'redrive'>
-  readonly #home: Pick<Home, 'letterBytes'>
+  readonly #backlog: Backlog
+  readonly #idStatus: Pick<IdStatus, 'redrive'>
+  readonly #home: Pick<Home, 'deadLetterBytes'>
   readonly #loop: Pick<Loop, 'betweenBatches'>
-  readonly #turn = new Permits(1)
+  readonly #mutex = new Semaphore(1)
   /** Keys that steps have made due, and that were still due at the last look: those of the last step, and older ones. */
-  #last: readonly string[] = []
-  #older: readonly string[] = []
+  #lastPageKeys: readonly string[] = []
+  #olderPageKeys: readonly string[] = []
 
   constructor(
     limits: Limits,
-    waiting: Waiting,
-    ids: Pick<KnownIds, 'redrive'>,
-    home: Pick<Home, 'letterBytes'>,
+    backlog: Backlog,
+    idStatus: Pick<IdStatus, 'redrive'>,
+    home: Pick<Home, 'deadLetterBytes'>,
     loop: Pick<Loop, 'betweenBatches'>,
   ) {
     this.#loop = loop
     this.#home = home
     this.#limits = limits
-    this.#waiting = waiting
-    this.#ids = ids
+    this.#backlog = backlog
+    this.#idStatus = idStatus
   }
 
   /** Whatever waits: an operator has named this one. Undefined when there is no such letter. */
-  async one(position: number): Promise<Redriven | undefined> {
+  async redriveOne(position: number): Promise<RedriveResult | undefined> {
     return (await this.#redrive([position], () => true))[0]
   }
 
-  async step(letters: readonly ListedLetter[]): Promise<RedriveStep> {
+  async redrivePage(deadLetters: readonly ListedDeadLetter[]): Promise<RedrivePage> {
     const startedAt = performance.now()
-    await this.#turn.take()
+    await this.#mutex.acquire()
     try {
-      await this.#lastApplied(startedAt + appliedMsMax)
+      await this.#waitForLastPage(startedAt + applyWaitMsMax)
       const waitedMs = Math.round(performance.now() - startedAt)
-      const room = this.#limits.batchCommandsMax - this.#older.length
-      if (room <= 0) return { ends: [], reason: 'The commands that were redriven before are still being applied.', waitedMs }
-      const listed = await this.#readable(letters.slice(0, room))
-      const choice = new Choice(this.#limits, this.#waiting, listed)
+      const capacity = this.#limits.batchCommandsMax - this.#olderPageKeys.length
+      if (capacity <= 0) return { ends: [], reason: 'The commands that were redriven before are still being applied.', waitedMs }
+      const listed = await this.#limitByBytes(deadLetters.slice(0, capacity))
+      const selector = new PageSelector(this.#limits, this.#backlog, listed)
       const positions = listed.map(({ position }) => position)
-      const redriven = await this.#redrive(positions, (letter) => choice.takes(letter))
-      this.#last = [...new Set(redriven.map(({ key }) => key))]
-      return { ends: choice.ends(redriven), reason: choice.reason, waitedMs }
+      const redriven = await this.#redrive(positions, (deadLetter) => selector.select(deadLetter))
+      this.#lastPageKeys = [...new Set(redriven.map(({ key }) => key))]
+      return { ends: selector.results(redriven), reason: selector.reason, waitedMs }
     } finally {
-      this.#turn.give()
+      this.#mutex.release()
     }
   }
 
   /** The first letters, as many as may be read at once; at least one. */
-  async #readable(letters: readonly ListedLetter[]): Promise<ListedLetter[]> {
-    const sizes = await this.#home.letterBytes(letters.map(({ position }) => position))
-    let room = this.#limits.batchBytesMax + besidesBytesMax
-    return letters.filter(({ position }) => {
-      const fits = room > 0
-      room -= sizes.get(position) ?? 0
+  async #limitByBytes(deadLetters: readonly ListedDeadLetter[]): Promise<ListedDeadLetter[]> {
+    const sizes = await this.#home.deadLetterBytes(deadLetters.map(({ position }) => position))
+    let bytesLeft = this.#limits.batchBytesMax + overheadBytesMax
+    return deadLetters.filter(({ position }) => {
+      const fits = bytesLeft > 0
+      bytesLeft -= sizes.get(position) ?? 0
       return fits
     })
   }
 
   /** A key that live callers keep busy may be due for long: it is waited for once, and then only counted. */
-  async #lastApplied(until: number): Promise<void> {
-    const isDue = (key: string): boolean => this.#waiting.stateOf(key) === 'due'
-    while (this.#last.some(isDue) && performance.now() < until && this.#waiting.callers.closed === null) await pause(lookMs)
-    this.#older = [...new Set([...this.#older, ...this.#last])].filter(isDue)
-    this.#last = []
+  async #waitForLastPage(until: number): Promise<void> {
+    const isDue = (key: string): boolean => this.#backlog.keyStateOf(key) === 'due'
+    while (this.#lastPageKeys.some(isDue) && performance.now() < until && this.#backlog.callers.closed === null) await pause(pollMs)
+    this.#olderPageKeys = [...new Set([...this.#olderPageKeys, ...this.#lastPageKeys])].filter(isDue)
+    this.#lastPageKeys = []
   }
 
-  #redrive(positions: readonly number[], wanted: (letter: DeadLetter) => boolean): Promise<Redriven[]> {
+  #redrive(positions: readonly number[], shouldRedrive: (deadLetter: DeadLetter) => boolean): Promise<RedriveResult[]> {
     return this.#loop.betweenBatches(async () => {
       const bytes = new Map<number, number>()
-      const redriven = await this.#ids.redrive(positions, (letter) => {
-        bytes.set(letter.position, letter.input.length)
-        return wanted(letter)
+      const redriven = await this.#idStatus.redrive(positions, (deadLetter) => {
+        bytes.set(deadLetter.position, deadLetter.input.length)
+        return shouldRedrive(deadLetter)
       })
-      this.#waiting.load.raised(redriven.length)
+      this.#backlog.admission.deadLettersRemoved(redriven.length)
       for (const { position, key, known, blocked } of redriven) {
-        if (known === undefined) this.#waiting.redriven(key, bytes.get(position) ?? 0)
-        if (blocked) this.#waiting.dropped(key)
+        if (known === undefined) this.#backlog.deadLetterRedriven(key, bytes.get(position) ?? 0)
+        if (blocked) this.#backlog.unblockKey(key)
       }
       return redriven
     })
@@ -114,68 +114,68 @@ export class Redrives {
 }
 
 /** Which letters one step takes. It is asked in order of position. */
-class Choice {
+class PageSelector {
   reason: string | null = null
   readonly #limits: Limits
-  readonly #waiting: Waiting
+  readonly #backlog: Backlog
   /** By position. */
-  readonly #listed: ReadonlyMap<number, ListedLetter>
-  readonly #takenOfKey = new Map<string, number>()
-  readonly #laterKeys = new Set<string>()
-  readonly #later = new Set<number>()
-  #taken = 0
+  readonly #listed: ReadonlyMap<number, ListedDeadLetter>
+  readonly #selectedByKey = new Map<string, number>()
+  readonly #deferredKeys = new Set<string>()
+  readonly #deferredPositions = new Set<number>()
+  #selected = 0
   #bytes = 0
   /** The position of the first letter that does not fit into the step. */
-  #end = Number.POSITIVE_INFINITY
+  #endPosition = Number.POSITIVE_INFINITY
 
-  constructor(limits: Limits, waiting: Waiting, listed: readonly ListedLetter[]) {
+  constructor(limits: Limits, backlog: Backlog, listed: readonly ListedDeadLetter[]) {
     this.#limits = limits
-    this.#waiting = waiting
-    this.#listed = new Map(listed.map((letter) => [letter.position, letter]))
+    this.#backlog = backlog
+    this.#listed = new Map(listed.map((deadLetter) => [deadLetter.position, deadLetter]))
   }
 
-  takes(letter: DeadLetter): boolean {
-    const { position, key, input, diedAt } = letter
-    if (position > this.#end || this.#listed.get(position)?.diedAt !== diedAt) return false
-    if (this.#taken > 0 && this.#bytes + input.length > this.#limits.batchBytesMax) {
-      this.#end = position
+  select(deadLetter: DeadLetter): boolean {
+    const { position, key, input, diedAt } = deadLetter
+    if (position > this.#endPosition || this.#listed.get(position)?.diedAt !== diedAt) return false
+    if (this.#selected > 0 && this.#bytes + input.length > this.#limits.batchBytesMax) {
+      this.#endPosition = position
       return false
     }
-    const reason = this.#laterKeys.has(key) ? this.reason : this.#whyLater(letter)
+    const reason = this.#deferredKeys.has(key) ? this.reason : this.#deferralReason(deadLetter)
     if (reason !== null) {
       this.reason = reason
-      this.#laterKeys.add(key)
-      this.#later.add(position)
+      this.#deferredKeys.add(key)
+      this.#deferredPositions.add(position)
       return false
     }
-    this.#takenOfKey.set(key, (this.#takenOfKey.get(key) ?? 0) + 1)
-    this.#taken += 1
+    this.#selectedByKey.set(key, (this.#selectedByKey.get(key) ?? 0) + 1)
+    this.#selected += 1
     this.#bytes += input.length
     return true
   }
 
-  ends(redriven: readonly Redriven[]): RedriveStep['ends'] {
-    const ends = new Map(redriven.map(({ position, known }) => [position, known === undefined ? 'queued' : 'dropped'] as const))
+  results(redriven: readonly RedriveResult[]): RedrivePage['ends'] {
+    const results = new Map(redriven.map(({ position, known }) => [position, known === undefined ? 'queued' : 'dropped'] as const))
     return [...this.#listed.keys()]
-      .filter((position) => position < this.#end)
-      .map((position) => ends.get(position) ?? (this.#later.has(position) ? 'later' : 'gone'))
+      .filter((position) => position < this.#endPosition)
+      .map((position) => results.get(position) ?? (this.#deferredPositions.has(position) ? 'later' : 'gone'))
   }
 
-  #whyLater({ position, key, input, blocks }: DeadLetter): string | null {
+  #deferralReason({ position, key, input, blocks }: DeadLetter): string | null {
     const { keyParkedMax, waitingCommandsMax, waitingBytesMax } = this.#limits
-    const { load } = this.#waiting
-    const state = this.#waiting.stateOf(key)
+    const { admission } = this.#backlog
+    const state = this.#backlog.keyStateOf(key)
     if (state === 'held' && (blocks || this.#listed.get(position)?.frees === true)) return null
-    if (state !== 'held' && (state !== 'free' || (this.#takenOfKey.get(key) ?? 0) * 2 >= keyParkedMax))
+    if (state !== 'held' && (state !== 'free' || (this.#selectedByKey.get(key) ?? 0) * 2 >= keyParkedMax))
       return `Commands of the key ${JSON.stringify(key)} are parked. The key's dead letters are not redriven until the parked commands are applied.`
-    const waiting = load.inHome + load.inQueue
+    const waiting = admission.inHome + admission.inQueue
     // What stays parked must not take half of the rest again in each step.
     const weight = state === 'held' ? 2 : 1
     const isOverHalf =
-      (this.#taken + 1) * 2 > waitingCommandsMax - waiting * weight ||
-      (this.#bytes + input.length) * 2 > waitingBytesMax - load.bytesInHome * weight
-    if (isOverHalf && waiting + this.#taken > 0)
-      return `${waiting} commands (${load.bytesInHome} bytes) are waiting; waitingCommandsMax is ${waitingCommandsMax}, waitingBytesMax ${waitingBytesMax}.`
-    return load.refusal(input.length)?.message ?? null
+      (this.#selected + 1) * 2 > waitingCommandsMax - waiting * weight ||
+      (this.#bytes + input.length) * 2 > waitingBytesMax - admission.bytesInHome * weight
+    if (isOverHalf && waiting + this.#selected > 0)
+      return `${waiting} commands (${admission.bytesInHome} bytes) are waiting; waitingCommandsMax is ${waitingCommandsMax}, waitingBytesMax ${waitingBytesMax}.`
+    return admission.refusal(input.length)?.message ?? null
   }
 }

@@ -3,7 +3,7 @@ import type { Caller, Settled } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 
 /** What a caller hears: the outcome, why there is none, or that home keeps the command. */
-export type Told = Settled | HeadraceError | 'kept'
+export type Reply = Settled | HeadraceError | 'kept'
 
 /**
  * A caller hears once, whatever ends: who tells it, or hands it on, takes it out
@@ -22,19 +22,19 @@ export class Waiter {
   }
 
   /** Hands the caller on: it does not wait here any more. */
-  leave(): Caller | null {
+  detachCaller(): Caller | null {
     const caller = this.#caller
     this.#caller = null
     return caller
   }
 
   /** False when nobody waits any more. */
-  tell(told: Told): boolean {
-    const caller = this.leave()
+  sendReply(reply: Reply): boolean {
+    const caller = this.detachCaller()
     if (caller === null) return false
-    if (told === 'kept') caller.kept()
-    else if (told instanceof HeadraceError) caller.refused(told)
-    else caller.settled(told)
+    if (reply === 'kept') caller.kept()
+    else if (reply instanceof HeadraceError) caller.refused(reply)
+    else caller.settled(reply)
     return true
   }
 }

@@ -23,23 +23,32 @@
  * is parked behind it.
  */
 import { violationOf } from '../../databases/failure-contract.ts'
-import type { Permits } from '../../std/async/semaphore.ts'
+import type { Semaphore } from '../../std/async/semaphore.ts'
 import { isInstance } from '../../std/errors/thrown.ts'
 import { applyBatch, type BatchContext, type BatchResult } from './batch.ts'
 import type { Command } from '../command.ts'
-import { hopelessSuspect, isClosed, isFatal, isForOthers, isOutage, type Judged, judge, postponed } from '../failures/retry-policy.ts'
+import {
+  crashLimitError,
+  isClosed,
+  isFatal,
+  isForOtherNodes,
+  isOutage,
+  type RetryDecision,
+  decideRetry,
+  postpone,
+} from '../failures/retry-policy.ts'
 import { Outage, type OutageContext } from '../failures/outage.ts'
 import { reportRetry } from '../diagnostics.ts'
 import { isBatchedWithTables } from './segments.ts'
-import { InDoubt } from './unhandled-rejections.ts'
-import type { Waiting } from '../backlog/backlog.ts'
-import { Culprits, type Failure, HandlerFailed, type Inputs } from './attempt-state.ts'
+import { UnattributedRejection } from './unhandled-rejections.ts'
+import type { Backlog } from '../backlog/backlog.ts'
+import { CommandsFailed, type Failure, HandlerFailed, type BatchInputs } from './attempt-state.ts'
 
 export type ApplyContext = BatchContext &
   OutageContext & {
-    readonly waiting: Pick<Waiting, 'isBlocked'>
+    readonly backlog: Pick<Backlog, 'isBlocked'>
     /** Held from the start of an attempt until it has failed, or `committed` has resolved. See `Loop.betweenBatches`. */
-    readonly turn: Permits
+    readonly batchLock: Semaphore
     /** A part of the commands is committed. Resolves when the next part may begin. */
     readonly committed: (result: BatchResult, ms: number) => Promise<void>
   }
@@ -48,124 +57,147 @@ export type ApplyContext = BatchContext &
  * Where the commands of a batch come from. The keys of parked commands are blocked by nothing but those commands.
  * 'parked-as-suspects': home stores the commands as suspects until their batch commits.
  */
-export type Origin = 'memory' | 'parked' | 'parked-as-suspects'
+export type BatchOrigin = 'memory' | 'parked' | 'parked-as-suspects'
 
 /** What the parts of one batch share. */
-interface Whole {
+interface SharedBatchState {
   readonly context: ApplyContext
   readonly mustWait: (command: Command) => boolean
   /** Keys that a part has blocked. */
   readonly blocked: Set<string>
   /** Commands that wait for something that is not their fault: they are parked, and lose no try. */
-  readonly aside: Set<Command>
-  readonly kept: Inputs['kept']
+  readonly toPostpone: Set<Command>
+  readonly snapshots: BatchInputs['snapshots']
   readonly clearsSuspects: boolean
   /** Until an attempt has failed. Later attempts wait for each step, so that a failure shows where it belongs. */
   mayDefer: boolean
 }
 
-export async function applyCommands(context: ApplyContext, commands: readonly Command[], origin: Origin): Promise<void> {
-  context.violations.batchBegins()
+export async function applyCommands(context: ApplyContext, commands: readonly Command[], origin: BatchOrigin): Promise<void> {
+  context.violations.beginBatch()
   const blocked = new Set<string>()
-  const mustWait = ({ entry }: Command): boolean => blocked.has(entry.key) || (origin === 'memory' && context.waiting.isBlocked(entry.key))
-  const hopeless: Judged[] = []
+  const mustWait = ({ entry }: Command): boolean => blocked.has(entry.key) || (origin === 'memory' && context.backlog.isBlocked(entry.key))
+  const crashLimited: RetryDecision[] = []
   for (const command of commands) {
-    const error = hopelessSuspect(command)
-    if (error !== null) hopeless.push(judge(command, error, context.limits))
+    const error = crashLimitError(command)
+    if (error !== null) crashLimited.push(decideRetry(command, error, context.limits))
   }
   const clearsSuspects = origin === 'parked-as-suspects'
-  const whole: Whole = { context, mustWait, blocked, aside: new Set(), kept: new Map(), clearsSuspects, mayDefer: true }
-  await applyPart(whole, without(commands, hopeless), hopeless, new Outage(context))
+  const shared: SharedBatchState = {
+    context,
+    mustWait,
+    blocked,
+    toPostpone: new Set(),
+    snapshots: new Map(),
+    clearsSuspects,
+    mayDefer: true,
+  }
+  await applyPart(shared, withoutFailed(commands, crashLimited), crashLimited, new Outage(context))
 }
 
-async function applyPart(whole: Whole, commands: readonly Command[], failures: readonly Judged[], outage: Outage): Promise<void> {
-  const { context } = whole
-  const { definition, limits, neighbours, turn } = context
-  let rest = commands
+async function applyPart(
+  shared: SharedBatchState,
+  commands: readonly Command[],
+  failures: readonly RetryDecision[],
+  outage: Outage,
+): Promise<void> {
+  const { context } = shared
+  const { definition, limits, contention, batchLock } = context
+  let remaining = commands
   let failed = failures
   let conflicts = 0
-  while (rest.length + failed.length > 0) {
+  while (remaining.length + failed.length > 0) {
     // An operator's commit to a home in files holds the event loop for as long as the disk needs.
-    if (!context.home.shared) context.signs.waitsForDisk()
-    await turn.take()
-    const { ready, held, aside } = separate(rest, failed, whole)
+    if (!context.home.shared) context.heartbeats.waitsForDisk()
+    await batchLock.acquire()
+    const { ready, keyBlocked, toPostpone } = classifyCommands(remaining, failed, shared)
     const startedAt = performance.now()
     let result: BatchResult
     let wasCalled = false
-    const { kept, mayDefer, clearsSuspects } = whole
+    const { snapshots, mayDefer, clearsSuspects } = shared
     try {
-      result = await applyBatch(context, { ready, held, aside, failed, kept, mayDefer, clearsSuspects, calling: () => (wasCalled = true) })
+      result = await applyBatch(context, {
+        ready,
+        keyBlocked,
+        toPostpone,
+        failed,
+        snapshots,
+        mayDefer,
+        clearsSuspects,
+        beforeHandlers: () => (wasCalled = true),
+      })
     } catch (error) {
-      turn.give()
-      whole.mayDefer = false
+      batchLock.release()
+      shared.mayDefer = false
       const violation = violationOf(error)
-      let isAmongThem = false
-      const gaveWay = ready.length > 0 && neighbours.met(error, ready)
-      if (isInstance(error, Culprits)) {
+      let mustIsolate = false
+      const backedOff = ready.length > 0 && contention.recordIfConflict(error, ready)
+      if (isInstance(error, CommandsFailed)) {
         reportRetry(definition.name, error.failures.length, 'alone', error.failures[0]?.error)
-        rest = without(rest, error.failures)
-        const verdicts = error.failures.map(({ command, error: why }) =>
-          isForOthers(command, context.home) ? postponed(command, limits) : judge(command, why, limits),
+        remaining = withoutFailed(remaining, error.failures)
+        const retryDecisions = error.failures.map(({ command, error: cause }) =>
+          isForOtherNodes(command, context.home) ? postpone(command, limits) : decideRetry(command, cause, limits),
         )
-        failed = [...failed, ...verdicts]
-      } else if (isInstance(error, InDoubt)) {
+        failed = [...failed, ...retryDecisions]
+      } else if (isInstance(error, UnattributedRejection)) {
         reportRetry(definition.name, ready.length, 'whole', error.error)
-      } else if (gaveWay) {
-        if (neighbours.triesAgain(++conflicts)) continue
+      } else if (backedOff) {
+        if (contention.shouldRetry(++conflicts)) continue
         conflicts = 0
-        isAmongThem = ready.some(({ entry }) => entry.key !== ready[0]?.entry.key)
-        if (isAmongThem) neighbours.drop(ready)
-        else for (const command of ready) whole.aside.add(command)
+        mustIsolate = ready.some(({ entry }) => entry.key !== ready[0]?.entry.key)
+        if (mustIsolate) contention.dropLockRequests(ready)
+        else for (const command of ready) shared.toPostpone.add(command)
       } else if (isOutage(error)) {
-        const next = await outage.after(error, { ready, all: [...rest, ...failed.map(({ command }) => command)], wasCalled })
-        isAmongThem = next.isAmongThem
-        rest = rest.filter((command) => !next.refused.has(command))
+        const next = await outage.handleFailure(error, { ready, all: [...remaining, ...failed.map(({ command }) => command)], wasCalled })
+        mustIsolate = next.mustIsolate
+        remaining = remaining.filter((command) => !next.refused.has(command))
         failed = failed.filter(({ command }) => !next.refused.has(command))
-        for (const command of next.aside) whole.aside.add(command)
+        for (const command of next.toPostpone) shared.toPostpone.add(command)
       } else if (isFatal(error) || isClosed(error) || ready.length === 0) {
         throw error
       } else if (violation !== null && ready.length > 1) {
-        isAmongThem = !context.violations.guard(ready, violation)
+        mustIsolate = !context.violations.guard(ready, violation)
       } else {
         // With a deferred BEGIN, a handler's first read is also the first to meet a connection that has gone silent.
-        isAmongThem = !(mayDefer && isInstance(error, HandlerFailed) && ready.every(isBatchedWithTables))
+        mustIsolate = !(mayDefer && isInstance(error, HandlerFailed) && ready.every(isBatchedWithTables))
       }
 
-      if (!isAmongThem) continue
-      const why = isInstance(error, HandlerFailed) ? error.error : error
+      if (!mustIsolate) continue
+      const cause = isInstance(error, HandlerFailed) ? error.error : error
       if (ready.length === 1) {
-        const alone = ready[0] as Command
-        const verdict = violation === null ? judge(alone, why, limits) : context.violations.judge(alone, violation)
-        if (verdict === null) continue
-        failed = [...failed, verdict]
-        rest = without(rest, [verdict])
+        const onlyCommand = ready[0] as Command
+        const retryDecision =
+          violation === null ? decideRetry(onlyCommand, cause, limits) : context.violations.decideRetry(onlyCommand, violation)
+        if (retryDecision === null) continue
+        failed = [...failed, retryDecision]
+        remaining = withoutFailed(remaining, [retryDecision])
       } else {
-        if (!gaveWay) reportRetry(definition.name, ready.length, 'split', why)
-        const half = Math.ceil(rest.length / 2)
+        if (!backedOff) reportRetry(definition.name, ready.length, 'split', cause)
+        const half = Math.ceil(remaining.length / 2)
         // A verdict commits in its place in the order: it may block its key.
-        const middle = (rest[half] as Command).entry.position
+        const middle = (remaining[half] as Command).entry.position
         const earlier = failed.filter(({ entry }) => entry.position < middle)
         const later = failed.filter(({ entry }) => entry.position >= middle)
-        await applyPart(whole, rest.slice(0, half), earlier, outage.ofPart())
+        await applyPart(shared, remaining.slice(0, half), earlier, outage.forFirstHalf())
         // Behind a key that the first half has blocked it is void, and its command has its turn later.
-        const behind = later.flatMap(({ command }) => (whole.blocked.has(command.entry.key) ? [command] : []))
-        rest = [...rest.slice(half), ...behind].sort((a, b) => a.entry.position - b.entry.position)
-        failed = later.filter(({ entry }) => !whole.blocked.has(entry.key))
+        const behind = later.flatMap(({ command }) => (shared.blocked.has(command.entry.key) ? [command] : []))
+        remaining = [...remaining.slice(half), ...behind].sort((a, b) => a.entry.position - b.entry.position)
+        failed = later.filter(({ entry }) => !shared.blocked.has(entry.key))
       }
       continue
     }
     // What fails from here on is no failure of a command.
-    for (const { key } of result.blocked) whole.blocked.add(key)
+    for (const { key } of result.blocked) shared.blocked.add(key)
     try {
       await context.committed(result, performance.now() - startedAt)
     } finally {
-      turn.give()
+      batchLock.release()
     }
     return
   }
 }
 
-function without(commands: readonly Command[], failures: readonly Pick<Failure, 'command'>[]): readonly Command[] {
+function withoutFailed(commands: readonly Command[], failures: readonly Pick<Failure, 'command'>[]): readonly Command[] {
   if (failures.length === 0) return commands
   const culprits = new Set(failures.map(({ command }) => command))
   return commands.filter((command) => !culprits.has(command))
@@ -175,25 +207,30 @@ function without(commands: readonly Command[], failures: readonly Pick<Failure, 
  * Commands whose key must wait are held; so is whoever comes after a command that
  * failed and whose key waits for it. What comes after one that is set aside is set aside, too.
  */
-function separate(commands: readonly Command[], failed: readonly Judged[], whole: Whole): Record<'ready' | 'held' | 'aside', Command[]> {
-  const waiting = new Map<string, number>()
+function classifyCommands(
+  commands: readonly Command[],
+  failed: readonly RetryDecision[],
+  shared: SharedBatchState,
+): Record<'ready' | 'keyBlocked' | 'toPostpone', Command[]> {
+  const blockedFromByKey = new Map<string, number>()
   for (const { entry, blocks } of failed)
-    if (blocks) waiting.set(entry.key, Math.min(entry.position, waiting.get(entry.key) ?? Number.POSITIVE_INFINITY))
+    if (blocks) blockedFromByKey.set(entry.key, Math.min(entry.position, blockedFromByKey.get(entry.key) ?? Number.POSITIVE_INFINITY))
   const ready: Command[] = []
-  const held: Command[] = []
+  const keyBlocked: Command[] = []
   for (const command of commands) {
-    const behind = waiting.size > 0 && command.entry.position > (waiting.get(command.entry.key) ?? Number.POSITIVE_INFINITY)
-    if (behind || whole.mustWait(command)) held.push(command)
+    const behind =
+      blockedFromByKey.size > 0 && command.entry.position > (blockedFromByKey.get(command.entry.key) ?? Number.POSITIVE_INFINITY)
+    if (behind || shared.mustWait(command)) keyBlocked.push(command)
     else ready.push(command)
   }
-  if (whole.aside.size === 0) return { ready, held, aside: [] }
+  if (shared.toPostpone.size === 0) return { ready, keyBlocked, toPostpone: [] }
   const keys = new Set<string>()
   const others: Command[] = []
-  const aside: Command[] = []
+  const toPostpone: Command[] = []
   for (const command of ready) {
-    if (whole.aside.has(command)) keys.add(command.entry.key)
-    if (keys.has(command.entry.key)) aside.push(command)
+    if (shared.toPostpone.has(command)) keys.add(command.entry.key)
+    if (keys.has(command.entry.key)) toPostpone.push(command)
     else others.push(command)
   }
-  return { ready: others, held, aside }
+  return { ready: others, keyBlocked, toPostpone }
 }

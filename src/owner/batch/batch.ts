@@ -15,35 +15,35 @@ import { violationOf } from '../../databases/failure-contract.ts'
 import type { Batch, BatchRecord, Committed, Entry, Home, KnownId, StoredOutcome } from '../../home/contract.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { type Given, givenOf } from '../admission/validate.ts'
-import type { BatchSigns } from './heartbeat.ts'
+import { type ValidatedInput, validateInputAndCaller } from '../admission/validate.ts'
+import type { BatchHeartbeat } from './heartbeat.ts'
 import type { Callers } from '../backlog/callers.ts'
 import type { Command } from '../command.ts'
 import { callHandlers } from './handlers.ts'
-import { isOfStorage, isRowLocked, type Judged, postponed } from '../failures/retry-policy.ts'
+import { isStorageError, isRowLocked, type RetryDecision, postpone } from '../failures/retry-policy.ts'
 import type { LogRecord } from '../command-log/lane-progress.ts'
 import { isBatchedWithTables, segmentsOf } from './segments.ts'
 import type { Stalls } from '../health/stalls.ts'
-import { whole } from './unhandled-rejections.ts'
-import { Culprits, type Failure, type HandlerContext, type Inputs, type Work } from './attempt-state.ts'
+import { trackRejections } from './unhandled-rejections.ts'
+import { CommandsFailed, type Failure, type HandlerContext, type BatchInputs, type HandlerResults } from './attempt-state.ts'
 
 /** What a batch is made of. */
 export interface BatchPlan {
   /** To be applied, in order. */
   readonly ready: readonly Command[]
   /** To be parked, since their keys are blocked, unless they are decided already. */
-  readonly held: readonly Command[]
+  readonly keyBlocked: readonly Command[]
   /** Failed before: they are not applied again. A verdict is void when home knows the id: the command may have failed before it was looked up. */
-  readonly failed: readonly Judged[]
-  /** The same as `held`, but it is for them that their keys are blocked, for a while. */
-  readonly aside: readonly Command[]
-  readonly kept: Inputs['kept']
+  readonly failed: readonly RetryDecision[]
+  /** The same as `keyBlocked`, but it is for them that their keys are blocked, for a while. */
+  readonly toPostpone: readonly Command[]
+  readonly snapshots: BatchInputs['snapshots']
   /** If true, and all of `ready` are table commands, BEGIN goes with the first reads, and the last writes go with the commit. */
   readonly mayDefer?: boolean
   /** Home stores the commands as suspects, although they are none. Those that stay parked are therefore written again. */
   readonly clearsSuspects?: boolean
   /** Called when some of `ready` have no outcome yet, before their handlers. */
-  readonly calling: () => void
+  readonly beforeHandlers: () => void
 }
 
 export interface BatchResult {
@@ -52,26 +52,26 @@ export interface BatchResult {
   /** Commands whose id had an outcome, or stood in the batch before them. */
   readonly repeated: ReadonlySet<Command>
   /** Commands under whose id home keeps another one; nothing was done for them. */
-  readonly elsewhere: ReadonlyMap<Command, KnownId>
+  readonly duplicatesInHome: ReadonlyMap<Command, KnownId>
   /** Commands that wait in home for their key, as home keeps them. */
   readonly parked: readonly { readonly command: Command; readonly entry: Entry }[]
   readonly blocked: BatchRecord['blocked']
   readonly dead: BatchRecord['dead']
   /** What is behind `blocked` and `dead`. */
-  readonly verdicts: readonly Judged[]
+  readonly retryDecisions: readonly RetryDecision[]
   /** Keys of cached answers that must be dropped before the outcomes go out. */
   readonly invalidated: ReadonlySet<string>
   /** How many events the batch has added to those that wait to be published. */
   readonly events: number
   readonly committed: Committed
-  readonly times: Readonly<Work['times']> & { readonly commitMs: number }
+  readonly times: Readonly<HandlerResults['times']> & { readonly commitMs: number }
 }
 
 /**
  * The outcomes that this batch has decided itself, which must wait until every database shows the batch. That excludes
  * failed commands: they have written nothing, and a redrive may replace their outcomes in the meantime.
  */
-export function outcomesToShow({ outcomes, repeated }: Pick<BatchResult, 'outcomes' | 'repeated'>): StoredOutcome[] {
+export function outcomesAwaitingVisibility({ outcomes, repeated }: Pick<BatchResult, 'outcomes' | 'repeated'>): StoredOutcome[] {
   return [...outcomes].flatMap(([command, outcome]) => (repeated.has(command) || outcome.status === 'failed' ? [] : [outcome]))
 }
 
@@ -81,77 +81,81 @@ export interface BatchContext extends HandlerContext {
   /** Null without a log beside the path. */
   readonly log: { recordWith(commands: readonly Command[]): LogRecord | null } | null
   /** Of `Waiting`. */
-  readonly waiting: { readonly position: number; readonly callers: Pick<Callers, 'committing'> }
-  readonly signs: Pick<BatchSigns, 'alive' | 'waitsForDisk'>
+  readonly backlog: { readonly position: number; readonly callers: Pick<Callers, 'committing'> }
+  readonly heartbeats: Pick<BatchHeartbeat, 'alive' | 'waitsForDisk'>
 }
 
 export async function applyBatch(context: BatchContext, plan: BatchPlan): Promise<BatchResult> {
-  const { home, signs, neighbours } = context
-  const { callers } = context.waiting
-  const { ready, held, aside } = plan
-  context.stalls.step('begin')
+  const { home, heartbeats, contention } = context
+  const { callers } = context.backlog
+  const { ready, keyBlocked, toPostpone } = plan
+  context.stalls.enterPhase('begin')
   crashPoint('apply.before-load')
   // A home in files may move its log first, which holds the event loop for as long as the disk needs.
-  if (!home.shared) signs.waitsForDisk()
+  if (!home.shared) heartbeats.waitsForDisk()
   const mayDefer = plan.mayDefer === true && ready.length > 0 && ready.every(isBatchedWithTables)
   const batch = await home.begin(
     databasesOf(ready),
-    [...ready, ...held, ...aside, ...plan.failed].map(({ entry }) => entry.id),
+    [...ready, ...keyBlocked, ...toPostpone, ...plan.failed].map(({ entry }) => entry.id),
     mayDefer,
   )
   try {
-    const { fresh, failed, outcomes, repeated, elsewhere, waiting, delayed } = lookUp(batch, plan)
-    if (fresh.length > 0) plan.calling()
-    context.stalls.step('handlers')
-    const inputs = await inputsOf(context, fresh, plan.kept)
-    if (neighbours.areAbout) await neighbours.begin(batch, fresh)
-    const work = await whole(() => callHandlers(context, batch, segmentsOf(fresh), inputs, mayDefer))
-    if (neighbours.areAbout) await neighbours.end(batch)
+    const { fresh, failed, outcomes, repeated, duplicatesInHome, waiting, delayed } = lookUpIds(batch, plan)
+    if (fresh.length > 0) plan.beforeHandlers()
+    context.stalls.enterPhase('handlers')
+    const inputs = await inputsOf(context, fresh, plan.snapshots)
+    if (contention.isActive) await contention.beforeHandlers(batch, fresh)
+    const results = await trackRejections(() => callHandlers(context, batch, segmentsOf(fresh), inputs, mayDefer))
+    if (contention.isActive) await contention.afterHandlers(batch)
     callers.committing = fresh
-    signs.waitsForDisk()
+    heartbeats.waitsForDisk()
 
-    const { verdicts, behind } = inTurn([...failed, ...work.failed, ...delayed.map((each) => postponed(each, context.limits))])
-    for (const { command, outcome } of verdicts) if (outcome !== null) work.outcomes.set(command, outcome)
+    const { retryDecisions, behind } = firstFailurePerKey([
+      ...failed,
+      ...results.failed,
+      ...delayed.map((each) => postpone(each, context.limits)),
+    ])
+    for (const { command, outcome } of retryDecisions) if (outcome !== null) results.outcomes.set(command, outcome)
     const parked = new Map<string, { command: Command; entry: Entry }>()
-    const retried = verdicts.filter(({ outcome }) => outcome === null)
-    const toPark = [...retried, ...[...waiting, ...work.behind, ...behind].map((command) => ({ command, entry: command.entry }))]
+    const retried = retryDecisions.filter(({ outcome }) => outcome === null)
+    const toPark = [...retried, ...[...waiting, ...results.keyBlocked, ...behind].map((command) => ({ command, entry: command.entry }))]
     for (const { command, entry } of toPark.sort((a, b) => a.entry.position - b.entry.position)) {
       if (parked.has(entry.id)) repeated.push(command)
       else parked.set(entry.id, { command, entry })
     }
 
-    context.stalls.step('commit')
-    const committing = performance.now()
-    const record = recordOf(context.waiting.position, plan, { work, outcomes, parked: [...parked.values()], verdicts })
+    context.stalls.enterPhase('commit')
+    const commitStartedAt = performance.now()
+    const record = recordOf(context.backlog.position, plan, { results, outcomes, parked: [...parked.values()], retryDecisions })
     // A command that was decided before may be another one under the same id: that is known only when its caller is told.
-    const read = context.log?.recordWith([...work.outcomes.keys(), ...[...parked.values()].map(({ command }) => command)]) ?? null
+    const logRecord = context.log?.recordWith([...results.outcomes.keys(), ...[...parked.values()].map(({ command }) => command)]) ?? null
     crashPoint('apply.before-commit')
-    const committed = await batch.commit(read === null ? record : { ...record, ...read.record })
-    read?.committed()
+    const committed = await batch.commit(logRecord === null ? record : { ...record, ...logRecord.record })
+    logRecord?.committed()
     crashPoint('acknowledge.before')
-    if (neighbours.areAbout) neighbours.committed()
+    if (contention.isActive) contention.afterCommit()
 
     const repeats = new Set([...outcomes.keys(), ...repeated])
-    for (const [command, outcome] of work.outcomes) outcomes.set(command, outcome)
+    for (const [command, outcome] of results.outcomes) outcomes.set(command, outcome)
     const byId = repeated.length === 0 ? new Map<string, StoredOutcome>() : new Map(record.outcomes.map((each) => [each.id, each]))
     for (const command of repeated) {
       const outcome = byId.get(command.entry.id)
       const first = parked.get(command.entry.id)
       if (outcome !== undefined) outcomes.set(command, outcome)
-      else if (first !== undefined) elsewhere.set(command, { id: first.entry.id, known: 'waiting', digest: first.entry.digest })
+      else if (first !== undefined) duplicatesInHome.set(command, { id: first.entry.id, known: 'waiting', digest: first.entry.digest })
     }
     return {
       outcomes,
       repeated: repeats,
-      elsewhere,
+      duplicatesInHome,
       parked: [...parked.values()],
       blocked: record.blocked,
       dead: record.dead,
-      verdicts,
-      invalidated: work.invalidated,
+      retryDecisions,
+      invalidated: results.invalidated,
       events: record.events.length,
       committed,
-      times: { commitMs: performance.now() - committing, ...work.times },
+      times: { commitMs: performance.now() - commitStartedAt, ...results.times },
     }
   } catch (error) {
     const { failure } = batch
@@ -160,7 +164,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     // The statement of a handler that ran out of time tells only when it is cancelled that it waited for a row.
     if (failure === null && isRowLocked(batch.failure)) throw batch.failure
     // A handler may hide that the storage has failed, and it may throw the storage's own errors: only the batch tells.
-    throw isOfStorage(failure) || isRowLocked(failure) || violationOf(failure) !== null ? failure : error
+    throw isStorageError(failure) || isRowLocked(failure) || violationOf(failure) !== null ? failure : error
   }
 }
 
@@ -171,11 +175,11 @@ function databasesOf(commands: readonly Command[]): string[] {
   return [...names]
 }
 
-interface Found {
+interface LookupResult {
   /** To be applied. */
   readonly fresh: Command[]
   /** Verdicts that count. */
-  readonly failed: Judged[]
+  readonly failed: RetryDecision[]
   /** To be parked. */
   readonly waiting: Command[]
   /** To be parked, and to block their keys. */
@@ -183,103 +187,115 @@ interface Found {
   readonly outcomes: Map<Command, StoredOutcome>
   /** Second copies of an id within the batch. */
   readonly repeated: Command[]
-  readonly elsewhere: Map<Command, KnownId>
+  readonly duplicatesInHome: Map<Command, KnownId>
 }
 
 /** Commands that have an outcome or wait in home, and second copies of an id within the batch, are not applied. */
-function lookUp(batch: Batch, { ready, held, aside, failed }: BatchPlan): Found {
-  const found: Found = { fresh: [], failed: [], waiting: [], delayed: [], outcomes: new Map(), repeated: [], elsewhere: new Map() }
+function lookUpIds(batch: Batch, { ready, keyBlocked, toPostpone, failed }: BatchPlan): LookupResult {
+  const found: LookupResult = {
+    fresh: [],
+    failed: [],
+    waiting: [],
+    delayed: [],
+    outcomes: new Map(),
+    repeated: [],
+    duplicatesInHome: new Map(),
+  }
   const ids = new Set<string>()
-  const look = (command: Command, otherwise: Command[]): void => {
+  const classify = (command: Command, target: Command[]): void => {
     const { id } = command.entry
     const outcome = batch.outcomes.get(id)
     const known = command.inHome ? undefined : batch.waiting.get(id)
     if (outcome !== undefined) found.outcomes.set(command, outcome)
-    else if (known !== undefined) found.elsewhere.set(command, known)
+    else if (known !== undefined) found.duplicatesInHome.set(command, known)
     else if (ids.has(id)) found.repeated.push(command)
     else {
       ids.add(id)
-      otherwise.push(command)
+      target.push(command)
     }
   }
-  const judged: Command[] = []
+  const stillFailed: Command[] = []
   // Keys that a void verdict would have blocked: commands that are held behind it have to block them.
   const unblocked = new Set<string>()
-  for (const verdict of failed) {
-    look(verdict.command, judged)
-    if (judged.at(-1) === verdict.command) found.failed.push(verdict)
-    else if (verdict.blocks) unblocked.add(verdict.entry.key)
+  for (const retryDecision of failed) {
+    classify(retryDecision.command, stillFailed)
+    if (stillFailed.at(-1) === retryDecision.command) found.failed.push(retryDecision)
+    else if (retryDecision.blocks) unblocked.add(retryDecision.entry.key)
   }
-  for (const command of ready) look(command, found.fresh)
-  for (const command of aside) look(command, found.delayed)
-  for (const command of held) look(command, unblocked.has(command.entry.key) ? found.delayed : found.waiting)
+  for (const command of ready) classify(command, found.fresh)
+  for (const command of toPostpone) classify(command, found.delayed)
+  for (const command of keyBlocked) classify(command, unblocked.has(command.entry.key) ? found.delayed : found.waiting)
   return found
 }
 
 /** Home keeps inputs as they were sent: the schemas of the version that applies them make them what handlers take. */
 async function inputsOf(
-  { limits: { handlerTimeoutMs }, signs }: BatchContext,
+  { limits: { handlerTimeoutMs }, heartbeats }: BatchContext,
   commands: readonly Command[],
-  kept: Inputs['kept'],
-): Promise<Inputs> {
-  const inputs = new Map<Command, Given>()
+  snapshots: BatchInputs['snapshots'],
+): Promise<BatchInputs> {
+  const inputs = new Map<Command, ValidatedInput>()
   const failures: Failure[] = []
   // Side by side, as when they came: all of them may wait for one database that is away.
-  const checkAgain = async (command: Command): Promise<void> => {
+  const revalidate = async (command: Command): Promise<void> => {
     const { definition, entry } = command
-    kept.delete(command)
-    signs.alive(definition?.options.timeoutMs ?? handlerTimeoutMs)
+    snapshots.delete(command)
+    heartbeats.alive(definition?.options.timeoutMs ?? handlerTimeoutMs)
     try {
       if (definition === null)
         throw new HeadraceError(
           'command-unknown',
           `The app has no command '${entry.command}' any more. Define the command again, then redrive the dead letter.`,
         )
-      inputs.set(command, await givenOf(definition, JSON.parse(entry.input), entry.caller, handlerTimeoutMs))
+      inputs.set(command, await validateInputAndCaller(definition, JSON.parse(entry.input), entry.caller, handlerTimeoutMs))
     } catch (error) {
       failures.push({ command, error })
     }
   }
-  const unchecked = commands.filter(({ checked }) => checked === null)
-  if (unchecked.length > 0) await Promise.all(unchecked.map(checkAgain))
-  if (failures.length > 0) throw new Culprits(failures)
-  return { checkedAgain: inputs, kept }
+  const unchecked = commands.filter(({ validated }) => validated === null)
+  if (unchecked.length > 0) await Promise.all(unchecked.map(revalidate))
+  if (failures.length > 0) throw new CommandsFailed(failures)
+  return { revalidated: inputs, snapshots }
 }
 
 /** Of the commands of one key that failed, the first whose key must wait counts; the others stand behind it, and have their turn later. */
-function inTurn(failed: readonly Judged[]): { verdicts: Judged[]; behind: Command[] } {
-  const waiting = new Set<string>()
-  const verdicts: Judged[] = []
+function firstFailurePerKey(failed: readonly RetryDecision[]): { retryDecisions: RetryDecision[]; behind: Command[] } {
+  const blockedKeys = new Set<string>()
+  const retryDecisions: RetryDecision[] = []
   const behind: Command[] = []
-  for (const verdict of [...failed].sort((a, b) => a.entry.position - b.entry.position)) {
-    const { command, entry, blocks } = verdict
-    if (waiting.has(entry.key)) behind.push(command)
-    else verdicts.push(verdict)
-    if (blocks) waiting.add(entry.key)
+  for (const retryDecision of [...failed].sort((a, b) => a.entry.position - b.entry.position)) {
+    const { command, entry, blocks } = retryDecision
+    if (blockedKeys.has(entry.key)) behind.push(command)
+    else retryDecisions.push(retryDecision)
+    if (blocks) blockedKeys.add(entry.key)
   }
-  return { verdicts, behind }
+  return { retryDecisions, behind }
 }
 
-interface Ends {
-  readonly work: Work
+interface AttemptResults {
+  readonly results: HandlerResults
   readonly outcomes: ReadonlyMap<Command, StoredOutcome>
   readonly parked: BatchResult['parked']
-  readonly verdicts: readonly Judged[]
+  readonly retryDecisions: readonly RetryDecision[]
 }
 
-function recordOf(position: number, { clearsSuspects = false }: BatchPlan, { work, outcomes, parked, verdicts }: Ends): BatchRecord {
+function recordOf(
+  position: number,
+  { clearsSuspects = false }: BatchPlan,
+  { results, outcomes, parked, retryDecisions }: AttemptResults,
+): BatchRecord {
   const done: number[] = []
-  for (const decided of [work.outcomes, outcomes])
+  for (const decided of [results.outcomes, outcomes])
     for (const command of decided.keys()) if (command.inHome) done.push(command.entry.position)
   return {
     position,
-    outcomes: [...work.outcomes.values()],
+    outcomes: [...results.outcomes.values()],
     done,
     // Home has those already that stay as they are.
     parked: parked.filter(({ command, entry }) => clearsSuspects || !command.parked || command.entry !== entry).map(({ entry }) => entry),
-    blocked: verdicts.filter(({ blocks }) => blocks).map(({ entry, retryAt }) => ({ key: entry.key, retryAt })),
-    dead: verdicts.flatMap(({ letter }) => (letter === null ? [] : [letter])),
-    events: work.events.size === 0 ? [] : [...work.events.values()].flat(),
-    stale: work.invalidated.size === 0 ? [] : [...work.invalidated],
+    blocked: retryDecisions.filter(({ blocks }) => blocks).map(({ entry, retryAt }) => ({ key: entry.key, retryAt })),
+    dead: retryDecisions.flatMap(({ deadLetter }) => (deadLetter === null ? [] : [deadLetter])),
+    events: results.events.size === 0 ? [] : [...results.events.values()].flat(),
+    stale: results.invalidated.size === 0 ? [] : [...results.invalidated],
   }
 }

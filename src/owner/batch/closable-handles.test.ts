@@ -1,21 +1,21 @@
 /** What a function of a `run` that was undone can still do to the batch, on servers whose selects can write. */
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { because } from '../../../test/crash/disk.ts'
-import { afterTest, codeOf, started, temporaryFolder } from '../../../test/support/apps.ts'
+import { skipSuffix } from '../../../test/crash/disk.ts'
+import { afterTest, codeOf, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { accept, command, type Database, defineApp, query, reject } from '../../index.ts'
-import { late, within } from '../../std/async/timeout.ts'
+import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { closable } from './closable-handles.ts'
+import { createClosableHandles } from './closable-handles.ts'
 
 const missing = serverMissing('postgres')
 const schema = `create table if not exists gift (n bigint not null);
   create or replace function give() returns bigint language sql as 'insert into gift values (1) returning n'`
 
 describe('the handle of a command that was undone', () => {
-  it.skipIf(missing !== null)(`commits nothing through a select with the next command${because(missing)}`, async () => {
+  it.skipIf(missing !== null)(`commits nothing through a select with the next command${skipSuffix(missing)}`, async () => {
     const shop = postgres('shop', { url: await newDatabase('postgres'), schema })
     const participant = await shop.connect()
     afterTest(() => participant.close())
@@ -36,19 +36,19 @@ describe('the handle of a command that was undone', () => {
       databases: { shop },
       load: (_, databases) => databases.shop.sql`select n from gift`,
     })
-    const app = await started(defineApp({ name: 'shop', commands: [step], queries: [gifts], dataDir: temporaryFolder() }))
+    const app = await startForTest(defineApp({ name: 'shop', commands: [step], queries: [gifts], dataDir: temporaryFolder() }))
     const [, second] = await Promise.all([app.submit(step, {}), app.submit(step, {})])
     expect(second).toMatchObject({ status: 'committed', result: [[{ n: 0 }], 'transaction-closed'] })
     expect(await app.query(gifts, {})).toEqual([])
   })
 
   it('stops a loop of reads, for which the rollback would wait, without an error that nobody may hear', async () => {
-    const handles = closable({ shop: { sql: async () => [] } as unknown as Database })
+    const handles = createClosableHandles({ shop: { sql: async () => [] } as unknown as Database })
     handles.close()
     const poll = async (): Promise<void> => {
       for (let reads = 0; reads < 1_000; reads++) await (handles.databases['shop'] as Database).sql`select 1`
     }
-    expect(await within(poll(), 1)).toBe(late)
+    expect(await withTimeout(poll(), 1)).toBe(timedOut)
   })
 
   it.each([
@@ -61,7 +61,7 @@ describe('the handle of a command that was undone', () => {
     'select * into other from gift',
     'select * from gift for update',
   ])('refuses %j', async (text) => {
-    const handles = closable({ shop: {} as Database })
+    const handles = createClosableHandles({ shop: {} as Database })
     handles.close()
     expect(await codeOf((handles.databases['shop'] as Database).sql(Object.assign([text], { raw: [text] })))).toBe('transaction-closed')
   })

@@ -18,22 +18,22 @@ export interface ClosableHandles {
 
 const lateReadsMax = 32
 
-export function closable(databases: Readonly<Record<string, Database>>): ClosableHandles {
+export function createClosableHandles(databases: Readonly<Record<string, Database>>): ClosableHandles {
   let isOpen = true
   let lateReads = 0
-  const late = <T>(read: () => Promise<T>): Promise<T> => (++lateReads <= lateReadsMax ? read() : new Promise(() => {}))
+  const lateRead = <T>(read: () => Promise<T>): Promise<T> => (++lateReads <= lateReadsMax ? read() : new Promise(() => {}))
   const handleOf = (database: Database): Database => ({
     sql(text, ...values) {
       if (isOpen) return database.sql(text, ...values)
-      return isPlainRead(text) ? late(() => database.sql(text, ...values)) : refusal()
+      return isPlainRead(text) ? lateRead(() => database.sql(text, ...values)) : rejectAsClosed()
     },
-    run: (query) => (isOpen ? database.run(query) : refusal()),
-    selectIn: (...given) => (isOpen ? database.selectIn(...given) : late(() => database.selectIn(...given))),
-    insertMany: (...given) => (isOpen ? database.insertMany(...given) : refusal()),
-    updateMany: (...given) => (isOpen ? database.updateMany(...given) : refusal()),
-    addMany: (...given) => (isOpen ? database.addMany(...given) : refusal()),
-    upsertMany: (...given) => (isOpen ? database.upsertMany(...given) : refusal()),
-    deleteIn: (...given) => (isOpen ? database.deleteIn(...given) : refusal()),
+    run: (query) => (isOpen ? database.run(query) : rejectAsClosed()),
+    selectIn: (...args) => (isOpen ? database.selectIn(...args) : lateRead(() => database.selectIn(...args))),
+    insertMany: (...args) => (isOpen ? database.insertMany(...args) : rejectAsClosed()),
+    updateMany: (...args) => (isOpen ? database.updateMany(...args) : rejectAsClosed()),
+    addMany: (...args) => (isOpen ? database.addMany(...args) : rejectAsClosed()),
+    upsertMany: (...args) => (isOpen ? database.upsertMany(...args) : rejectAsClosed()),
+    deleteIn: (...args) => (isOpen ? database.deleteIn(...args) : rejectAsClosed()),
   })
   const handles: Record<string, Database> = {}
   for (const [name, database] of Object.entries(databases)) handles[name] = handleOf(database)
@@ -45,7 +45,7 @@ export function closable(databases: Readonly<Record<string, Database>>): Closabl
   }
 }
 
-function refusal(): Promise<never> {
+function rejectAsClosed(): Promise<never> {
   const refused = Promise.reject(
     new HeadraceError(
       'transaction-closed',

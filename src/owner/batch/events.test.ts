@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { afterTest, codeOf, errorOf, heard, take, temporaryFolder } from '../../../test/support/apps.ts'
+import { afterTest, codeOf, errorOf, collectEvents, sendCommand, temporaryFolder } from '../../../test/support/apps.ts'
 import type { EventOptions } from '../../app/definition.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { sqliteQueue } from '../../queue/sqlite/engine.ts'
@@ -87,7 +87,7 @@ async function site(): Promise<Site> {
 }
 
 const send = (app: App, name: string, input: object, id?: string): Promise<{ body: string }> =>
-  take(app, name, input, id === undefined ? {} : { id }).outcome
+  sendCommand(app, name, input, id === undefined ? {} : { id }).outcome
 
 const empty = async (app: App): Promise<void> => {
   await expect.poll(async () => (await app.status()).counts.events).toBe(0)
@@ -178,7 +178,7 @@ describe('what a command emits', () => {
     const engine = sqliteQueue({ file })
     afterTest(() => engine.close())
     const lease = await (await engine.open('news')).lease({ group: 'default', partition: 0, ttlMs: 60_000 })
-    const published = heard('headrace:queue-publish')
+    const published = collectEvents('headrace:queue-publish')
     for (const n of [1, 2, 3]) {
       await second.submit(emitting, ['news'])
       // What is acknowledged would be taken again if it came again.

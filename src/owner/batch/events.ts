@@ -27,8 +27,8 @@ export function storedEvents(entry: Entry, emitted: readonly EmittedEvent[], top
   const now = Date.now()
   return emitted.map((event: EmittedEvent, index) => {
     checkNames('An emitted event', event, eventNames)
-    const { topic, message, key = entry.key, headers: given = {} } = event
-    const headers = traceparent === undefined ? given : { traceparent, ...given }
+    const { topic, message, key = entry.key, headers: eventHeaders = {} } = event
+    const headers = traceparent === undefined ? eventHeaders : { traceparent, ...eventHeaders }
     if (!topics.has(topic))
       throw new HeadraceError(
         'topic-unknown',

@@ -1,7 +1,7 @@
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { z } from 'zod'
-import { codeOf, heard, next, rowsOf, started, temporaryFolder } from '../../../test/support/apps.ts'
-import { nowhere } from '../../../test/support/nowhere.ts'
+import { codeOf, collectEvents, nextEvent, rowsOf, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
+import { refusingAddress } from '../../../test/support/nowhere.ts'
 import { useSteppedClock } from '../../../test/support/stepped-clock.ts'
 import type { Database } from '../../databases/contract.ts'
 import { redisLocks } from '../../entries/redis.ts'
@@ -18,7 +18,7 @@ function store() {
 }
 
 async function appOf(commands: readonly AnyCommand[], options: AppOptions = {}): Promise<App> {
-  return started(defineApp({ name: 'handlers', commands, dataDir: temporaryFolder(), ...fast, ...options }))
+  return startForTest(defineApp({ name: 'handlers', commands, dataDir: temporaryFolder(), ...fast, ...options }))
 }
 
 const stored = (app: App): number[] =>
@@ -55,7 +55,7 @@ describe('a handler that never settles', () => {
 
   it('is tried as often as its command says; others pass between its tries, and its caller gets an outcome', async () => {
     useSteppedClock(10)
-    let tries = 0
+    let attempts = 0
     const hang = command('hang.again', {
       input,
       key,
@@ -63,19 +63,19 @@ describe('a handler that never settles', () => {
       retries: 3,
       timeoutMs: 50,
       run: async ({ input, databases }) => {
-        if (input.n === 2) await new Promise(() => (tries += 1))
+        if (input.n === 2) await new Promise(() => (attempts += 1))
         await databases.store.insertMany('t', [input])
         return accept()
       },
     })
     const app = await appOf([hang], { retryBaseMs: 500, retryMaxMs: 500 })
-    const failed = next('headrace:retry')
+    const failed = nextEvent('headrace:retry')
     const hung = app.submit(hang, { n: 2 })
     await failed
     expect(await app.submit(hang, { n: 1 })).toMatchObject({ status: 'committed' })
-    expect(tries).toBeLessThan(4)
+    expect(attempts).toBeLessThan(4)
     expect(await hung).toMatchObject({ status: 'failed', code: 'handler-timeout' })
-    expect(tries).toBe(4)
+    expect(attempts).toBe(4)
   })
 
   for (const stage of ['load', 'save'] as const) {
@@ -277,15 +277,15 @@ describe('a decide() that', () => {
     ['a bare result', { orderId: 1 }],
     ['a rejection without a code', { accepted: false, code: '' }],
     ['a bigint', 5n],
-  ])('answers %s fails its command for good', async (_what, answer) => {
-    let tries = 0
+  ])('answers %s fails its command for good', async (_what, result) => {
+    let attempts = 0
     const odd = batchOf('decide.odd', (() => {
-      tries += 1
-      return answer
+      attempts += 1
+      return result
     }) as never)
     const app = await appOf([odd])
     expect(await app.submit(odd, { n: 1 })).toMatchObject({ status: 'failed', code: 'decide-invalid' })
-    expect(tries).toBe(1)
+    expect(attempts).toBe(1)
   })
 
   it('answers with something that holds itself fails its command for good', async () => {
@@ -349,7 +349,7 @@ describe('a result that', () => {
       },
     })
     const app = await appOf([odd], { resultBytesMax: 100 })
-    const retries = heard('headrace:retry')
+    const retries = collectEvents('headrace:retry')
     expect(await app.submit(odd, { n: 1 })).toMatchObject({ status: 'failed', code: 'result-invalid' })
     expect(stored(app)).toEqual([])
     expect(retries).toEqual([])
@@ -403,7 +403,7 @@ describe('an error of Headrace that a handler throws', () => {
       },
     })
     const app = await appOf([run, batch], { batchRetriesMax: 2 })
-    const retries = heard('headrace:retry')
+    const retries = collectEvents('headrace:retry')
     const outcomes = await Promise.all([1, 2, 3].flatMap((n) => [app.submit(run, { n }), app.submit(batch, { n: n + 10 })]))
     const good = { status: 'committed' }
     const bad = { status: 'failed', code }
@@ -415,7 +415,7 @@ describe('an error of Headrace that a handler throws', () => {
 })
 
 it('a handler that uses a lock whose engine is away fails alone, and others go on', async () => {
-  const locks = createLocks(redisLocks({ url: `redis://${nowhere}` }))
+  const locks = createLocks(redisLocks({ url: `redis://${refusingAddress}` }))
   onTestFinished(() => locks.close())
   const locking = command('lock.use', {
     input,

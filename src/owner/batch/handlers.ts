@@ -13,74 +13,74 @@ import type { Batch } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isInstance } from '../../std/errors/thrown.ts'
 import type { Command } from '../command.ts'
-import { checkedDecision } from './decision.ts'
-import { closable } from './closable-handles.ts'
-import { type KeptInput, withLent } from './input-snapshots.ts'
-import { conflictIn, isOfStorage, judge } from '../failures/retry-policy.ts'
+import { validateDecision } from './decision.ts'
+import { createClosableHandles } from './closable-handles.ts'
+import { type InputSnapshot, withBorrowedInputs } from './input-snapshots.ts'
+import { conflictIn, isStorageError, decideRetry } from '../failures/retry-policy.ts'
 import { callerId } from '../outcome.ts'
-import { impureRejections, snapshot } from './purity.ts'
-import { runSegment } from './run-in-savepoints.ts'
+import { impureRejections, snapshotState } from './purity.ts'
+import { runInSavepoints } from './run-in-savepoints.ts'
 import { segmentsInOrder } from './segments.ts'
 import { applyTables } from '../tables/apply.ts'
-import { halvesOf, partsOf, readsSnapshot } from '../failures/constraint-violations.ts'
+import { halvesOf, splitAtViolation, readsSnapshot } from '../failures/constraint-violations.ts'
 import {
-  type Calls,
-  Culprits,
-  call,
+  type AttemptState,
+  CommandsFailed,
+  callHandler,
   type HandlerContext,
   HandlerFailed,
-  type Inputs,
-  note,
-  noteFailed,
+  type BatchInputs,
+  recordDecision,
+  recordFailure,
   type Segment,
   segmentOf,
-  settleRefused,
-  standsBehind,
+  handleViolation,
+  deferIfKeyWaits,
   submittedOf,
-  type Work,
+  type HandlerResults,
 } from './attempt-state.ts'
 
-type FastForm = BatchHandlers<unknown, Handles, unknown, Decision>
+type LoadDecideSave = BatchHandlers<unknown, Handles, unknown, Decision>
 
 export async function callHandlers(
-  { limits, topics, signs, violations, neighbours, schemas, costs }: HandlerContext,
+  { limits, topics, heartbeats, violations, contention, schemas, costs }: HandlerContext,
   batch: Batch,
   segments: readonly (readonly Command[])[],
-  inputs: Inputs,
+  inputs: BatchInputs,
   mayDefer: boolean,
-): Promise<Work> {
-  const work: Work = {
+): Promise<HandlerResults> {
+  const results: HandlerResults = {
     outcomes: new Map(),
     events: new Map(),
     failed: [],
-    behind: [],
+    keyBlocked: [],
     invalidated: new Set(),
     times: { loadMs: 0, decideMs: 0, saveMs: 0 },
   }
-  const calls: Calls = {
+  const attempt: AttemptState = {
     limits,
     topics,
-    signs,
+    heartbeats,
     violations,
-    neighbours,
+    contention,
     schemas,
     costs,
     mayDefer,
     runsAlone: new Map(),
     batch,
-    work,
+    results,
     inputs,
     waitingKeys: new Set(),
-    left: segments.toReversed(),
-    putOff: null,
+    remainingSegments: segments.toReversed(),
+    deferred: null,
   }
   costs.start(batch, segments)
   try {
-    for (let commands = nextOf(calls); commands !== undefined; commands = nextOf(calls)) {
+    for (let commands = nextSegment(attempt); commands !== undefined; commands = nextSegment(attempt)) {
       // A handler has caught it. A savepoint would take it for that of its own command, and go on with half of the work before it.
       if (batch.failure !== null) throw new HandlerFailed(batch.failure)
       try {
-        await (commands[0]?.definition?.options.tables === undefined ? applySegment : applyTables)(calls, commands)
+        await (commands[0]?.definition?.options.tables === undefined ? applySegment : applyTables)(attempt, commands)
       } finally {
         costs.charge(commands)
       }
@@ -88,149 +88,165 @@ export async function callHandlers(
   } finally {
     costs.end()
   }
-  return work
+  return results
 }
 
-async function applySegment(calls: Calls, commands: readonly Command[]): Promise<void> {
-  const { batch, neighbours, violations } = calls
-  const segment = segmentOf(calls, commands)
+async function applySegment(attempt: AttemptState, commands: readonly Command[]): Promise<void> {
+  const { batch, contention, violations } = attempt
+  const segment = segmentOf(attempt, commands)
   const first = segment.commands[0]
   if (first === undefined || first.definition === null) return
   const { handlers } = first.definition
-  if (neighbours.watchesHandlers && !('run' in handlers)) await neighbours.before(batch, segment.commands)
-  if ('run' in handlers) return runSegment(calls, segment, handlers)
+  if (contention.watchesHandlers && !('run' in handlers)) await contention.beforeHandler(batch, segment.commands)
+  if ('run' in handlers) return runInSavepoints(attempt, segment, handlers)
   try {
-    if (violations.hasFailed(first)) await decideInParts(calls, segment.commands, handlers, null)
-    else await decideSegment(calls, segment, handlers)
+    if (violations.hasFailed(first)) await decideInParts(attempt, segment.commands, handlers, null)
+    else await decideSegment(attempt, segment, handlers)
   } catch (error) {
     // This attempt is lost. The next one finds all culprits within its transaction.
-    if (violationOf(batch.failure) === null && canUndo(calls, error)) violations.guard([first], null)
+    if (violationOf(batch.failure) === null && canUndo(attempt, error)) violations.guard([first], null)
     throw error
   }
 }
 
-function nextOf(calls: Calls): readonly Command[] | undefined {
-  if (calls.left.length === 0 && calls.putOff !== null) {
-    calls.left = segmentsInOrder(calls.putOff.commands).reverse()
-    calls.putOff = null
+function nextSegment(attempt: AttemptState): readonly Command[] | undefined {
+  if (attempt.remainingSegments.length === 0 && attempt.deferred !== null) {
+    attempt.remainingSegments = segmentsInOrder(attempt.deferred.commands).reverse()
+    attempt.deferred = null
   }
-  return calls.left.pop()
+  return attempt.remainingSegments.pop()
 }
 
 /** Why a segment was undone. `culprit` is the command to blame for an error, where that is known. */
-type Setback = { readonly violation: Violation } | { readonly violation: null; readonly error: unknown; readonly culprit: Command | null }
+type SegmentFailure =
+  | { readonly violation: Violation }
+  | { readonly violation: null; readonly error: unknown; readonly culprit: Command | null }
 
 /**
  * Applies the commands but for those that fail, or whose data is refused. Parts run in their order, and
  * each loads what those before it have saved. `expected` spares a try that would fail.
  * Resolves with whether nothing failed or was refused.
  */
-async function decideInParts(calls: Calls, given: readonly Command[], handlers: FastForm, expected: Setback | null): Promise<boolean> {
-  const commands = given.filter((command) => !standsBehind(calls, command))
+async function decideInParts(
+  attempt: AttemptState,
+  candidates: readonly Command[],
+  handlers: LoadDecideSave,
+  expected: SegmentFailure | null,
+): Promise<boolean> {
+  const commands = candidates.filter((command) => !deferIfKeyWaits(attempt, command))
   const [first] = commands
   if (first === undefined) return true
-  const setback = (commands.length > 1 ? expected : null) ?? (await decideOrUndo(calls, segmentOf(calls, commands), handlers))
-  if (setback === null) return true
-  const { violation } = setback
+  const segmentFailure = (commands.length > 1 ? expected : null) ?? (await decideOrUndo(attempt, segmentOf(attempt, commands), handlers))
+  if (segmentFailure === null) return true
+  const { violation } = segmentFailure
   if (violation !== null && commands.length === 1) {
-    if (!settleRefused(calls, first, violation)) await decideInParts(calls, commands, handlers, null)
+    if (!handleViolation(attempt, first, violation)) await decideInParts(attempt, commands, handlers, null)
     return false
   }
-  calls.violations.guard(commands, violation)
-  if (setback.violation === null && setback.culprit !== null) {
-    const { culprit, error } = setback
-    const place = commands.indexOf(culprit)
+  attempt.violations.guard(commands, violation)
+  if (segmentFailure.violation === null && segmentFailure.culprit !== null) {
+    const { culprit, error } = segmentFailure
+    const index = commands.indexOf(culprit)
     // If an earlier command fails too, the culprit has met a state that never comes about, so it runs again.
-    if (await decideInParts(calls, commands.slice(0, place), handlers, null)) noteFailed(calls, judge(culprit, error, calls.limits))
-    else await decideInParts(calls, [culprit], handlers, null)
+    if (await decideInParts(attempt, commands.slice(0, index), handlers, null))
+      recordFailure(attempt, decideRetry(culprit, error, attempt.limits))
+    else await decideInParts(attempt, [culprit], handlers, null)
     // In halves, since otherwise each further culprit would load all the rest again.
-    for (const part of halvesOf(commands.slice(place + 1))) await decideInParts(calls, part, handlers, null)
+    for (const part of halvesOf(commands.slice(index + 1))) await decideInParts(attempt, part, handlers, null)
     return false
   }
-  const parts = violation === null ? halvesOf(commands) : partsOf(commands, violation)
-  let left: Setback | null = setback
-  for (const part of parts) if (!(await decideInParts(calls, part, handlers, part === parts.at(-1) ? left : null))) left = null
+  const parts = violation === null ? halvesOf(commands) : splitAtViolation(commands, violation)
+  let expectedFailure: SegmentFailure | null = segmentFailure
+  for (const part of parts)
+    if (!(await decideInParts(attempt, part, handlers, part === parts.at(-1) ? expectedFailure : null))) expectedFailure = null
   return false
 }
 
 /** Under a savepoint. If it resolves with a setback, nothing of the segment is left. Any other failure ends the batch. */
-async function decideOrUndo(calls: Calls, segment: Segment, handlers: FastForm): Promise<Setback | null> {
-  const { batch, work } = calls
+async function decideOrUndo(attempt: AttemptState, segment: Segment, handlers: LoadDecideSave): Promise<SegmentFailure | null> {
+  const { batch, results } = attempt
   const { commands } = segment
   await batch.savepoint()
-  const handles = closable(segment.databases)
+  const handles = createClosableHandles(segment.databases)
   try {
-    await decideSegment(calls, { ...segment, databases: handles.databases }, handlers)
+    await decideSegment(attempt, { ...segment, databases: handles.databases }, handlers)
     if (batch.failure !== null) throw new HandlerFailed(batch.failure)
     await batch.releaseSavepoint()
     return null
   } catch (error) {
     const violation = violationOf(batch.failure)
-    if (violation === null ? !canUndo(calls, error) : readsSnapshot(commands[0] as Command)) throw error
+    if (violation === null ? !canUndo(attempt, error) : readsSnapshot(commands[0] as Command)) throw error
     handles.close()
     await batch.rollbackToSavepoint()
     for (const command of commands) {
-      work.outcomes.delete(command)
-      work.events.delete(command)
+      results.outcomes.delete(command)
+      results.events.delete(command)
     }
     if (violation !== null) return { violation }
-    const [failure] = isInstance(error, Culprits) ? error.failures : []
+    const [failure] = isInstance(error, CommandsFailed) ? error.failures : []
     if (failure !== undefined) return { violation, error: failure.error, culprit: failure.command }
     return { violation, error: (error as HandlerFailed).error, culprit: commands.length === 1 ? (commands[0] as Command) : null }
   }
 }
 
 /** Whether a handler has failed on its own, so that a savepoint can undo it. A handler that ran out of time may still use the batch. */
-function canUndo({ batch: { failure } }: Calls, error: unknown): boolean {
-  if (isOfStorage(failure) || conflictIn(failure) !== null) return false
-  if (!isInstance(error, HandlerFailed)) return isInstance(error, Culprits)
+function canUndo({ batch: { failure } }: AttemptState, error: unknown): boolean {
+  if (isStorageError(failure) || conflictIn(failure) !== null) return false
+  if (!isInstance(error, HandlerFailed)) return isInstance(error, CommandsFailed)
   return !(HeadraceError.is(error.error) && error.error.code === 'handler-timeout')
 }
 
-async function decideSegment(calls: Calls, segment: Segment, handlers: FastForm): Promise<void> {
+async function decideSegment(attempt: AttemptState, segment: Segment, handlers: LoadDecideSave): Promise<void> {
   const { submitted, databases } = segment
-  const { times } = calls.work
+  const { times } = attempt.results
   const start = performance.now()
-  const state = await call(calls, segment, 'load', () => handlers.load(submitted, databases))
+  const state = await callHandler(attempt, segment, 'load', () => handlers.load(submitted, databases))
   const loaded = performance.now()
-  calls.signs.alive(segment.timeoutMs)
-  const accepted = decideAll(calls, segment, state, handlers)
+  attempt.heartbeats.alive(segment.timeoutMs)
+  const accepted = decideAll(attempt, segment, state, handlers)
   const decided = performance.now()
-  if (accepted.length > 0) await call(calls, segment, 'save', () => handlers.save(state, accepted, databases))
+  if (accepted.length > 0) await callHandler(attempt, segment, 'save', () => handlers.save(state, accepted, databases))
   times.loadMs += loaded - start
   times.decideMs += decided - loaded
   times.saveMs += performance.now() - decided
 }
 
-function decideAll(calls: Calls, { commands, submitted }: Segment, state: unknown, handlers: FastForm): Applied<unknown, never>[] {
-  const before = snapshot(state)
+function decideAll(
+  attempt: AttemptState,
+  { commands, submitted }: Segment,
+  state: unknown,
+  handlers: LoadDecideSave,
+): Applied<unknown, never>[] {
+  const before = snapshotState(state)
   const accepted: Applied<unknown, never>[] = []
-  const verdicts: boolean[] = []
+  const acceptedFlags: boolean[] = []
   commands.forEach((command, index) => {
-    const given = submitted[index] as Submitted<unknown>
+    const submission = submitted[index] as Submitted<unknown>
     try {
-      const decision = checkedDecision(command.entry.command, handlers.decide(state, given.input, given))
-      verdicts.push(decision.accepted)
-      note(calls, command, given, decision)
+      const decision = validateDecision(command.entry.command, handlers.decide(state, submission.input, submission))
+      acceptedFlags.push(decision.accepted)
+      recordDecision(attempt, command, submission, decision)
       // On Node 20, `{ ...given, result }` takes five times as long, and gives each object a shape of its own, which slows `save`, too.
-      if (decision.accepted) accepted.push(Object.assign({}, given, { result: decision.result as never }))
+      if (decision.accepted) accepted.push(Object.assign({}, submission, { result: decision.result as never }))
     } catch (error) {
-      throw new Culprits([{ command, error }])
+      throw new CommandsFailed([{ command, error }])
     }
   })
   if (before === null) return accepted
-  const impure = withLent((lend) =>
-    impureRejections(before, state, verdicts, (copy, index) => {
+  const impure = withBorrowedInputs((lend) =>
+    impureRejections(before, state, acceptedFlags, (copy, index) => {
       const command = commands[index] as Command
-      const given = submittedOf(command, lend(calls.inputs.kept.get(command) as KeptInput))
-      return handlers.decide(copy, given.input, given).accepted
+      const submission = submittedOf(command, lend(attempt.inputs.snapshots.get(command) as InputSnapshot))
+      return handlers.decide(copy, submission.input, submission).accepted
     }),
   )
   if (impure.length === 0) return accepted
-  throw new Culprits(impure.map((index) => ({ command: commands[index] as Command, error: impurity(commands[index] as Command) })))
+  throw new CommandsFailed(
+    impure.map((index) => ({ command: commands[index] as Command, error: impurityError(commands[index] as Command) })),
+  )
 }
 
-function impurity({ entry }: Command): HeadraceError {
+function impurityError({ entry }: Command): HeadraceError {
   return new HeadraceError(
     'decide-impure',
     `decide() of command '${entry.command}' changed the state and then rejected ${callerId(entry.id)}. Return reject() before the first change to the state.`,

@@ -1,10 +1,10 @@
 import { inspect } from 'node:util'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { started, temporaryFolder } from '../../../test/support/apps.ts'
+import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { accept, command, defineApp, reject } from '../../index.ts'
 import { createRandom } from '../../std/random.ts'
-import { KeptInput, withLent } from './input-snapshots.ts'
+import { InputSnapshot, withBorrowedInputs } from './input-snapshots.ts'
 
 it.each(['rejected', 'failed'])('an input that decide() puts into its state counts once, beside a command that is %s', async (status) => {
   let saved: unknown
@@ -25,7 +25,7 @@ it.each(['rejected', 'failed'])('an input that decide() puts into its state coun
       saved = carts.get('ann')
     },
   })
-  const app = await started(defineApp({ name: 'shop', commands: [add], dataDir: temporaryFolder() }))
+  const app = await startForTest(defineApp({ name: 'shop', commands: [add], dataDir: temporaryFolder() }))
   const inputs = [
     { cart: 'ann', items: ['a'] },
     { cart: 'ann', items: ['b'] },
@@ -51,14 +51,14 @@ it('a rejection that changes the state is found beside a constant that decide() 
     },
     save() {},
   })
-  const app = await started(defineApp({ name: 'shop', commands: [buy], dataDir: temporaryFolder() }))
+  const app = await startForTest(defineApp({ name: 'shop', commands: [buy], dataDir: temporaryFolder() }))
   const outcomes = await Promise.all([1, 2].map(() => app.submit(buy, { plan: 'gold' })))
   expect(outcomes).toMatchObject([{ status: 'committed' }, { status: 'failed' }])
 })
 
 /** Decides these steps in one batch, before a command that is rejected or fails, and gives the state that was saved. */
 async function savedAfter<Input, State>(
-  neighbour: string,
+  otherStatus: string,
   load: () => State,
   steps: readonly [input: () => Input, change: (state: State, input: Input) => unknown][],
 ): Promise<State | undefined> {
@@ -69,7 +69,7 @@ async function savedAfter<Input, State>(
     retries: 0,
     load,
     decide(state, { n, made }) {
-      if (n < 0 && neighbour === 'rejected') return reject('no')
+      if (n < 0 && otherStatus === 'rejected') return reject('no')
       if (n < 0) throw new Error('no')
       steps[n]?.[1](state, made as Input)
       return accept()
@@ -78,19 +78,19 @@ async function savedAfter<Input, State>(
       saved = state
     },
   })
-  const app = await started(defineApp({ name: 'shop', commands: [step], dataDir: temporaryFolder() }))
+  const app = await startForTest(defineApp({ name: 'shop', commands: [step], dataDir: temporaryFolder() }))
   const outcomes = await Promise.all([...steps.keys(), -1].map((n) => app.submit(step, n)))
-  expect(outcomes.map(({ status }) => status)).toEqual([...steps.map(() => 'committed'), neighbour])
+  expect(outcomes.map(({ status }) => status)).toEqual([...steps.map(() => 'committed'), otherStatus])
   return saved
 }
 
-describe.each(['rejected', 'failed'])('beside a command that is %s, a part of an input in the state', (neighbour) => {
+describe.each(['rejected', 'failed'])('beside a command that is %s, a part of an input in the state', (otherStatus) => {
   /** The first step puts its input into the state; each of the others has an input of the same kind. */
   async function changed<Input>(input: () => Input, ...changes: ((held: Input, next: Input) => unknown)[]): Promise<Input | undefined> {
     class Rules {
       check(): void {}
     }
-    const saved = await savedAfter<Input, { held?: Input; rules: Rules }>(neighbour, () => ({ rules: new Rules() }), [
+    const saved = await savedAfter<Input, { held?: Input; rules: Rules }>(otherStatus, () => ({ rules: new Rules() }), [
       [input, (state, first) => Object.assign(state, { held: first })],
       ...changes.map((change, index): [() => Input, (state: { held?: Input; rules: Rules }, next: Input) => unknown] => [
         input,
@@ -138,7 +138,7 @@ describe.each(['rejected', 'failed'])('beside a command that is %s, a part of an
   })
 })
 
-const keptOf = (value: unknown): KeptInput => new KeptInput({ value, caller: null }, { input: '', caller: '' })
+const snapshotOf = (value: unknown): InputSnapshot => new InputSnapshot({ value, caller: null }, { input: '', caller: '' })
 
 it.each([
   [2_000, 'for one command, not for each', 1],
@@ -151,7 +151,7 @@ it.each([
   }
   const counted = new Proxy({ cents: 1 }, { getOwnPropertyDescriptor })
   const prices = Array.from({ length }, () => counted)
-  for (let commands = 0; commands < 3; commands++) keptOf({ prices })
+  for (let commands = 0; commands < 3; commands++) snapshotOf({ prices })
   expect(reads).toBe(times)
 })
 
@@ -162,16 +162,16 @@ it('no getter is called, and a new object has the getters, symbols, hidden field
   const make = () =>
     Object.defineProperties({ plan, n: 1, [currency]: 'EUR', slots: new Array(3) }, { next: { get: never }, hidden: { value: 1 } })
   const value = make()
-  const kept = keptOf(value)
+  const snapshot = snapshotOf(value)
   value.n += 1
   value.slots.push(1)
-  const given = withLent((lend) => lend(kept).value) as typeof value
-  expect(inspect(given, { showHidden: true })).toBe(inspect(make(), { showHidden: true }))
-  expect(given.plan === plan).toBe(true)
+  const borrowed = withBorrowedInputs((lend) => lend(snapshot).value) as typeof value
+  expect(inspect(borrowed, { showHidden: true })).toBe(inspect(make(), { showHidden: true }))
+  expect(borrowed.plan === plan).toBe(true)
 })
 
 it('whatever is done to objects that hold each other, they are given as before, and a trial leaves them as they were', () => {
-  const shown = (value: unknown): string => inspect(value, { depth: null })
+  const format = (value: unknown): string => inspect(value, { depth: null })
   for (let seed = 1; seed <= 200; seed++) {
     const random = createRandom(seed)
     const kinds = [() => ({}), () => Object.create(null), () => [], () => new Map(), () => new Set(), () => new Date(0)]
@@ -189,14 +189,14 @@ it('whatever is done to objects that hold each other, they are given as before, 
       for (let time = 0; time < times; time++) change(random.pick(among))
     }
     changeSome(objects, 10)
-    const [kept, before] = [keptOf(objects), shown(objects)]
+    const [snapshot, before] = [snapshotOf(objects), format(objects)]
     changeSome(objects, random.int(3))
-    const after = shown(objects)
-    withLent((lend) => {
-      const given = lend(kept).value as object[]
-      expect(shown(given), `seed ${seed}`).toBe(before)
-      changeSome(given, 3)
+    const after = format(objects)
+    withBorrowedInputs((lend) => {
+      const borrowed = lend(snapshot).value as object[]
+      expect(format(borrowed), `seed ${seed}`).toBe(before)
+      changeSome(borrowed, 3)
     })
-    expect(shown(objects), `seed ${seed}`).toBe(after)
+    expect(format(objects), `seed ${seed}`).toBe(after)
   }
 })

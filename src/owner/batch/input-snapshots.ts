@@ -9,78 +9,78 @@
  * always shared: no copy would have their private fields.
  */
 import type { Entry } from '../../home/contract.ts'
-import type { Given } from '../admission/validate.ts'
+import type { ValidatedInput } from '../admission/validate.ts'
 
 /** What one object holds, in order: its items, or names and values by turns. */
 type Content = readonly unknown[]
-type Lent = [object, Content][]
+type BorrowedObjects = [object, Content][]
 
 /** In the place of a getter, which is never called, and of a field that is not enumerable. */
-const asItIs = Symbol('as it is')
+const originalField = Symbol('as it is')
 
 /** A schema may add anything to an input: so many items are noted beyond what its JSON text can hold, and so deep. */
 const addedItemsMax = 16_384
 const depthMax = 256
 
-/** Objects with more than `narrowItemsMax` below them. One that is met again is a constant of the app, too wide to note for each command. */
-const wide = new WeakSet<object>()
-const narrowItemsMax = 512
+/** Objects with more than `smallItemsMax` below them. One that is met again is a constant of the app, too wide to note for each command. */
+const largeObjects = new WeakSet<object>()
+const smallItemsMax = 512
 
-export class KeptInput {
-  readonly #given: Given
+export class InputSnapshot {
+  readonly #input: ValidatedInput
   readonly #contents = new Map<object, Content>()
   #itemsLeft: number
 
-  constructor(given: Given, { input, caller }: Pick<Entry, 'input' | 'caller'>) {
-    this.#given = given
+  constructor(validated: ValidatedInput, { input, caller }: Pick<Entry, 'input' | 'caller'>) {
+    this.#input = validated
     this.#itemsLeft = input.length + caller.length + addedItemsMax
-    this.#note(given.value, 0)
-    this.#note(given.caller, 0)
+    this.#capture(validated.value, 0)
+    this.#capture(validated.caller, 0)
   }
 
-  /** `lent` is told of the objects in it that are not new: see `withLent`. */
-  asBefore(lent?: Lent): Given {
-    const anew = new Map<unknown, object>()
-    for (const [object, content] of this.#contents) if (!holds(object, content)) anew.set(object, emptyLike(object))
-    if (anew.size > 0) this.#addHolders(anew)
-    const now = (item: unknown): unknown => anew.get(item) ?? item
+  /** `borrowed` is told of the objects in it that are not new: see `withBorrowedInputs`. */
+  restore(borrowed?: BorrowedObjects): ValidatedInput {
+    const copies = new Map<unknown, object>()
+    for (const [object, content] of this.#contents) if (!isUnchanged(object, content)) copies.set(object, emptyLike(object))
+    if (copies.size > 0) this.#copyParents(copies)
+    const restored = (item: unknown): unknown => copies.get(item) ?? item
     for (const [object, content] of this.#contents) {
-      const made = anew.get(object)
-      if (made === undefined) lent?.push([object, content])
-      else fill(made, content.map(now), object)
+      const copy = copies.get(object)
+      if (copy === undefined) borrowed?.push([object, content])
+      else fill(copy, content.map(restored), object)
     }
-    return anew.size === 0 ? this.#given : { value: now(this.#given.value), caller: now(this.#given.caller) }
+    return copies.size === 0 ? this.#input : { value: restored(this.#input.value), caller: restored(this.#input.caller) }
   }
 
-  #note(value: unknown, depth: number): void {
-    if (typeof value !== 'object' || value === null || depth > depthMax || this.#contents.has(value) || wide.has(value)) return
+  #capture(value: unknown, depth: number): void {
+    if (typeof value !== 'object' || value === null || depth > depthMax || this.#contents.has(value) || largeObjects.has(value)) return
     const left = this.#itemsLeft
     const content = contentOf(value, left)
     if (content === null) return
     this.#contents.set(value, content)
     this.#itemsLeft -= content.length
-    for (const item of content) this.#note(item, depth + 1)
-    if (left - this.#itemsLeft > narrowItemsMax) wide.add(value)
+    for (const item of content) this.#capture(item, depth + 1)
+    if (left - this.#itemsLeft > smallItemsMax) largeObjects.add(value)
   }
 
   /** Whatever holds a new object is new, too. Parts come after their holders, unless they are held twice. */
-  #addHolders(anew: Map<unknown, object>): void {
-    const partsFirst = [...this.#contents].reverse()
-    for (let known = 0; known < anew.size; ) {
-      known = anew.size
-      for (const [object, content] of partsFirst)
-        if (!anew.has(object) && content.some((item) => anew.has(item))) anew.set(object, emptyLike(object))
+  #copyParents(copies: Map<unknown, object>): void {
+    const childrenFirst = [...this.#contents].reverse()
+    for (let known = 0; known < copies.size; ) {
+      known = copies.size
+      for (const [object, content] of childrenFirst)
+        if (!copies.has(object) && content.some((item) => copies.has(item))) copies.set(object, emptyLike(object))
     }
   }
 }
 
-/** For decisions that are only a trial: the real state may hold what they are lent, so their changes to it are undone. `trial` must not wait. */
-export function withLent<T>(trial: (lend: (kept: KeptInput) => Given) => T): T {
-  const lent: Lent = []
+/** For decisions that are only a trial: the real state may hold what they are lent, so their changes to it are undone. `dryRun` must not wait. */
+export function withBorrowedInputs<T>(dryRun: (borrow: (snapshot: InputSnapshot) => ValidatedInput) => T): T {
+  const borrowed: BorrowedObjects = []
   try {
-    return trial((kept) => kept.asBefore(lent))
+    return dryRun((snapshot) => snapshot.restore(borrowed))
   } finally {
-    for (const [object, content] of lent) if (!holds(object, content)) fill(object, content, object)
+    for (const [object, content] of borrowed) if (!isUnchanged(object, content)) fill(object, content, object)
   }
 }
 
@@ -102,20 +102,20 @@ function contentOf(object: object, itemsMax: number): Content | null {
   for (const symbol of Object.getOwnPropertySymbols(object)) names.push(symbol)
   if (2 * names.length > itemsMax) {
     // To count them takes long, too.
-    if (names.length > narrowItemsMax) wide.add(object)
+    if (names.length > smallItemsMax) largeObjects.add(object)
     return null
   }
   for (const name of names) {
     const field = Reflect.getOwnPropertyDescriptor(object, name)
-    content.push(name, field?.enumerable === true && 'value' in field ? field.value : asItIs)
+    content.push(name, field?.enumerable === true && 'value' in field ? field.value : originalField)
   }
   return content
 }
 
-function holds(object: object, content: Content): boolean {
-  const now = Array.isArray(object) ? object : contentOf(object, content.length)
-  if (now?.length !== content.length) return false
-  for (let at = 0; at < content.length; at++) if (!Object.is(now[at], content[at])) return false
+function isUnchanged(object: object, content: Content): boolean {
+  const current = Array.isArray(object) ? object : contentOf(object, content.length)
+  if (current?.length !== content.length) return false
+  for (let at = 0; at < content.length; at++) if (!Object.is(current[at], content[at])) return false
   return true
 }
 
@@ -150,8 +150,8 @@ function fillFields(object: object, content: Content, original: object): void {
   for (const name of Reflect.ownKeys(object)) Reflect.deleteProperty(object, name)
   for (let at = 0; at < content.length; at += 2) {
     const [name, value] = [content[at] as string | symbol, content[at + 1]]
-    const field = value === asItIs ? fields.get(name) : { value, writable: true, enumerable: true, configurable: true }
+    const field = value === originalField ? fields.get(name) : { value, writable: true, enumerable: true, configurable: true }
     // Not by assignment: a field may be named __proto__. A sealed object takes the value alone.
-    if (field !== undefined && !Reflect.defineProperty(object, name, field) && value !== asItIs) Reflect.set(object, name, value)
+    if (field !== undefined && !Reflect.defineProperty(object, name, field) && value !== originalField) Reflect.set(object, name, value)
   }
 }

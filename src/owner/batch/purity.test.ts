@@ -1,10 +1,10 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { impureRejections, snapshot } from './purity.ts'
+import { impureRejections, snapshotState } from './purity.ts'
 
 /** Decides a batch on a state, then asks who was impure: what the pipeline does. */
-function judged<State, Input>(state: State, inputs: readonly Input[], decide: (state: State, input: Input) => boolean): number[] {
-  const before = snapshot(state)
+function impureIndexes<State, Input>(state: State, inputs: readonly Input[], decide: (state: State, input: Input) => boolean): number[] {
+  const before = snapshotState(state)
   const accepted = inputs.map((input) => decide(state, input))
   if (before === null) return []
   return impureRejections(before, state, accepted, (copy, index) => decide(copy as State, inputs[index] as Input))
@@ -63,7 +63,7 @@ describe('a decide() that rejects before its first change', () => {
       fc.property(
         fc.nat(30),
         fc.array(order('nothing'), { maxLength: 40 }),
-        (left, orders) => void expect(judged(newShop(left), orders, buy)).toEqual([]),
+        (left, orders) => void expect(impureIndexes(newShop(left), orders, buy)).toEqual([]),
       ),
     )
   })
@@ -77,15 +77,15 @@ describe('a decide() that rejects before its first change', () => {
           state.heads += 1
           return true
         }
-        expect(judged({ heads: 0 }, coins, decide)).toEqual([])
+        expect(impureIndexes({ heads: 0 }, coins, decide)).toEqual([])
       }),
     )
   })
 
   it('is never accused for a state that cannot be copied', () => {
     const withFunction = { left: 1, log: (): void => undefined }
-    expect(snapshot(withFunction)).toBeNull()
-    expect(judged(withFunction, [2, 1, 2], (state, quantity) => quantity <= state.left)).toEqual([])
+    expect(snapshotState(withFunction)).toBeNull()
+    expect(impureIndexes(withFunction, [2, 1, 2], (state, quantity) => quantity <= state.left)).toEqual([])
   })
 
   it('is never accused for a state of classes, whose copies have lost their methods', () => {
@@ -97,12 +97,12 @@ describe('a decide() that rejects before its first change', () => {
         return true
       }
     }
-    expect(judged(new Stock(), [2, 2, 1, 1], (stock, quantity) => stock.take(quantity))).toEqual([])
+    expect(impureIndexes(new Stock(), [2, 2, 1, 1], (stock, quantity) => stock.take(quantity))).toEqual([])
   })
 
   it('is never accused when it rejects everything, or nothing', () => {
-    expect(judged(newShop(0), [{ sku: 'a', buyer: 'x', quantity: 1, spoils: 'nothing' }], buy)).toEqual([])
-    expect(judged(newShop(9), [{ sku: 'a', buyer: 'x', quantity: 1, spoils: 'map' }], buy)).toEqual([])
+    expect(impureIndexes(newShop(0), [{ sku: 'a', buyer: 'x', quantity: 1, spoils: 'nothing' }], buy)).toEqual([])
+    expect(impureIndexes(newShop(9), [{ sku: 'a', buyer: 'x', quantity: 1, spoils: 'map' }], buy)).toEqual([])
   })
 })
 
@@ -114,7 +114,7 @@ describe('a decide() that changes the state and then rejects', () => {
         fc.property(fc.array(order('nothing'), { maxLength: 20 }), fc.nat(20), (orders, at) => {
           const place = Math.min(at, orders.length)
           const batch = [...orders.slice(0, place), spoiled, ...orders.slice(place)]
-          expect(judged(newShop(8), batch, buy)).toEqual([place])
+          expect(impureIndexes(newShop(8), batch, buy)).toEqual([place])
         }),
       )
     })
@@ -124,10 +124,10 @@ describe('a decide() that changes the state and then rejects', () => {
     const bad: Order = { sku: 'b', buyer: 'y', quantity: 50, spoils: 'set' }
     const other: Order = { sku: 'a', buyer: 'z', quantity: 50, spoils: 'nested' }
     const good: Order = { sku: 'a', buyer: 'x', quantity: 1, spoils: 'nothing' }
-    expect(judged(newShop(5), [good, bad, good, other, good], buy)).toEqual([1, 3])
+    expect(impureIndexes(newShop(5), [good, bad, good, other, good], buy)).toEqual([1, 3])
   })
 
   it('is found when the first command of the batch did it', () => {
-    expect(judged(newShop(0), [{ sku: 'a', buyer: 'x', quantity: 1, spoils: 'map' }], buy)).toEqual([0])
+    expect(impureIndexes(newShop(0), [{ sku: 'a', buyer: 'x', quantity: 1, spoils: 'map' }], buy)).toEqual([0])
   })
 })

@@ -16,7 +16,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { deserialize, serialize } from 'node:v8'
 
 /** The state as it was, or null when it cannot be copied. */
-export function snapshot(state: unknown): Buffer | null {
+export function snapshotState(state: unknown): Buffer | null {
   try {
     return serialize(state)
   } catch {
@@ -43,22 +43,22 @@ export function impureRejections(
     accepted.forEach((wasAccepted, index) => {
       if (wasAccepted) decide(replayed, index)
     })
-    const end = snapshot(after)
+    const end = snapshotState(after)
     if (end?.equals(serialize(replayed)) === true) return []
     if (isDeepStrictEqual(replayed, after)) return []
   } catch {
     // A copy without its prototypes may not be decidable at all; then each rejection below is not either.
   }
-  return blame(deserialize(before), accepted, decide)
+  return findImpure(deserialize(before), accepted, decide)
 }
 
-function blame(state: unknown, accepted: readonly boolean[], decide: (state: unknown, index: number) => boolean): number[] {
+function findImpure(state: unknown, accepted: readonly boolean[], decide: (state: unknown, index: number) => boolean): number[] {
   const found: number[] = []
   try {
     for (let index = 0; index < accepted.length; index++) {
       const before = accepted[index] === true ? null : serialize(state)
-      const now = decide(state, index)
-      if (before !== null && !now && !before.equals(serialize(state))) found.push(index)
+      const isAccepted = decide(state, index)
+      if (before !== null && !isAccepted && !before.equals(serialize(state))) found.push(index)
     }
   } catch {
     return []

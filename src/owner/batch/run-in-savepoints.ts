@@ -1,69 +1,73 @@
 /** Calls `run` for one command at a time, each inside a savepoint, so that a command that rejects or throws is undone alone. */
 import type { Decision, Handles, RunHandler, Submitted } from '../../app/command.ts'
-import { withinTime } from '../../app/user-code-timeout.ts'
+import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
 import { violationOf } from '../../databases/failure-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { checkedDecision } from './decision.ts'
-import { type ClosableHandles, closable } from './closable-handles.ts'
-import { isOfStorage, isRowLocked, judge, postponed } from '../failures/retry-policy.ts'
+import { validateDecision } from './decision.ts'
+import { type ClosableHandles, createClosableHandles } from './closable-handles.ts'
+import { isStorageError, isRowLocked, decideRetry, postpone } from '../failures/retry-policy.ts'
 import { readsSnapshot } from '../failures/constraint-violations.ts'
 import {
-  type Calls,
-  Culprits,
-  note,
-  noteFailed,
+  type AttemptState,
+  CommandsFailed,
+  recordDecision,
+  recordFailure,
   type Segment,
   segmentOf,
-  settleRefused,
-  standsBehind,
-  standstill,
+  handleViolation,
+  deferIfKeyWaits,
+  externalTimeoutCause,
 } from './attempt-state.ts'
 
-export async function runSegment(calls: Calls, segment: Segment, { run }: RunHandler<unknown, Handles, Decision>): Promise<void> {
+export async function runInSavepoints(
+  attempt: AttemptState,
+  segment: Segment,
+  { run }: RunHandler<unknown, Handles, Decision>,
+): Promise<void> {
   const { commands, submitted, timeoutMs } = segment
-  const { batch, work, limits, neighbours } = calls
+  const { batch, results, limits, contention } = attempt
   const start = performance.now()
-  const { saveMs } = work.times
+  const { saveMs } = results.times
   let handles: ClosableHandles | null = null
   const closeHandles = (): void => {
     handles?.close()
     handles = null
   }
   for (const [index, command] of commands.entries()) {
-    if (standsBehind(calls, command)) continue
-    calls.signs.alive(timeoutMs)
-    if (neighbours.watchesHandlers) await neighbours.before(batch, [command])
+    if (deferIfKeyWaits(attempt, command)) continue
+    attempt.heartbeats.alive(timeoutMs)
+    if (contention.watchesHandlers) await contention.beforeHandler(batch, [command])
     await batch.savepoint()
-    handles ??= closable(segment.databases)
+    handles ??= createClosableHandles(segment.databases)
     const { databases } = handles
     try {
-      const given = submitted[index] as Submitted<unknown>
-      const answer = await withinTime(`run of command '${command.entry.command}'`, timeoutMs, ({ signal }) =>
-        run({ databases, signal, ...given }),
+      const submission = submitted[index] as Submitted<unknown>
+      const result = await withUserCodeTimeout(`run of command '${command.entry.command}'`, timeoutMs, ({ signal }) =>
+        run({ databases, signal, ...submission }),
       )
-      const decision = checkedDecision(command.entry.command, answer)
-      note(calls, command, given, decision)
+      const decision = validateDecision(command.entry.command, result)
+      recordDecision(attempt, command, submission, decision)
       if (!decision.accepted) closeHandles()
       await (decision.accepted ? batch.releaseSavepoint() : batch.rollbackToSavepoint())
     } catch (error) {
       closeHandles()
-      const gaveWay = neighbours.met(batch.failure, [command])
+      const backedOff = contention.recordIfConflict(batch.failure, [command])
       // Nothing is lost by beginning again, with a turn: else each command would miss the same row.
-      if (gaveWay && index === 0 && work.outcomes.size === 0 && neighbours.mayTakeTurn) throw error
+      if (backedOff && index === 0 && results.outcomes.size === 0 && contention.mayWaitForLocks) throw error
       // The storage itself failed, or the handler may still use the batch: it cannot go on.
-      if (isOfStorage(batch.failure)) throw error
+      if (isStorageError(batch.failure)) throw error
       if (HeadraceError.is(error) && error.code === 'handler-timeout')
-        throw (await standstill(calls, error, timeoutMs)) ?? new Culprits([{ command, error }])
+        throw (await externalTimeoutCause(attempt, error, timeoutMs)) ?? new CommandsFailed([{ command, error }])
       const violation = violationOf(batch.failure)
       if (violation !== null && readsSnapshot(command)) throw error
       const isLocked = isRowLocked(batch.failure)
       await batch.rollbackToSavepoint()
-      work.outcomes.delete(command)
-      work.events.delete(command)
-      if (violation === null) noteFailed(calls, isLocked ? postponed(command, limits) : judge(command, error, limits))
-      else if (!settleRefused(calls, command, violation)) await runSegment(calls, segmentOf(calls, [command]), { run })
+      results.outcomes.delete(command)
+      results.events.delete(command)
+      if (violation === null) recordFailure(attempt, isLocked ? postpone(command, limits) : decideRetry(command, error, limits))
+      else if (!handleViolation(attempt, command, violation)) await runInSavepoints(attempt, segmentOf(attempt, [command]), { run })
     }
-    calls.costs.charge([command])
+    attempt.costs.charge([command])
   }
-  work.times.saveMs = saveMs + performance.now() - start
+  results.times.saveMs = saveMs + performance.now() - start
 }

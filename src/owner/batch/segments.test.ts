@@ -9,16 +9,16 @@ const mix = (commands: number, keys: number): fc.Arbitrary<Command[]> =>
     .array(fc.record({ command: fc.nat(commands - 1), key: fc.nat(keys - 1) }), { maxLength: 200, size: 'max' })
     .map((items) => items.map(({ command, key }, index) => commandFor(index + 1, { command: `command-${command}`, key: `key-${key}` })))
 
-const positions = (given: readonly Command[]): number[] => given.map(({ entry }) => entry.position)
+const positions = (input: readonly Command[]): number[] => input.map(({ entry }) => entry.position)
 
 describe('the segments of a batch', () => {
   it('keep the order of every key, for any mix of commands', () => {
     fc.assert(
-      fc.property(mix(4, 6), (given) => {
-        const applied = segmentsOf(given).flat()
-        for (const key of new Set(given.map((each) => each.entry.key))) {
+      fc.property(mix(4, 6), (input) => {
+        const applied = segmentsOf(input).flat()
+        for (const key of new Set(input.map((each) => each.entry.key))) {
           const ofKey = (all: readonly Command[]): number[] => positions(all.filter((each) => each.entry.key === key))
-          expect(ofKey(applied)).toEqual(ofKey(given))
+          expect(ofKey(applied)).toEqual(ofKey(input))
         }
       }),
     )
@@ -26,9 +26,9 @@ describe('the segments of a batch', () => {
 
   it('hold every command exactly once, and one kind of command each', () => {
     fc.assert(
-      fc.property(mix(4, 6), (given) => {
-        const segments = segmentsOf(given)
-        expect(positions(segments.flat()).sort((a, b) => a - b)).toEqual(positions(given))
+      fc.property(mix(4, 6), (input) => {
+        const segments = segmentsOf(input)
+        expect(positions(segments.flat()).sort((a, b) => a - b)).toEqual(positions(input))
         for (const segment of segments) expect(new Set(segment.map(({ entry }) => entry.command)).size).toBe(1)
       }),
     )
@@ -36,8 +36,8 @@ describe('the segments of a batch', () => {
 
   it('keep the order of arrival within a segment', () => {
     fc.assert(
-      fc.property(mix(4, 6), (given) => {
-        for (const segment of segmentsOf(given)) expect(positions(segment)).toEqual(positions(segment).sort((a, b) => a - b))
+      fc.property(mix(4, 6), (input) => {
+        for (const segment of segmentsOf(input)) expect(positions(segment)).toEqual(positions(segment).sort((a, b) => a - b))
       }),
     )
   })
@@ -45,10 +45,10 @@ describe('the segments of a batch', () => {
   it('are one per command when no key has commands of two kinds, however they are mixed', () => {
     fc.assert(
       fc.property(fc.array(fc.nat(3), { minLength: 1, maxLength: 200, size: 'max' }), (commands) => {
-        const given = commands.map((command, index) =>
+        const input = commands.map((command, index) =>
           commandFor(index + 1, { command: `command-${command}`, key: `key-${command}-${index % 5}` }),
         )
-        expect(segmentsOf(given)).toHaveLength(new Set(commands).size)
+        expect(segmentsOf(input)).toHaveLength(new Set(commands).size)
       }),
     )
   })
@@ -67,9 +67,9 @@ describe('the segments of a batch', () => {
 
   it('are never more than the longest chain of changes on any key asks for', () => {
     fc.assert(
-      fc.property(mix(2, 1), (given) => {
-        const changes = given.filter((each, index) => index > 0 && given[index - 1]?.entry.command !== each.entry.command).length
-        expect(segmentsOf(given)).toHaveLength(given.length === 0 ? 0 : changes + 1)
+      fc.property(mix(2, 1), (input) => {
+        const changes = input.filter((each, index) => index > 0 && input[index - 1]?.entry.command !== each.entry.command).length
+        expect(segmentsOf(input)).toHaveLength(input.length === 0 ? 0 : changes + 1)
       }),
     )
   })

@@ -19,21 +19,21 @@ const kindOf = (command: Command): string => (isBatchedWithTables(command) ? '' 
 export function segmentsOf(commands: readonly Command[]): Command[][] {
   const segments: Command[][] = []
   /** Per kind, its segments by index. */
-  const places = new Map<string, number[]>()
+  const indexesByKind = new Map<string, number[]>()
   const lastOfKey = new Map<string, number>()
   for (const item of commands) {
     const { key } = item.entry
     const kind = kindOf(item)
     const earliest = lastOfKey.get(key) ?? 0
-    let own = places.get(kind)
-    if (own === undefined) {
-      own = []
-      places.set(kind, own)
+    let indexes = indexesByKind.get(kind)
+    if (indexes === undefined) {
+      indexes = []
+      indexesByKind.set(kind, indexes)
     }
-    let index = own.find((place) => place >= earliest)
+    let index = indexes.find((each) => each >= earliest)
     if (index === undefined) {
       index = segments.push([]) - 1
-      own.push(index)
+      indexes.push(index)
     }
     segments[index]?.push(item)
     lastOfKey.set(key, index)
@@ -54,10 +54,10 @@ export function segmentsBy(commands: readonly Command[], kind: (command: Command
   const segments: Command[][] = []
   let last: string | null = null
   for (const command of commands) {
-    const own = kind(command)
-    if (own !== last) segments.push([])
+    const currentKind = kind(command)
+    if (currentKind !== last) segments.push([])
     segments.at(-1)?.push(command)
-    last = own
+    last = currentKind
   }
   return segments
 }

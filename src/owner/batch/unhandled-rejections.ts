@@ -14,49 +14,50 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { HandlerFailed } from './attempt-state.ts'
 
 /** Calls that are marked after a rejection. */
-const markedCalls = 1_000
+const trackedCallsAfterRejection = 1_000
 
-interface Call {
-  readonly marked: boolean
-  stray: { readonly error: unknown } | null
+interface HandlerCall {
+  readonly isTracked: boolean
+  rejection: { readonly error: unknown } | null
 }
 
-const origin = new AsyncLocalStorage<Call>()
-const underWay = new Set<Call>()
-let toMark = 0
+const callStorage = new AsyncLocalStorage<HandlerCall>()
+const activeCalls = new Set<HandlerCall>()
+let callsToTrack = 0
 
 /** A promise was rejected meanwhile, and it is not known whose it was: nobody is to blame, and the batch has to be repeated. */
-export class InDoubt extends Error {
+export class UnattributedRejection extends Error {
   readonly error: unknown
   constructor(error: unknown) {
     super('A promise was rejected while handlers were running, and may belong to one of them')
-    this.name = 'InDoubt'
+    this.name = 'UnattributedRejection'
     this.error = error
   }
 }
 
-/** Calls the handlers of a batch. Throws 'HandlerFailed' when they leave a rejected promise behind, and 'InDoubt' when they may have. */
-export async function whole<Work>(handlers: () => Promise<Work>): Promise<Work> {
-  const call: Call = { marked: toMark > 0, stray: null }
-  if (call.marked) toMark -= 1
-  underWay.add(call)
+/** Calls the handlers of a batch. Throws 'HandlerFailed' when they leave a rejected promise behind, and 'UnattributedRejection' when they may have. */
+export async function trackRejections<Work>(handlers: () => Promise<Work>): Promise<Work> {
+  const call: HandlerCall = { isTracked: callsToTrack > 0, rejection: null }
+  if (call.isTracked) callsToTrack -= 1
+  activeCalls.add(call)
   try {
-    const work = await (call.marked ? origin.run(call, handlers) : handlers())
+    const work = await (call.isTracked ? callStorage.run(call, handlers) : handlers())
     // Only after a turn of the event loop is it known that a promise was rejected and that nobody awaits it.
     await new Promise(setImmediate)
-    if (call.stray !== null) throw call.marked ? new HandlerFailed(call.stray.error) : new InDoubt(call.stray.error)
+    if (call.rejection !== null)
+      throw call.isTracked ? new HandlerFailed(call.rejection.error) : new UnattributedRejection(call.rejection.error)
     return work
   } finally {
-    underWay.delete(call)
-    if (call.marked && toMark === 0 && underWay.size === 0) origin.disable()
+    activeCalls.delete(call)
+    if (call.isTracked && callsToTrack === 0 && activeCalls.size === 0) callStorage.disable()
   }
 }
 
 /** Called by the process with every such rejection, where it comes up. False when no batch answers for it for sure. */
-export function blame(error: unknown): boolean {
-  if (underWay.size === 0) return false
-  toMark = markedCalls
-  const own = origin.getStore()
-  for (const call of underWay) if (call === own || (own === undefined && !call.marked)) call.stray ??= { error }
-  return own !== undefined && underWay.has(own)
+export function attributeRejection(error: unknown): boolean {
+  if (activeCalls.size === 0) return false
+  callsToTrack = trackedCallsAfterRejection
+  const source = callStorage.getStore()
+  for (const call of activeCalls) if (call === source || (source === undefined && !call.isTracked)) call.rejection ??= { error }
+  return source !== undefined && activeCalls.has(source)
 }

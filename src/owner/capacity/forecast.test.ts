@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { Forecast } from './forecast.ts'
-import { Trail } from './time-series.ts'
+import { OutcomeForecast } from './forecast.ts'
+import { TimeSeries } from './time-series.ts'
 
 const minute = 60_000
 const hour = 60 * minute
@@ -10,19 +10,19 @@ const most = 200e6
 /** A home with a retention of a day, minute by minute. The owner begins at `from`. Gives the hours that it foresees at each minute. */
 function foreseen(perSecondAt: (hours: number) => number, from: number, until: number): (number | null)[] {
   const totals = [0]
-  const forecast = new Forecast(24 * hour, 24 * hour, from * hour)
-  const told: (number | null)[] = []
+  const forecast = new OutcomeForecast(24 * hour, 24 * hour, from * hour)
+  const forecasts: (number | null)[] = []
   for (let at = 1; at <= until * 60; at++) {
     const total = (totals[at - 1] as number) + perSecondAt((at - 1) / 60) * 60
     totals.push(total)
     if (at <= from * 60) continue
-    forecast.note(at * minute, total - (totals[from * 60] as number))
+    forecast.record(at * minute, total - (totals[from * 60] as number))
     const ms = forecast.msUntil(total - (totals[at - 24 * 60] ?? 0), most)
-    told.push(ms === null ? null : ms / hour)
+    forecasts.push(ms === null ? null : ms / hour)
   }
-  return told
+  return forecasts
 }
-const alarms = (told: readonly (number | null)[]): number => told.filter((hours) => hours !== null).length
+const alarms = (forecasts: readonly (number | null)[]): number => forecasts.filter((hours) => hours !== null).length
 
 test.each([0, 5])('a rate that is too high is foreseen to the minute, by an owner that began after %i hours', (from) => {
   expect(foreseen(() => 3_000, from, 6).at(-1)).toBeCloseTo(most / 3_000 / 3_600 - 6, 2)
@@ -45,9 +45,9 @@ test('a spike of ten minutes is no reason for a forecast, whenever it comes', ()
 })
 
 test('the peak of each day is no reason, once there is a day before it', () => {
-  const told = foreseen((at) => (at % 24 < 10 ? 4_000 : 300), 0, 72)
-  expect(alarms(told.slice(0, 24 * 60))).toBeGreaterThan(0)
-  expect(alarms(told.slice(24 * 60))).toBe(0)
+  const forecasts = foreseen((at) => (at % 24 < 10 ? 4_000 : 300), 0, 72)
+  expect(alarms(forecasts.slice(0, 24 * 60))).toBeGreaterThan(0)
+  expect(alarms(forecasts.slice(24 * 60))).toBe(0)
 })
 
 test('a peak that lasts longer than that of the day before is foreseen to reach the limit', () => {
@@ -55,27 +55,27 @@ test('a peak that lasts longer than that of the day before is foreseen to reach 
 })
 
 test('a home that keeps outcomes for longer than the retention grows on after it', () => {
-  const forecast = new Forecast(24 * hour, 30 * hour, 0)
-  for (let at = 1; at <= 25 * 60; at++) forecast.note(at * minute, at * 120_000)
+  const forecast = new OutcomeForecast(24 * hour, 30 * hour, 0)
+  for (let at = 1; at <= 25 * 60; at++) forecast.record(at * minute, at * 120_000)
   expect((forecast.msUntil(180e6, most) as number) / hour).toBeCloseTo(20e6 / 2_000 / 3_600, 2)
 })
 
 test('outcomes that have outlived their retention are not counted on to go', () => {
-  const forecast = new Forecast(hour, hour, 0)
-  for (let at = 1; at <= 120; at++) forecast.note(at * minute, Math.max(0, at - 90) * 600)
+  const forecast = new OutcomeForecast(hour, hour, 0)
+  for (let at = 1; at <= 120; at++) forecast.record(at * minute, Math.max(0, at - 90) * 600)
   expect(forecast.msUntil(100_000, 106_000)).toBeCloseTo(10 * minute, -3)
 })
 
 test('a trail tells the growth of a steady number over any span, however unevenly it is noted', () => {
   fc.assert(
     fc.property(fc.array(fc.integer({ min: 0, max: 5_000 })), fc.integer({ min: 0, max: 3_600 }), (gaps, ms) => {
-      const trail = new Trail(3_600, 0, 7)
+      const series = new TimeSeries(3_600, 0, 7)
       let at = 0
       for (const gap of gaps) {
         at += gap
-        trail.note(at, 7 + 2 * at)
+        series.record(at, 7 + 2 * at)
       }
-      expect(trail.growthWithin(ms)).toBeCloseTo(2 * Math.min(ms, at), 5)
+      expect(series.growthWithin(ms)).toBeCloseTo(2 * Math.min(ms, at), 5)
     }),
   )
 })

@@ -11,81 +11,82 @@
  * - A rate that is no higher than one retention ago is taken to repeat the course since
  *   then: the peak of each day is followed by its night.
  */
-import { Trail } from './time-series.ts'
+import { TimeSeries } from './time-series.ts'
 
 const spanMs = 600_000
-const spans = 3
-export const recentMs = spans * spanMs
+const spanCount = 3
+export const recentMs = spanCount * spanMs
 /** A rate repeats an earlier one when it is at most so many times as high. */
 const repeatsFactorMax = 1.1
 /** Times within a life that are looked at. */
 const steps = 360
 
-export class Forecast {
+export class OutcomeForecast {
   readonly #retentionMs: number
-  readonly #lifeMs: number
+  readonly #outcomeTtlMs: number
   readonly #startedAt: number
-  readonly #recent: Trail
-  readonly #life: Trail
+  readonly #recentSeries: TimeSeries
+  readonly #ttlSeries: TimeSeries
   #ageMs = 0
 
-  /** `lifeMs`: for how long home keeps an outcome at most. */
-  constructor(retentionMs: number, lifeMs: number, now: number) {
+  /** `outcomeTtlMs`: for how long home keeps an outcome at most. */
+  constructor(retentionMs: number, outcomeTtlMs: number, now: number) {
     this.#retentionMs = retentionMs
-    this.#lifeMs = lifeMs
+    this.#outcomeTtlMs = outcomeTtlMs
     this.#startedAt = now
-    this.#recent = new Trail(recentMs, now, 0)
-    this.#life = new Trail(lifeMs + recentMs, now, 0)
+    this.#recentSeries = new TimeSeries(recentMs, now, 0)
+    this.#ttlSeries = new TimeSeries(outcomeTtlMs + recentMs, now, 0)
   }
 
   /** `decided`: all outcomes that this owner has made. */
-  note(now: number, decided: number): void {
+  record(now: number, decided: number): void {
     this.#ageMs = now - this.#startedAt
-    this.#recent.note(now, decided)
-    this.#life.note(now, decided)
+    this.#recentSeries.record(now, decided)
+    this.#ttlSeries.record(now, decided)
   }
 
-  get decidedLately(): number {
-    return this.#recent.growthWithin(recentMs)
+  get recentOutcomes(): number {
+    return this.#recentSeries.growthWithin(recentMs)
   }
 
   get perSecond(): number {
-    const inSpan = (span: number): number => this.#recent.growthWithin((span + 1) * spanMs) - this.#recent.growthWithin(span * spanMs)
-    return (Math.min(...Array.from({ length: spans }, (_, span) => inSpan(span))) * 1_000) / spanMs
+    const inSpan = (span: number): number =>
+      this.#recentSeries.growthWithin((span + 1) * spanMs) - this.#recentSeries.growthWithin(span * spanMs)
+    return (Math.min(...Array.from({ length: spanCount }, (_, span) => inSpan(span))) * 1_000) / spanMs
   }
 
-  /** Milliseconds until the `remembered` outcomes have become `most`; null when they will not. */
-  msUntil(remembered: number, most: number): number | null {
-    if (remembered >= most) return 0
+  /** Milliseconds until the `stored` outcomes have become `limit`; null when they will not. */
+  msUntil(stored: number, limit: number): number | null {
+    if (stored >= limit) return 0
     const perMs = this.perSecond / 1_000
     if (perMs <= 0) return null
-    const [coming, staying] = [this.#coming(perMs), this.#staying(remembered, perMs)]
-    const stepMs = this.#lifeMs / steps
-    for (let step = 0, before = remembered; step < steps; step++) {
-      const next = coming((step + 1) * stepMs) + staying((step + 1) * stepMs)
-      if (next >= most) return (step + (most - before) / (next - before)) * stepMs
+    const [arriving, remaining] = [this.#arriving(perMs), this.#remaining(stored, perMs)]
+    const stepMs = this.#outcomeTtlMs / steps
+    for (let step = 0, before = stored; step < steps; step++) {
+      const next = arriving((step + 1) * stepMs) + remaining((step + 1) * stepMs)
+      if (next >= limit) return (step + (limit - before) / (next - before)) * stepMs
       before = next
     }
     return null
   }
 
   /** The outcomes that come within so many milliseconds. */
-  #coming(perMs: number): (ms: number) => number {
+  #arriving(perMs: number): (ms: number) => number {
     const roundMs = this.#retentionMs
-    const inRound = this.#life.growthWithin(roundMs)
-    const perMsThen = (this.#life.growthWithin(roundMs + recentMs) - inRound) / recentMs
-    if (perMs > perMsThen * repeatsFactorMax) return (ms) => perMs * ms
-    return (ms) => Math.floor(ms / roundMs + 1) * inRound - this.#life.growthWithin(roundMs - (ms % roundMs))
+    const inRound = this.#ttlSeries.growthWithin(roundMs)
+    const previousPerMs = (this.#ttlSeries.growthWithin(roundMs + recentMs) - inRound) / recentMs
+    if (perMs > previousPerMs * repeatsFactorMax) return (ms) => perMs * ms
+    return (ms) => Math.floor(ms / roundMs + 1) * inRound - this.#ttlSeries.growthWithin(roundMs - (ms % roundMs))
   }
 
   /** Those of the present outcomes that are still there after so many milliseconds. */
-  #staying(remembered: number, perMs: number): (ms: number) => number {
-    const [lifeMs, ageMs] = [this.#lifeMs, this.#ageMs]
-    const inherited = Math.max(0, remembered - this.#life.growthWithin(lifeMs))
-    const inheritedPerMs = ageMs < lifeMs ? Math.max(perMs, inherited / (lifeMs - ageMs)) : 0
-    const youngerThan = (ms: number): number => this.#life.growthWithin(ms) + Math.max(0, ms - ageMs) * inheritedPerMs
+  #remaining(stored: number, perMs: number): (ms: number) => number {
+    const [outcomeTtlMs, ageMs] = [this.#outcomeTtlMs, this.#ageMs]
+    const inherited = Math.max(0, stored - this.#ttlSeries.growthWithin(outcomeTtlMs))
+    const inheritedPerMs = ageMs < outcomeTtlMs ? Math.max(perMs, inherited / (outcomeTtlMs - ageMs)) : 0
+    const youngerThan = (ms: number): number => this.#ttlSeries.growthWithin(ms) + Math.max(0, ms - ageMs) * inheritedPerMs
     // What has outlived its life is held back by something, and may stay.
-    const overdue = Math.max(0, remembered - youngerThan(lifeMs))
-    return (ms) => Math.min(remembered, overdue + youngerThan(lifeMs - ms))
+    const overdue = Math.max(0, stored - youngerThan(outcomeTtlMs))
+    return (ms) => Math.min(stored, overdue + youngerThan(outcomeTtlMs - ms))
   }
 }

@@ -1,16 +1,16 @@
 import { expect, test } from 'vitest'
 import { resolveOptions } from '../../app/options.ts'
 import { noCounts } from '../../home/contract.ts'
-import { idBytesAtStart, outcomeCosts, roomFor } from '../../models/storage.ts'
-import { Load } from '../admission/admission-control.ts'
-import { carried, diskForOutcomes } from './sustainable-rate.ts'
-import { RoomWatch } from './monitor.ts'
+import { idBytesAtStart, outcomeCosts, capacityFor } from '../../models/storage.ts'
+import { AdmissionControl } from '../admission/admission-control.ts'
+import { checkSustainableRate, diskForOutcomes } from './sustainable-rate.ts'
+import { CapacityMonitor } from './monitor.ts'
 
 const gib = 1024 ** 3
 const limits = resolveOptions({}, {})
 
 function watched({ diskBytes = 1_000 * gib, othersBytes = 0, memoryBytes = 16 * gib, shared = false } = {}) {
-  const load = new Load(limits, noCounts)
+  const admission = new AdmissionControl(limits, noCounts)
   const state = { now: 0, homeBytes: 0, usedBytes: gib / 8, reusableBytes: 0 }
   const space = () => ({
     homeBytes: state.homeBytes,
@@ -19,25 +19,25 @@ function watched({ diskBytes = 1_000 * gib, othersBytes = 0, memoryBytes = 16 * 
     reusableBytes: state.reusableBytes,
   })
   const home = shared ? { shared } : { shared, space }
-  const watch = new RoomWatch({
+  const watch = new CapacityMonitor({
     limits,
-    load,
+    admission,
     home,
     now: () => state.now,
     memory: () => ({ usedBytes: state.usedBytes, bytes: memoryBytes }),
   })
   return {
-    load,
+    load: admission,
     state,
     watch,
-    near: () => watch.sight().map(({ check }) => check),
-    said: async () => (await watch.sight()[0]?.explain())?.[0],
+    near: () => watch.detect().map(({ check }) => check),
+    firstFinding: async () => (await watch.detect()[0]?.explain())?.[0],
     write(perSecond: number, minutes: number, bytesEach: number = outcomeCosts.sqlite.diskBytes): void {
       for (let minute = 0; minute < minutes; minute++) {
         state.now += 60_000
         state.homeBytes += perSecond * 60 * bytesEach
-        load.outcomes += perSecond * 60
-        load.served(perSecond * 60, 1)
+        admission.outcomes += perSecond * 60
+        admission.recordBatch(perSecond * 60, 1)
         watch.tick()
       }
     },
@@ -53,11 +53,11 @@ test.each([false, true])('the default options carry 1,000 commands a second with
 })
 
 test('outcomesMax is warned of twelve hours ahead, with the time and the remedy', async () => {
-  const { write, near, said } = watched()
+  const { write, near, firstFinding } = watched()
   write(3_000, 6 * 60)
   expect(near()).toEqual([])
   write(3_000, 60)
-  expect(await said()).toMatchObject({
+  expect(await firstFinding()).toMatchObject({
     check: 'room-outcomes',
     level: 'warn',
     found:
@@ -71,7 +71,7 @@ test('the disk is foreseen by what outcomes really take', async () => {
   small.write(1_000, 60)
   large.write(1_000, 60, 5_000)
   expect(small.near()).toEqual([])
-  expect(await large.said()).toMatchObject({ check: 'room-disk', found: expect.stringContaining('limit is reached in 5 h') })
+  expect(await large.firstFinding()).toMatchObject({ check: 'room-disk', found: expect.stringContaining('limit is reached in 5 h') })
 })
 
 test('the disk is foreseen when the rows of the app fill it, though outcomes expire as fast as they come', () => {
@@ -126,33 +126,36 @@ test.each([
   ['events', 'eventsMax', 'room-events', 0.5],
   ['deadEvents', 'deadEventsMax', 'room-dead-events', 0.5],
 ] as const)('%s near %s is a trouble before a command is refused, and does not flicker', async (count, limit, check, from) => {
-  const { load, near, said, watch } = watched()
+  const { load, near, firstFinding, watch } = watched()
   const at = (share: number): string[] => {
     load[count] = (limits[limit] as number) * share
     return near()
   }
   expect([from - 0.01, from, from - 0.01, from - 0.2, from].map(at)).toEqual([[], [check], [check], [], [check]])
   expect(load.refusal(1)).toBeNull()
-  expect(watch.vitals).toContainEqual({ limit, share: from, reachedInMs: null, isNear: true })
+  expect(watch.healthMetrics).toContainEqual({ limit, share: from, reachedInMs: null, isNear: true })
   at(1)
-  expect([load.refusal(1)?.code, (await said())?.level]).toEqual(['queue-full', 'error'])
+  expect([load.refusal(1)?.code, (await firstFinding())?.level]).toEqual(['queue-full', 'error'])
 })
 
 test('a machine that is too small is told its rate and what it lacks', () => {
-  const day = (perSecond: number) => roomFor({ home: 'sqlite', perSecond, retentionMs: limits.outcomeRetentionMs })
-  const judged = (diskRate: number, memoryRate: number, given = {}) =>
-    carried({ home: 'sqlite', diskBytes: day(diskRate).diskBytes, memoryBytes: day(memoryRate).startMemoryBytes }, { ...limits, ...given })
+  const day = (perSecond: number) => capacityFor({ home: 'sqlite', perSecond, retentionMs: limits.outcomeRetentionMs })
+  const findingFor = (diskRate: number, memoryRate: number, overrides = {}) =>
+    checkSustainableRate(
+      { home: 'sqlite', diskBytes: day(diskRate).diskBytes, memoryBytes: day(memoryRate).startMemoryBytes },
+      { ...limits, ...overrides },
+    )
 
-  expect(judged(1_000, 1_000).level).toBe('ok')
-  expect(judged(345, 1_000)).toMatchObject({
+  expect(findingFor(1_000, 1_000).level).toBe('ok')
+  expect(findingFor(345, 1_000)).toMatchObject({
     level: 'info',
     found: expect.stringMatching(
       /^This machine sustains 340 commands a second .* For 1,000 .* GiB of disk \(it has .*\), or lower outcomeRet/,
     ),
   })
-  expect(judged(500, 200).details).toEqual({ perSecond: 200, lacks: ['disk', 'memory'] })
-  expect(judged(345, 1_000, { outcomeRetentionMs: 3_600_000 }).level).toBe('ok')
-  expect(judged(345, 1_000, { outcomesMax: 1_000_000 }).level).toBe('ok')
+  expect(findingFor(500, 200).details).toEqual({ perSecond: 200, lacks: ['disk', 'memory'] })
+  expect(findingFor(345, 1_000, { outcomeRetentionMs: 3_600_000 }).level).toBe('ok')
+  expect(findingFor(345, 1_000, { outcomesMax: 1_000_000 }).level).toBe('ok')
 })
 
 test('the outcomes that home has count as room, and the rows of the app do not', () => {

@@ -1,7 +1,7 @@
 /** Room, as the operator of a real app hears of it. */
 import { expect, test, vi } from 'vitest'
 import { call } from '../../../test/http/fixture.ts'
-import { afterTest, next, notes, started } from '../../../test/support/apps.ts'
+import { afterTest, nextEvent, createNotesApp, startForTest } from '../../../test/support/apps.ts'
 import { serve } from '../../edge/index.ts'
 import { listen } from '../../std/diagnostics.ts'
 
@@ -11,10 +11,10 @@ test('a limit that is near is in the metrics, the doctor and the log, while comm
   // The metrics need this function, and the fake one returns nothing.
   Object.assign(performance, { eventLoopUtilization })
   afterTest(() => vi.useRealTimers())
-  const n = notes({ outcomesMax: 1_000 })
+  const n = createNotesApp({ outcomesMax: 1_000 })
   const server = await serve(n.app, { port: 0, logLevel: 'silent', statusTimeoutMs: 30_000 })
   afterTest(() => server.close())
-  const logged = next('headrace:notice', ({ details }) => details?.['check'] === 'room-outcomes')
+  const logged = nextEvent('headrace:notice', ({ details }) => details?.['check'] === 'room-outcomes')
   await Promise.all(Array.from({ length: 850 }, (_, value) => n.app.submit(n.batch, { key: 'k', value })))
 
   const { text } = await call(`${server.url}/metrics`)
@@ -30,29 +30,29 @@ test('a limit that is near is in the metrics, the doctor and the log, while comm
 })
 
 test('the start says once what a machine carries that is too small, as the doctor does; and nothing of another', async () => {
-  const said: unknown[] = []
-  afterTest(listen('headrace:notice', (notice) => notice.details?.['check'] === 'room' && said.push(notice)))
-  await started(notes({ outcomeRetentionMs: 1_000 }).app)
-  expect(said).toEqual([])
+  const notices: unknown[] = []
+  afterTest(listen('headrace:notice', (notice) => notice.details?.['check'] === 'room' && notices.push(notice)))
+  await startForTest(createNotesApp({ outcomeRetentionMs: 1_000 }).app)
+  expect(notices).toEqual([])
 
-  const { app } = notes({ outcomeRetentionMs: 1e12, outcomesMax: 1e15 })
-  await started(app)
+  const { app } = createNotesApp({ outcomeRetentionMs: 1e12, outcomesMax: 1e15 })
+  await startForTest(app)
   const words = expect.stringMatching(/^This machine sustains .* of disk .* of memory/)
-  expect(said).toMatchObject([{ level: 'info', message: words }])
+  expect(notices).toMatchObject([{ level: 'info', message: words }])
   expect(await app.link.operations.troubles?.()).toContainEqual(expect.objectContaining({ check: 'room', level: 'info', found: words }))
 })
 
 test('the memory of a control group counts', async () => {
   const constrained = vi.spyOn(process, 'constrainedMemory').mockReturnValue(512 * 1024 ** 2)
   afterTest(() => constrained.mockRestore())
-  expect((await (await started(notes().app)).link.describe()).room).toContain('of memory (it has 512 MiB)')
+  expect((await (await startForTest(createNotesApp().app)).link.describe()).room).toContain('of memory (it has 512 MiB)')
 })
 
 test('an owner foresees a limit from the commands that it applies', async () => {
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval', 'performance'] })
   afterTest(() => vi.useRealTimers())
-  const n = notes({ outcomesMax: 1_000 })
-  await started(n.app)
+  const n = createNotesApp({ outcomesMax: 1_000 })
+  await startForTest(n.app)
   for (let minute = 0; minute < 30; minute++) {
     await Promise.all(Array.from({ length: 10 }, (_, value) => n.app.submit(n.batch, { key: 'k', value })))
     vi.advanceTimersByTime(60_000)

@@ -2,7 +2,7 @@
 import type { Limits } from '../../app/options.ts'
 import type { HomeSpace } from '../../home/contract.ts'
 import { type Finding, finding } from '../../link/finding-contract.ts'
-import { defaultPerSecond, type HomeKind, idsIn, outcomeCosts, roomFor } from '../../models/storage.ts'
+import { defaultPerSecond, type HomeKind, idsThatFit, outcomeCosts, capacityFor } from '../../models/storage.ts'
 import { formatBytes, formatElapsed } from '../../std/text/format.ts'
 import { memoryBytes } from '../../std/os/machine.ts'
 
@@ -18,30 +18,32 @@ export const diskForOutcomes = ({ leftBytes, homeBytes }: HomeSpace, outcomes: n
   leftBytes + Math.min(homeBytes, outcomes * outcomeCosts.sqlite.diskBytes)
 
 /** 'info' for a machine that is too small: most apps never have that rate, and a running one warns by its own. */
-export function carried(machine: Machine, limits: Pick<Limits, 'outcomeRetentionMs' | 'outcomesMax'>): Finding {
+export function checkSustainableRate(machine: Machine, limits: Pick<Limits, 'outcomeRetentionMs' | 'outcomesMax'>): Finding {
   const { home, diskBytes } = machine
   const { outcomeRetentionMs: retentionMs, outcomesMax } = limits
-  const outcomesOfOne = roomFor({ home, perSecond: 1, retentionMs }).outcomes
-  const wanted = Math.min(defaultPerSecond, outcomesMax / outcomesOfOne)
-  const needs = roomFor({ home, perSecond: wanted, retentionMs })
-  const parts = [
+  const outcomesPerUnitRate = capacityFor({ home, perSecond: 1, retentionMs }).outcomes
+  const targetPerSecond = Math.min(defaultPerSecond, outcomesMax / outcomesPerUnitRate)
+  const needs = capacityFor({ home, perSecond: targetPerSecond, retentionMs })
+  const shortfalls = [
     { name: 'disk', has: diskBytes, needs: needs.diskBytes, outcomes: (diskBytes ?? Infinity) / outcomeCosts[home].diskBytes },
-    { name: 'memory', has: machine.memoryBytes, needs: needs.startMemoryBytes, outcomes: idsIn(machine.memoryBytes) },
+    { name: 'memory', has: machine.memoryBytes, needs: needs.startMemoryBytes, outcomes: idsThatFit(machine.memoryBytes) },
   ].filter(({ outcomes }) => outcomes < needs.outcomes)
-  const kept = `around the clock, with outcomes kept for ${formatElapsed(retentionMs)}`
-  if (parts.length === 0) {
-    const unseen = diskBytes === null ? ` Home's database server needs ${formatBytes(needs.diskBytes)} of disk at that rate.` : ''
-    return finding('room', 'ok', `This machine has capacity for ${rateText(wanted)} ${kept}.${unseen}`)
+  const retentionText = `around the clock, with outcomes kept for ${formatElapsed(retentionMs)}`
+  if (shortfalls.length === 0) {
+    const serverDiskText = diskBytes === null ? ` Home's database server needs ${formatBytes(needs.diskBytes)} of disk at that rate.` : ''
+    return finding('room', 'ok', `This machine has capacity for ${rateText(targetPerSecond)} ${retentionText}.${serverDiskText}`)
   }
-  const perSecond = Math.min(...parts.map(({ outcomes }) => outcomes)) / outcomesOfOne
-  const lacks = parts.map((part) => `${formatBytes(part.needs)} of ${part.name} (it has ${formatBytes(part.has ?? 0)})`).join(' and ')
-  const found = `This machine sustains ${rateText(perSecond)} ${kept}. For ${rateText(wanted)}, give it ${lacks}, or lower outcomeRetentionMs.`
-  return finding('room', 'info', found, undefined, { perSecond: Math.floor(perSecond), lacks: parts.map(({ name }) => name) })
+  const perSecond = Math.min(...shortfalls.map(({ outcomes }) => outcomes)) / outcomesPerUnitRate
+  const lacks = shortfalls
+    .map((shortfall) => `${formatBytes(shortfall.needs)} of ${shortfall.name} (it has ${formatBytes(shortfall.has ?? 0)})`)
+    .join(' and ')
+  const found = `This machine sustains ${rateText(perSecond)} ${retentionText}. For ${rateText(targetPerSecond)}, give it ${lacks}, or lower outcomeRetentionMs.`
+  return finding('room', 'info', found, undefined, { perSecond: Math.floor(perSecond), lacks: shortfalls.map(({ name }) => name) })
 }
 
 /** It may own home next. */
-export const carriedByStandby = (limits: Limits): Finding =>
-  carried({ home: 'postgres', memoryBytes: memoryBytes(), diskBytes: null }, limits)
+export const checkStandbyRate = (limits: Limits): Finding =>
+  checkSustainableRate({ home: 'postgres', memoryBytes: memoryBytes(), diskBytes: null }, limits)
 
 /** Rounded down to two digits: the model knows no more. */
 function rateText(perSecond: number): string {

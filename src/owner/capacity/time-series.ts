@@ -2,7 +2,7 @@
 
 const stepsMax = 360
 
-export class Trail {
+export class TimeSeries {
   readonly #stepMs: number
   /** The last of them is of `#stepAt`. */
   readonly #values: number[]
@@ -17,12 +17,12 @@ export class Trail {
     this.#last = { at, value }
   }
 
-  note(at: number, value: number): void {
+  record(at: number, value: number): void {
     const last = this.#last
     const steps = Math.floor((at - this.#stepAt) / this.#stepMs)
     for (let step = Math.max(1, steps - stepsMax); step <= steps; step++) {
       const share = at === last.at ? 1 : (this.#stepAt + step * this.#stepMs - last.at) / (at - last.at)
-      this.#values.push(between(last.value, value, share))
+      this.#values.push(interpolate(last.value, value, share))
     }
     this.#values.splice(0, this.#values.length - (stepsMax + 1))
     this.#stepAt += steps * this.#stepMs
@@ -35,10 +35,10 @@ export class Trail {
     const { at, value } = this.#last
     const newest = this.#values.length - 1
     const sinceStepMs = at - this.#stepAt
-    if (ms <= sinceStepMs) return value - between(value, this.#values[newest] as number, ms / sinceStepMs)
-    const place = Math.max(0, newest - (ms - sinceStepMs) / this.#stepMs)
-    return value - between(this.#values[Math.floor(place)] as number, this.#values[Math.ceil(place)] as number, place % 1)
+    if (ms <= sinceStepMs) return value - interpolate(value, this.#values[newest] as number, ms / sinceStepMs)
+    const index = Math.max(0, newest - (ms - sinceStepMs) / this.#stepMs)
+    return value - interpolate(this.#values[Math.floor(index)] as number, this.#values[Math.ceil(index)] as number, index % 1)
   }
 }
 
-const between = (from: number, to: number, share: number): number => from + (to - from) * share
+const interpolate = (from: number, to: number, share: number): number => from + (to - from) * share

@@ -12,35 +12,35 @@
  */
 import type { Home, QueuedEvent } from '../../home/contract.ts'
 import type { LogEngine, LogEvent, LogWriter } from '../../command-log/contract.ts'
-import { isBlamed } from '../../queue/contract.ts'
-import { refusedFor, type Sent } from '../../queue/outbox/relay-appender.ts'
+import { isCausedBy } from '../../queue/contract.ts'
+import { toRefusedItem, type SendResult } from '../../queue/outbox/relay-appender.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { detach } from '../../std/async/detach.ts'
-import { tell } from '../../std/diagnostics.ts'
+import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError, headraceErrorOf } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 
-export type OutletHome = Pick<Home, 'events' | 'isOwned'>
+export type PublisherHome = Pick<Home, 'events' | 'isOwned'>
 
 interface Receipt {
   readonly last: Pick<QueuedEvent, 'n' | 'id' | 'at'>
   readonly numbers: Set<number>
 }
 
-interface Way {
+interface TopicWriter {
   readonly writer: LogWriter
   /** Of events that the log has, and home too. */
   published: Receipt | null
 }
 
-export class LogOutlet {
+export class LogEventPublisher {
   readonly #app: string
-  readonly #home: OutletHome
+  readonly #home: PublisherHome
   readonly #topics: ReadonlyMap<string, LogEngine>
-  readonly #life = new Lifetime(() => new HeadraceError('queue-closed'))
-  readonly #ways = new Map<string, Promise<Way>>()
+  readonly #lifetime = new Lifetime(() => new HeadraceError('queue-closed'))
+  readonly #topicWriters = new Map<string, Promise<TopicWriter>>()
 
-  constructor(app: string, home: OutletHome, topics: ReadonlyMap<string, LogEngine>) {
+  constructor(app: string, home: PublisherHome, topics: ReadonlyMap<string, LogEngine>) {
     this.#app = app
     this.#home = home
     this.#topics = topics
@@ -52,79 +52,81 @@ export class LogOutlet {
 
   /** Opens a topic before it has events: readers of the log wait for a page that an older owner has left open. */
   async open(topic: string): Promise<void> {
-    await this.#wayOf(topic)
+    await this.#topicWriterOf(topic)
   }
 
   /** As `send` of an outlet. The caller has forgotten what was published before it calls again. */
-  async send(topic: string, events: readonly QueuedEvent[]): Promise<Sent<QueuedEvent>> {
-    let way: Way | null = null
+  async send(topic: string, events: readonly QueuedEvent[]): Promise<SendResult<QueuedEvent>> {
+    let topicWriter: TopicWriter | null = null
     const published: QueuedEvent[] = []
     try {
-      way = await this.#wayOf(topic)
-      const known = takeKnown(way, events)
-      if (known.length === 0) await this.#publish(topic, way, events, published)
-      return { published: known.length === 0 ? [...events] : known, refused: [], obstacle: null }
+      topicWriter = await this.#topicWriterOf(topic)
+      const alreadyPublished = takeAlreadyPublished(topicWriter, events)
+      if (alreadyPublished.length === 0) await this.#publish(topic, topicWriter, events, published)
+      return { published: alreadyPublished.length === 0 ? [...events] : alreadyPublished, refused: [], blockedBy: null }
     } catch (error) {
-      if (way !== null) {
-        this.#ways.delete(topic)
-        detach(way.writer.close())
+      if (topicWriter !== null) {
+        this.#topicWriters.delete(topic)
+        detach(topicWriter.writer.close())
       }
-      const why = headraceErrorOf(error, 'engine-failed')
-      const culprit = events.find((event) => isBlamed(event, why) && !published.includes(event))
-      if (culprit === undefined) return { published, refused: [], obstacle: why }
+      const failure = headraceErrorOf(error, 'engine-failed')
+      const culprit = events.find((event) => isCausedBy(event, failure) && !published.includes(event))
+      if (culprit === undefined) return { published, refused: [], blockedBy: failure }
       // No event may follow, whose writer would end the page that is open.
       detach(this.open(topic).catch(() => undefined))
-      return { published, refused: [refusedFor(culprit, why)], obstacle: null }
+      return { published, refused: [toRefusedItem(culprit, failure)], blockedBy: null }
     }
   }
 
   /** A page on its way may be published: the next owner finds its receipt. */
   close(): Promise<void> {
-    return this.#life.close(() => Promise.allSettled([...this.#ways.values()].map(async (way) => (await way).writer.close())))
+    return this.#lifetime.close(() =>
+      Promise.allSettled([...this.#topicWriters.values()].map(async (topicWriter) => (await topicWriter).writer.close())),
+    )
   }
 
   /** Adds to `confirmed` what the log has of a page that may yet fail. */
-  async #publish(topic: string, way: Way, events: readonly QueuedEvent[], confirmed: QueuedEvent[]): Promise<void> {
+  async #publish(topic: string, topicWriter: TopicWriter, events: readonly QueuedEvent[], confirmed: QueuedEvent[]): Promise<void> {
     const startedAt = performance.now()
     const last = events.at(-1) as QueuedEvent
     const numbers = events.map(({ n }) => n)
     // Events that were redriven come before those of the last receipt, which must stay in the next one.
-    if (way.published !== null && way.published.last.n < last.n) way.published = null
-    const receipt = textOf(way.published?.last ?? last, [...numbers, ...(way.published?.numbers ?? [])])
+    if (topicWriter.published !== null && topicWriter.published.last.n < last.n) topicWriter.published = null
+    const receipt = serializeReceipt(topicWriter.published?.last ?? last, [...numbers, ...(topicWriter.published?.numbers ?? [])])
     const page = new Map<LogEvent, QueuedEvent>(events.map((event) => [logEventOf(event), event]))
-    this.#life.check()
-    await way.writer.publish([...page.keys()], receipt, (event) => confirmed.push(page.get(event) as QueuedEvent))
+    this.#lifetime.throwIfClosed()
+    await topicWriter.writer.publish([...page.keys()], receipt, (event) => confirmed.push(page.get(event) as QueuedEvent))
     crashPoint('log.after-page')
     const waitMs = performance.now() - startedAt
-    tell('headrace:queue-publish', () => ({ topic, event: 'kept', messages: events.length, duplicates: 0, waitMs, code: null }))
+    publish('headrace:queue-publish', () => ({ topic, event: 'kept', messages: events.length, duplicates: 0, waitMs, code: null }))
   }
 
-  #wayOf(topic: string): Promise<Way> {
-    let way = this.#ways.get(topic)
-    if (way === undefined) {
-      way = this.#open(topic)
-      this.#ways.set(topic, way)
-      way.catch(() => this.#ways.delete(topic))
+  #topicWriterOf(topic: string): Promise<TopicWriter> {
+    let topicWriter = this.#topicWriters.get(topic)
+    if (topicWriter === undefined) {
+      topicWriter = this.#open(topic)
+      this.#topicWriters.set(topic, topicWriter)
+      topicWriter.catch(() => this.#topicWriters.delete(topic))
     }
-    return way
+    return topicWriter
   }
 
-  async #open(topic: string): Promise<Way> {
+  async #open(topic: string): Promise<TopicWriter> {
     const engine = this.#topics.get(topic) as LogEngine
     // Before, too: else an owner that was followed fences the next one at each try.
-    await this.#mustOwn()
-    const writer = await this.#life.during(engine.writer({ app: this.#app, topic }), (unwanted) => unwanted.close())
+    await this.#assertOwnership()
+    const writer = await this.#lifetime.untilClosed(engine.writer({ app: this.#app, topic }), (unwanted) => unwanted.close())
     try {
-      await this.#mustOwn()
-      return { writer, published: await this.#life.during(this.#stillInHome(receiptIn(writer.receipt))) }
+      await this.#assertOwnership()
+      return { writer, published: await this.#lifetime.untilClosed(this.#stillInHome(parseReceipt(writer.receipt))) }
     } catch (error) {
       detach(writer.close())
       throw error
     }
   }
 
-  async #mustOwn(): Promise<void> {
-    const isOwned = await this.#life.during(this.#home.isOwned?.() ?? Promise.resolve(true))
+  async #assertOwnership(): Promise<void> {
+    const isOwned = await this.#lifetime.untilClosed(this.#home.isOwned?.() ?? Promise.resolve(true))
     if (!isOwned) throw new HeadraceError('engine-unavailable', 'Home does not confirm that this node is the owner.')
   }
 
@@ -139,21 +141,21 @@ export class LogOutlet {
 const logEventOf = ({ key, id, headers, body }: QueuedEvent): LogEvent => ({ key, id, headers: JSON.parse(headers), body })
 
 /** Those of the events that were published before. The last event of a receipt comes last, so the receipt ends with it. */
-function takeKnown(way: Way, events: readonly QueuedEvent[]): QueuedEvent[] {
-  const { published } = way
+function takeAlreadyPublished(topicWriter: TopicWriter, events: readonly QueuedEvent[]): QueuedEvent[] {
+  const { published } = topicWriter
   if (published === null) return []
-  const known = events.filter(({ n }) => published.numbers.delete(n))
-  if (!published.numbers.has(published.last.n)) way.published = null
-  return known
+  const alreadyPublished = events.filter(({ n }) => published.numbers.delete(n))
+  if (!published.numbers.has(published.last.n)) topicWriter.published = null
+  return alreadyPublished
 }
 
 /** The numbers stand as distances from the last one. */
-function textOf({ n, id, at }: Receipt['last'], numbers: readonly number[]): string {
+function serializeReceipt({ n, id, at }: Receipt['last'], numbers: readonly number[]): string {
   return JSON.stringify({ n, id, at, before: numbers.map((each) => n - each) })
 }
 
 /** Null for what is no receipt: anybody may have written to its topic. */
-function receiptIn(text: string | null): Receipt | null {
+function parseReceipt(text: string | null): Receipt | null {
   try {
     const { n, id, at, before } = JSON.parse(text ?? '') as Receipt['last'] & { readonly before: readonly number[] }
     return Number.isSafeInteger(n) && n > 0 ? { last: { n, id, at }, numbers: new Set(before.map((distance) => n - distance)) } : null

@@ -13,60 +13,60 @@ import type { Definition } from '../../app/definition.ts'
 import type { Caller, CommandMessage } from '../../link/contract.ts'
 import type { LogEntry, LogMessage } from '../../command-log/contract.ts'
 import { detach } from '../../std/async/detach.ts'
-import { tell } from '../../std/diagnostics.ts'
+import { publish } from '../../std/diagnostics.ts'
 import { type HeadraceError, headraceErrorOf } from '../../std/errors/errors.ts'
 import { Wakeup } from '../../std/async/wakeup.ts'
-import { unless } from '../../std/async/timeout.ts'
-import type { Checked } from '../admission/validate.ts'
+import { withAbort } from '../../std/async/timeout.ts'
+import type { ValidatedCommand } from '../admission/validate.ts'
 import type { IdLookups } from '../admission/id-lookups.ts'
 import { retriesDefault } from '../failures/retry-policy.ts'
-import { type Checker, checker, hopeless } from '../command-queue/message-validator.ts'
-import { FailedChecks } from '../command-queue/validation-failures.ts'
-import { HeldBack } from '../command-queue/deferred-messages.ts'
-import { type MessageName, nameOf, type QueueWatch } from '../command-queue/poison-messages.ts'
-import type { Waiting } from '../backlog/backlog.ts'
-import type { Lanes, Tracked } from './lane-progress.ts'
-import { commandOf, letterOf } from './message.ts'
+import { type MessageValidator, createMessageValidator, permanentErrorCodes } from '../command-queue/message-validator.ts'
+import { ValidationFailures } from '../command-queue/validation-failures.ts'
+import { DeferredMessages } from '../command-queue/deferred-messages.ts'
+import { type MessageHash, messageHashOf, type QueueWatch } from '../command-queue/poison-messages.ts'
+import type { Backlog } from '../backlog/backlog.ts'
+import type { LaneProgress, TrackedEntry } from './lane-progress.ts'
+import { commandOf, deadEventOf } from './message.ts'
 
 /** Bytes of messages that are held back, past which no more of their lanes is read. */
 const pauseBytesMin = 1024 ** 2
 /** Between two looks for room that no end of a command has announced, in milliseconds. */
-const roomLookMs = 20
+const capacityPollMs = 20
 /** Least time between two warnings of messages that are no commands, in milliseconds. */
 const warnEveryMs = 1_000
 
-export interface IntakeParts {
+export interface IntakeDependencies {
   readonly definition: Definition
-  readonly waiting: Waiting
-  readonly lanes: Lanes
+  readonly backlog: Backlog
+  readonly lanes: LaneProgress
   readonly lookups: IdLookups
   readonly watch: QueueWatch | undefined
   /** Whether home forgets no outcome before more of the log is read. */
-  readonly keepsOutcomes: () => boolean
+  readonly retainsOutcomes: () => boolean
   /** Aborts when nothing more is taken. */
   readonly stopped: AbortSignal
 }
 
 /** An entry on its way. For the owner it is the caller of its command. */
-class Arrival implements Tracked, Caller {
+class IncomingEntry implements TrackedEntry, Caller {
   readonly entry: LogEntry
   readonly serial: number
   isDone = false
-  letter: Tracked['letter'] = null
-  sent: MessageName | undefined
-  readonly #ended: (arrival: Arrival, refusal?: HeadraceError) => void
+  deadEvent: TrackedEntry['deadEvent'] = null
+  sent: MessageHash | undefined
+  readonly #onFinished: (incoming: IncomingEntry, refusal?: HeadraceError) => void
 
-  constructor(entry: LogEntry, serial: number, ended: (arrival: Arrival, refusal?: HeadraceError) => void) {
+  constructor(entry: LogEntry, serial: number, onFinished: (incoming: IncomingEntry, refusal?: HeadraceError) => void) {
     this.entry = entry
     this.serial = serial
-    this.#ended = ended
+    this.#onFinished = onFinished
   }
 
   get message(): LogMessage {
     return this.entry.message as LogMessage
   }
 
-  // As `HeldBack` sees it.
+  // As `DeferredMessages` sees it.
   get key(): string {
     return this.entry.lane
   }
@@ -78,44 +78,44 @@ class Arrival implements Tracked, Caller {
   }
 
   settled(): void {
-    this.#ended(this)
+    this.#onFinished(this)
   }
 
   kept(): void {
-    this.#ended(this)
+    this.#onFinished(this)
   }
 
   refused(error: HeadraceError): void {
     // The owner stops or has failed: the position stays in front of it.
-    if (!error.retryable) this.#ended(this, error)
+    if (!error.retryable) this.#onFinished(this, error)
   }
 }
 
 export class LogIntake {
-  readonly #parts: IntakeParts
-  readonly #check: Checker
-  readonly #checks = new FailedChecks()
-  readonly #heldBack: HeldBack<Arrival>
-  readonly #room = new Wakeup()
+  readonly #dependencies: IntakeDependencies
+  readonly #check: MessageValidator
+  readonly #checks = new ValidationFailures()
+  readonly #heldBack: DeferredMessages<IncomingEntry>
+  readonly #capacityFreed = new Wakeup()
   readonly #commandsMax: number
   /** Messages that were put among what waits or are being looked up, and have not ended. */
-  #open = 0
-  #openBytes = 0
+  #inFlight = 0
+  #inFlightBytes = 0
   /** Of those, invalid messages whose ids are being looked up. Each may become a dead event. */
-  #lookingUp = 0
-  #whyHeld = ''
+  #lookupsInFlight = 0
+  #heldBackReason = ''
   #warnedAt = Number.NEGATIVE_INFINITY
 
-  constructor(parts: IntakeParts) {
-    const { definition, watch } = parts
+  constructor(dependencies: IntakeDependencies) {
+    const { definition, watch } = dependencies
     const { retryBaseMs, retryMaxMs, batchCommandsMax, inFlightMax } = definition.options
-    this.#parts = parts
-    this.#check = checker(definition, watch, () => false)
+    this.#dependencies = dependencies
+    this.#check = createMessageValidator(definition, watch, () => false)
     this.#commandsMax = Math.ceil(Math.min(2 * batchCommandsMax, inFlightMax / 2))
-    this.#heldBack = new HeldBack({
+    this.#heldBack = new DeferredMessages({
       retryBaseMs,
       retryMaxMs,
-      admit: async (arrival) => void (await this.#admit(arrival)),
+      admit: async (incoming) => void (await this.#admit(incoming)),
       probe: ({ entry }) => this.#probe(entry.message),
     })
   }
@@ -126,151 +126,153 @@ export class LogIntake {
   }
 
   /** Why some or all commands wait in the log though it can be read; null when none does. */
-  get trouble(): string | null {
-    return this.#obstacle ?? (this.#heldBack.bytes > 0 ? this.#whyHeld : null)
+  get problem(): string | null {
+    return this.#blockedReason ?? (this.#heldBack.bytes > 0 ? this.#heldBackReason : null)
   }
 
   /** Resolves when each entry waits, is done, or is held back; or when nothing more is taken. */
   async take(entries: readonly LogEntry[]): Promise<void> {
-    const { lanes, stopped, definition } = this.#parts
+    const { lanes, stopped, definition } = this.#dependencies
     const { memoryBytesMax } = definition.options
     for (const entry of entries) {
       // The first positions of a topic go into one commit: a partition without one would be taken for a new one.
-      const needsRoom = entry.message !== null
-      while (needsRoom && !stopped.aborted && (!this.#hasRoom() || this.#heldBack.bytes > memoryBytesMax)) await this.#rest()
+      const needsCapacity = entry.message !== null
+      while (needsCapacity && !stopped.aborted && (!this.#hasCapacity() || this.#heldBack.bytes > memoryBytesMax))
+        await this.#waitForCapacity()
       if (stopped.aborted) return
-      const arrival = new Arrival(entry, ++lanes.serial, this.#ended)
-      lanes.add(arrival)
-      if (this.#heldBack.follows(arrival)) continue
-      const admitting = this.#admit(arrival)?.catch(() => detach(this.#heldBack.hold(arrival, stopped)))
-      if (admitting !== undefined) await unless(admitting, stopped)
+      const incoming = new IncomingEntry(entry, ++lanes.serial, this.#onFinished)
+      lanes.add(incoming)
+      if (this.#heldBack.appendIfKeyDeferred(incoming)) continue
+      const admitting = this.#admit(incoming)?.catch(() => detach(this.#heldBack.defer(incoming, stopped)))
+      if (admitting !== undefined) await withAbort(admitting, stopped)
     }
   }
 
   /** Why nothing is taken though memory has room: what refuses callers, too. Letters leave half of their limit to events. */
-  get #obstacle(): string | null {
-    const { waiting, lanes, keepsOutcomes } = this.#parts
-    const { load } = waiting
-    const setAside = load.deadEvents + lanes.letters
-    if (setAside * 2 >= load.deadEventsMax)
+  get #blockedReason(): string | null {
+    const { backlog, lanes, retainsOutcomes } = this.#dependencies
+    const { admission } = backlog
+    const setAside = admission.deadEvents + lanes.deadEvents
+    if (setAside * 2 >= admission.deadEventsMax)
       return `${setAside} messages and events are among the dead events, which is half of deadEventsMax. Redrive or drop some (headrace dlq ls --events).`
-    if (load.dead >= load.deadLettersMax)
-      return `There are ${load.dead} dead letters, which reaches deadLettersMax. Redrive or drop some (headrace dlq ls).`
+    if (admission.deadLetters >= admission.deadLettersMax)
+      return `There are ${admission.deadLetters} dead letters, which reaches deadLettersMax. Redrive or drop some (headrace dlq ls).`
     // Outcomes that are kept until the log is read would never make room for that.
-    const refusal = load.refusal(0, keepsOutcomes() ? Number.POSITIVE_INFINITY : undefined)
+    const refusal = admission.refusal(0, retainsOutcomes() ? Number.POSITIVE_INFINITY : undefined)
     return refusal?.code === 'queue-full' ? refusal.message : null
   }
 
-  #hasRoom(): boolean {
-    const { waiting, lanes, definition } = this.#parts
+  #hasCapacity(): boolean {
+    const { backlog, lanes, definition } = this.#dependencies
     const fits =
-      this.#open + lanes.letters < this.#commandsMax && (this.#openBytes + lanes.letterBytes) * 2 < definition.options.memoryBytesMax
-    const mayBeSetAside = waiting.load.deadEvents + lanes.letters + this.#lookingUp
-    return fits && mayBeSetAside * 2 < waiting.load.deadEventsMax && waiting.room > 0 && this.#obstacle === null
+      this.#inFlight + lanes.deadEvents < this.#commandsMax &&
+      (this.#inFlightBytes + lanes.deadEventBytes) * 2 < definition.options.memoryBytesMax
+    const mayBeSetAside = backlog.admission.deadEvents + lanes.deadEvents + this.#lookupsInFlight
+    return fits && mayBeSetAside * 2 < backlog.admission.deadEventsMax && backlog.freeCapacity > 0 && this.#blockedReason === null
   }
 
-  #rest(): Promise<void> {
-    return this.#room.wait({ signal: this.#parts.stopped, ms: roomLookMs })
+  #waitForCapacity(): Promise<void> {
+    return this.#capacityFreed.wait({ signal: this.#dependencies.stopped, ms: capacityPollMs })
   }
 
   /** A promise only when it takes time. Rejects when the message is to be tried again. */
-  #admit(arrival: Arrival): Promise<void> | null {
-    const { message } = arrival.entry
-    if (message === null) return this.#done(arrival)
+  #admit(incoming: IncomingEntry): Promise<void> | null {
+    const { message } = incoming.entry
+    if (message === null) return this.#finish(incoming)
     let command: CommandMessage | null = null
     try {
-      const known = commandOf(message, this.#parts.definition.options)
-      command = known
-      const checked = this.#check(message, known)
-      if (!(checked instanceof Promise)) return this.#deliver(arrival, known, checked)
+      const parsed = commandOf(message, this.#dependencies.definition.options)
+      command = parsed
+      const checked = this.#check(message, parsed)
+      if (!(checked instanceof Promise)) return this.#deliver(incoming, parsed, checked)
       return checked.then(
-        async (late) => void (await this.#deliver(arrival, known, late)),
-        async (error: unknown) => void (await this.#refuse(arrival, known, error)),
+        async (asyncChecked) => void (await this.#deliver(incoming, parsed, asyncChecked)),
+        async (error: unknown) => void (await this.#refuse(incoming, parsed, error)),
       )
     } catch (error) {
-      return this.#refuse(arrival, command, error)
+      return this.#refuse(incoming, command, error)
     }
   }
 
   async #probe(message: LogMessage | null): Promise<void> {
     if (message === null) return
     try {
-      const command = commandOf(message, this.#parts.definition.options)
+      const command = commandOf(message, this.#dependencies.definition.options)
       await this.#check(message, command)
-      this.#checks.passed(command.command, message.id)
+      this.#checks.recordSuccess(command.command, message.id)
     } catch {
       // That says nothing of the others.
     }
   }
 
-  #deliver(arrival: Arrival, command: CommandMessage, checked: Checked): Promise<void> | null {
-    const { waiting, watch, stopped } = this.#parts
-    const { id, body } = arrival.message
-    this.#checks.passed(command.command, id)
+  #deliver(incoming: IncomingEntry, command: CommandMessage, checked: ValidatedCommand): Promise<void> | null {
+    const { backlog, watch, stopped } = this.#dependencies
+    const { id, body } = incoming.message
+    this.#checks.recordSuccess(command.command, id)
     if (stopped.aborted) return null
     // Callers over HTTP may have taken the room during the check. A command in memory must not pass those that went to home.
-    if (waiting.room === 0 || this.#open >= this.#commandsMax) return this.#deliverLater(arrival, command, checked)
-    this.#open += 1
-    this.#openBytes += body?.length ?? 0
-    if (watch !== undefined) arrival.sent = nameOf(id)
-    const suspect = arrival.sent !== undefined && watch?.isSuspect(arrival.sent) === true
-    waiting.deliver(checked, suspect ? { ...command, suspect } : command, arrival)
+    if (backlog.freeCapacity === 0 || this.#inFlight >= this.#commandsMax) return this.#deliverLater(incoming, command, checked)
+    this.#inFlight += 1
+    this.#inFlightBytes += body?.length ?? 0
+    if (watch !== undefined) incoming.sent = messageHashOf(id)
+    const suspect = incoming.sent !== undefined && watch?.isSuspect(incoming.sent) === true
+    backlog.deliver(checked, suspect ? { ...command, suspect } : command, incoming)
     return null
   }
 
-  async #deliverLater(arrival: Arrival, command: CommandMessage, checked: Checked): Promise<void> {
-    while (!this.#parts.stopped.aborted && !this.#hasRoom()) await this.#rest()
-    await this.#deliver(arrival, command, checked)
+  async #deliverLater(incoming: IncomingEntry, command: CommandMessage, checked: ValidatedCommand): Promise<void> {
+    while (!this.#dependencies.stopped.aborted && !this.#hasCapacity()) await this.#waitForCapacity()
+    await this.#deliver(incoming, command, checked)
   }
 
-  #refuse(arrival: Arrival, command: CommandMessage | null, error: unknown): Promise<void> | null {
-    const why = headraceErrorOf(error, 'message-invalid')
-    const { id, place } = arrival.message
-    if (command !== null && !hopeless.includes(why.code)) {
-      this.#whyHeld = `Command '${command.command}' at ${place} cannot be checked and stays queued: ${why.message}`
-      if (!this.#checks.areFailing) this.#warn(this.#whyHeld, why)
-      const retries = this.#parts.definition.commands.get(command.command)?.options.retries ?? retriesDefault
-      if (this.#checks.failed(command.command, id, performance.now()) <= retries) return Promise.reject(why)
+  #refuse(incoming: IncomingEntry, command: CommandMessage | null, error: unknown): Promise<void> | null {
+    const reason = headraceErrorOf(error, 'message-invalid')
+    const { id, place } = incoming.message
+    if (command !== null && !permanentErrorCodes.includes(reason.code)) {
+      this.#heldBackReason = `Command '${command.command}' at ${place} cannot be checked and stays queued: ${reason.message}`
+      if (!this.#checks.hasFailures) this.#warn(this.#heldBackReason, reason)
+      const retries = this.#dependencies.definition.commands.get(command.command)?.options.retries ?? retriesDefault
+      if (this.#checks.recordFailure(command.command, id, performance.now()) <= retries) return Promise.reject(reason)
     }
-    this.#checks.forget(id)
-    if (command === null) return this.#done(arrival, why)
+    this.#checks.remove(id)
+    if (command === null) return this.#finish(incoming, reason)
     // The messages behind it go on meanwhile, so that many invalid ones share a lookup.
-    detach(this.#setAsideUnlessRepeat(arrival, command, why))
+    detach(this.#setAsideUnlessRepeat(incoming, command, reason))
     return null
   }
 
   /** The message takes the room of a command during the lookup. Never rejects. */
-  async #setAsideUnlessRepeat(arrival: Arrival, command: CommandMessage, why: HeadraceError): Promise<void> {
-    this.#open += 1
-    this.#openBytes += arrival.body.length
-    this.#lookingUp += 1
-    const isRepeat = await this.#parts.lookups.isInHome(command)
-    this.#lookingUp -= 1
-    if (!this.#parts.stopped.aborted) this.#ended(arrival, isRepeat ? undefined : why)
+  async #setAsideUnlessRepeat(incoming: IncomingEntry, command: CommandMessage, reason: HeadraceError): Promise<void> {
+    this.#inFlight += 1
+    this.#inFlightBytes += incoming.body.length
+    this.#lookupsInFlight += 1
+    const isRepeat = await this.#dependencies.lookups.isInHome(command)
+    this.#lookupsInFlight -= 1
+    if (!this.#dependencies.stopped.aborted) this.#onFinished(incoming, isRepeat ? undefined : reason)
   }
 
-  readonly #ended = (arrival: Arrival, refusal?: HeadraceError): void => {
-    this.#open -= 1
-    this.#openBytes -= arrival.body.length
-    this.#room.wake()
-    this.#done(arrival, refusal)
+  readonly #onFinished = (incoming: IncomingEntry, refusal?: HeadraceError): void => {
+    this.#inFlight -= 1
+    this.#inFlightBytes -= incoming.body.length
+    this.#capacityFreed.wake()
+    this.#finish(incoming, refusal)
   }
 
-  #done(arrival: Arrival, refusal?: HeadraceError): null {
-    const { waiting, lanes, definition } = this.#parts
-    const letter = refusal === undefined ? null : letterOf(arrival.message, refusal, definition.options)
-    lanes.finish(arrival, letter)
-    if (letter !== null && performance.now() - this.#warnedAt >= warnEveryMs)
+  #finish(incoming: IncomingEntry, refusal?: HeadraceError): null {
+    const { backlog, lanes, definition } = this.#dependencies
+    const deadEvent = refusal === undefined ? null : deadEventOf(incoming.message, refusal, definition.options)
+    lanes.finish(incoming, deadEvent)
+    if (deadEvent !== null && performance.now() - this.#warnedAt >= warnEveryMs)
       this.#warn(
-        `A message is not a valid command and is moved to the dead events (headrace dlq ls --events). ${letter.refusal.message}`,
-        letter.refusal,
+        `A message is not a valid command and is moved to the dead events (headrace dlq ls --events). ${deadEvent.refusal.message}`,
+        deadEvent.refusal,
       )
-    waiting.wake()
+    backlog.wake()
     return null
   }
 
   #warn(message: string, { code }: { readonly code: string }): void {
     this.#warnedAt = performance.now()
-    tell('headrace:notice', () => ({ app: this.#parts.definition.name, level: 'warn', message, details: { code } }))
+    publish('headrace:notice', () => ({ app: this.#dependencies.definition.name, level: 'warn', message, details: { code } }))
   }
 }

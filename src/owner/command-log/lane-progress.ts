@@ -11,12 +11,12 @@ import type { BatchRecord, SetAsideEvent } from '../../home/contract.ts'
 import type { LogEntry } from '../../command-log/contract.ts'
 import { Deque } from '../../std/collections/deque.ts'
 
-export interface Tracked {
+export interface TrackedEntry {
   readonly entry: LogEntry
   /** Its place among all entries that this owner has read. */
   readonly serial: number
   isDone: boolean
-  letter: SetAsideEvent | null
+  deadEvent: SetAsideEvent | null
 }
 
 /** What one commit has to keep of the log. */
@@ -26,22 +26,22 @@ export interface LogRecord<Passed = void> {
   committed(): Passed
 }
 
-export class Lanes {
+export class LaneProgress {
   /** Those with entries that are not passed. */
-  readonly #lanes = new Map<string, Deque<Tracked>>()
+  readonly #lanes = new Map<string, Deque<TrackedEntry>>()
   readonly #positions: Map<string, string>
   /** Home has no positions yet, not even none. */
   #isNew: boolean
   /** Entries that were read. */
   serial = 0
   /** Letters that no commit has yet, and the bytes of their messages. */
-  letters = 0
-  letterBytes = 0
+  deadEvents = 0
+  deadEventBytes = 0
 
-  /** `kept` is what home has. Lanes of topics that are not read any more keep their positions: they may be read again. */
-  constructor(kept: string | null) {
-    this.#positions = new Map(Object.entries(JSON.parse(kept ?? '{}') as Record<string, string>))
-    this.#isNew = kept === null
+  /** `storedPositions` is what home has. Lanes of topics that are not read any more keep their positions: they may be read again. */
+  constructor(storedPositions: string | null) {
+    this.#positions = new Map(Object.entries(JSON.parse(storedPositions ?? '{}') as Record<string, string>))
+    this.#isNew = storedPositions === null
   }
 
   get positions(): ReadonlyMap<string, string> {
@@ -49,7 +49,7 @@ export class Lanes {
   }
 
   /** Whether a commit without any command would pass something. */
-  get hasNews(): boolean {
+  get needsCommit(): boolean {
     for (const lane of this.#lanes.values()) if (lane.peek()?.isDone === true) return true
     return false
   }
@@ -61,7 +61,7 @@ export class Lanes {
     return first
   }
 
-  add(tracked: Tracked): void {
+  add(tracked: TrackedEntry): void {
     const name = tracked.entry.lane
     let lane = this.#lanes.get(name)
     if (lane === undefined) {
@@ -72,43 +72,43 @@ export class Lanes {
   }
 
   /** The entry is done; with a letter, it is no command. */
-  finish(tracked: Tracked, letter: SetAsideEvent | null): void {
+  finish(tracked: TrackedEntry, deadEvent: SetAsideEvent | null): void {
     tracked.isDone = true
-    tracked.letter = letter
-    if (letter !== null) this.#count(tracked, 1)
+    tracked.deadEvent = deadEvent
+    if (deadEvent !== null) this.#countDeadEvent(tracked, 1)
   }
 
-  /** For a commit that makes the entries in `ending` done. Null when it passes nothing. */
-  advance(ending: ReadonlySet<unknown>): LogRecord<LogEntry[]> | null {
+  /** For a commit that makes the entries in `finishing` done. Null when it passes nothing. */
+  advance(finishing: ReadonlySet<unknown>): LogRecord<LogEntry[]> | null {
     const passed: LogEntry[] = []
     const setAside: SetAsideEvent[] = []
     const moved = new Map<string, string>()
     for (const [name, lane] of this.#lanes) {
       const before = passed.length
-      for (let next = lane.peek(); next !== undefined && (next.isDone || ending.has(next)); next = lane.at(passed.length - before)) {
+      for (let next = lane.peek(); next !== undefined && (next.isDone || finishing.has(next)); next = lane.at(passed.length - before)) {
         passed.push(next.entry)
-        if (next.letter !== null) setAside.push(next.letter)
+        if (next.deadEvent !== null) setAside.push(next.deadEvent)
       }
       const position = passed.length === before ? '' : (passed.at(-1) as LogEntry).position
       if (position !== '') moved.set(name, position)
     }
     if (passed.length === 0) return null
     const positions = moved.size === 0 && !this.#isNew ? undefined : JSON.stringify(Object.fromEntries([...this.#positions, ...moved]))
-    return { record: { positions, setAside }, committed: () => this.#pass(passed, moved) }
+    return { record: { positions, setAside }, committed: () => this.#markPassed(passed, moved) }
   }
 
-  #count({ entry }: Tracked, more: 1 | -1): void {
-    this.letters += more
-    this.letterBytes += more * (entry.message?.body?.length ?? 0)
+  #countDeadEvent({ entry }: TrackedEntry, delta: 1 | -1): void {
+    this.deadEvents += delta
+    this.deadEventBytes += delta * (entry.message?.body?.length ?? 0)
   }
 
-  #pass(passed: LogEntry[], moved: ReadonlyMap<string, string>): LogEntry[] {
+  #markPassed(passed: LogEntry[], moved: ReadonlyMap<string, string>): LogEntry[] {
     this.#isNew = false
     for (const [name, position] of moved) this.#positions.set(name, position)
     for (const { lane: name } of passed) {
       const lane = this.#lanes.get(name)
       const tracked = lane?.shift()
-      if (tracked?.letter != null) this.#count(tracked, -1)
+      if (tracked?.deadEvent != null) this.#countDeadEvent(tracked, -1)
       if (lane?.length === 0) this.#lanes.delete(name)
     }
     return passed

@@ -9,10 +9,10 @@ import { utf8Of } from '../../std/json/encoding.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { bodyText } from '../../std/json/json-body.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
-import { commandWith } from '../command-queue/message.ts'
+import { commandFromHeaders } from '../command-queue/message.ts'
 
 /** Of the key, and of each header, that a letter keeps. */
-const keptCharactersMax = 8_192
+const storedCharactersMax = 8_192
 
 const source = { name: 'The body' }
 
@@ -22,26 +22,26 @@ export function commandOf(message: LogMessage, { jsonDepthMax }: Pick<Limits, 'j
   if (body === null) throw new HeadraceError('message-invalid', 'The message has no body. Send the input as JSON.')
   if (body.length > 5 && body[0] === 0 && body[1] === 0)
     throw new HeadraceError('body-not-json', 'The body begins with zero bytes, as the id of a schema registry does. Send plain JSON.')
-  return commandWith(message, () => bodyText(body, jsonDepthMax, source))
+  return commandFromHeaders(message, () => bodyText(body, jsonDepthMax, source))
 }
 
 /** A redrive publishes it to its topic again. A body that is no text, or too large for an input, is only in the log. */
-export function letterOf(message: LogMessage, why: HeadraceError, { inputBytesMax }: Pick<Limits, 'inputBytesMax'>): SetAsideEvent {
+export function deadEventOf(message: LogMessage, reason: HeadraceError, { inputBytesMax }: Pick<Limits, 'inputBytesMax'>): SetAsideEvent {
   const { topic, id, place, key, headers, body } = message
   const at = Date.now()
-  const kept = Object.entries({ id, ...headers }).map(([name, value]) => [name, value.slice(0, keptCharactersMax)])
+  const storedHeaders = Object.entries({ id, ...headers }).map(([name, value]) => [name, value.slice(0, storedCharactersMax)])
   return {
-    refusal: { code: why.code, message: `At ${place}: ${errorMessage(why, reasonCharactersMax)}`, diedAt: at },
+    refusal: { code: reason.code, message: `At ${place}: ${errorMessage(reason, reasonCharactersMax)}`, diedAt: at },
     topic,
-    key: key.slice(0, keptCharactersMax),
+    key: key.slice(0, storedCharactersMax),
     id,
-    headers: JSON.stringify(Object.fromEntries(kept)),
-    body: body === null || body.length > inputBytesMax ? '' : textOrNothing(body),
+    headers: JSON.stringify(Object.fromEntries(storedHeaders)),
+    body: body === null || body.length > inputBytesMax ? '' : textOrEmpty(body),
     at,
   }
 }
 
-function textOrNothing(body: Buffer): string {
+function textOrEmpty(body: Buffer): string {
   const bytes = utf8Of(body)
   return isUtf8(bytes) ? bytes.toString() : ''
 }

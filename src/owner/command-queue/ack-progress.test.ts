@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { Progress } from './ack-progress.ts'
+import { AckProgress } from './ack-progress.ts'
 
 describe('progress', () => {
   it('reaches exactly as far as everything is done, in whatever order it is', () => {
@@ -12,16 +12,16 @@ describe('progress', () => {
             fc.tuple(fc.constant([...positions].sort((a, b) => a - b)), fc.shuffledSubarray(positions, { minLength: positions.length })),
           ),
         ([positions, order]) => {
-          const progress = new Progress()
+          const progress = new AckProgress()
           for (const position of positions) progress.begin(position)
           const done = new Set<number>()
           for (const position of order) {
-            const before = progress.reached
+            const before = progress.ackPosition
             done.add(position)
             const grew = progress.finish(position)
             const open = positions.findIndex((each) => !done.has(each))
-            expect(progress.reached).toBe(open === -1 ? positions.at(-1) : (positions[open - 1] ?? 0))
-            expect(grew).toBe(progress.reached > before)
+            expect(progress.ackPosition).toBe(open === -1 ? positions.at(-1) : (positions[open - 1] ?? 0))
+            expect(grew).toBe(progress.ackPosition > before)
             expect(progress.span).toBe(open === -1 ? 0 : positions.length - open)
           }
         },

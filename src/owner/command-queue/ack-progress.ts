@@ -4,10 +4,10 @@
  */
 import { Deque } from '../../std/collections/deque.ts'
 
-export class Progress {
+export class AckProgress {
   readonly #begun = new Deque<number>()
   readonly #done = new Set<number>()
-  #reached = 0
+  #ackPosition = 0
 
   /** Messages between the first that is not done and the newest. */
   get span(): number {
@@ -15,13 +15,13 @@ export class Progress {
   }
 
   /** Messages that are done behind one that is not. */
-  get doneBehind(): number {
+  get doneOutOfOrder(): number {
     return this.#done.size
   }
 
   /** The position up to which everything is done; 0 before the first. */
-  get reached(): number {
-    return this.#reached
+  get ackPosition(): number {
+    return this.#ackPosition
   }
 
   /** Begins a message; positions come in order. */
@@ -29,14 +29,14 @@ export class Progress {
     this.#begun.push(position)
   }
 
-  /** True when `reached` has changed. */
+  /** True when `ackPosition` has changed. */
   finish(position: number): boolean {
     this.#done.add(position)
-    const before = this.#reached
+    const before = this.#ackPosition
     for (let head = this.#begun.peek(); head !== undefined && this.#done.delete(head); head = this.#begun.peek()) {
-      this.#reached = head
+      this.#ackPosition = head
       this.#begun.shift()
     }
-    return this.#reached > before
+    return this.#ackPosition > before
   }
 }

@@ -2,8 +2,8 @@
 import { join } from 'node:path'
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { describe, expect, it } from 'vitest'
-import { because } from '../../../test/crash/disk.ts'
-import { afterTest, awaited, notes, stateOf, take, temporaryFolder } from '../../../test/support/apps.ts'
+import { skipSuffix } from '../../../test/crash/disk.ts'
+import { afterTest, waitForOutcome, createNotesApp, stateOf, sendCommand, temporaryFolder } from '../../../test/support/apps.ts'
 import { newDatabase, newVirtualHost } from '../../../test/support/shared-servers.ts'
 import { checkedDefinition } from '../../app/definition.ts'
 import { postgres, postgresQueue } from '../../entries/postgres.ts'
@@ -18,14 +18,14 @@ import type { CommandMessage, Settled } from '../../link/contract.ts'
 import type { QueueEngine, QueueTopic } from '../../queue/contract.ts'
 import { partitionOf } from '../../queue/partition.ts'
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
-import { late, within } from '../../std/async/timeout.ts'
+import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { check } from '../admission/validate.ts'
+import { validateCommand } from '../admission/validate.ts'
 import type { Callers } from '../backlog/callers.ts'
-import { Waiting } from '../backlog/backlog.ts'
+import { Backlog } from '../backlog/backlog.ts'
 import { CommandQueue } from './command-queue.ts'
-import { FailedChecks } from './validation-failures.ts'
-import { UnderWay } from './in-flight-commands.ts'
+import { ValidationFailures } from './validation-failures.ts'
+import { InFlightCommands } from './in-flight-commands.ts'
 
 interface Place {
   readonly engine: () => QueueEngine
@@ -78,30 +78,30 @@ const message = (id: string, input: unknown, { key = 'another', type = 'note.run
   availableAt: null,
 })
 
-const lettersOf = async ({ topic }: Place): Promise<string[]> =>
+const deadLettersOf = async ({ topic }: Place): Promise<string[]> =>
   (await topic.deadLetters({ group: 'apply', limit: 1_000 })).map(({ message, reason }) => `${message.id}: ${reason.code}`)
 
 const acknowledged = ({ topic }: Place): Promise<void> =>
   expect.poll(async () => (await topic.counts('apply')).reduce((sum, { depth }) => sum + depth, 0)).toBe(0)
 
-interface Said {
+interface TextInput {
   readonly key: string
   readonly text: string
 }
 
-/** An app whose command is checked by `ask`, which may take its time. It writes down what it has applied. */
+/** An app whose command is checked by `validateText`, which may take its time. It writes down what it has applied. */
 async function checking(
   { engine }: Place,
-  ask: (text: string) => Promise<void>,
+  validateText: (text: string) => Promise<void>,
 ): Promise<{ readonly app: App; readonly applied: string[] }> {
   const applied: string[] = []
-  const input: StandardSchemaV1<Said> = {
+  const input: StandardSchemaV1<TextInput> = {
     '~standard': {
       version: 1,
       vendor: 'test',
       async validate(value) {
-        await ask((value as Said).text)
-        return { value: value as Said }
+        await validateText((value as TextInput).text)
+        return { value: value as TextInput }
       },
     },
   }
@@ -131,13 +131,13 @@ for (const [name, { missing }] of Object.entries(engines)) {
       }))
       await at.topic.append([...sent, ...keyless])
       const options = { queuePartitions: 2, queueLeaseTtlMs: 500, retryBaseMs: 5, retryMaxMs: 20 }
-      const first = notes(options)
+      const first = createNotesApp(options)
       afterTest(() => first.app.stop())
       await first.app.start({ queue: at.engine() })
       await expect.poll(() => first.effects().length, { interval: 1 }).toBeGreaterThan(0)
       await first.app.stop()
-      expect(await lettersOf(at)).toEqual([])
-      const second = notes({ ...options, dataDir: first.dataDir })
+      expect(await deadLettersOf(at)).toEqual([])
+      const second = createNotesApp({ ...options, dataDir: first.dataDir })
       afterTest(() => second.app.stop())
       await second.app.start({ queue: at.engine() })
       await expect.poll(() => second.effects().length).toBe(250)
@@ -147,27 +147,27 @@ for (const [name, { missing }] of Object.entries(engines)) {
         const own = values.filter((value) => value < 200 && value % 2 === from)
         expect(own).toEqual([...own].sort((a, b) => a - b))
       }
-      expect(await lettersOf(at)).toEqual([])
+      expect(await deadLettersOf(at)).toEqual([])
     })
 
     it('wait while their check fails, each in front of what came behind it of its key', async () => {
       const at = await place(name)
-      let away = true
-      const asked: string[] = []
+      let isUnavailable = true
+      const validated: string[] = []
       const { app, applied } = await checking(at, async (text) => {
-        asked.push(text)
-        if (away && text !== 'other') throw new Error('the database of the check is away')
+        validated.push(text)
+        if (isUnavailable && text !== 'other') throw new Error('the database of the check is away')
       })
       const say = (text: string, key: string) => message(text, { key, text }, { key, type: 'say' })
       await at.topic.append([say('one', 'a'), say('two', 'a'), say('three', 'a'), say('other', 'b')])
-      await awaited(app, 'say', 'other', AbortSignal.timeout(20_000))
-      await expect.poll(() => asked.filter((text) => text === 'one').length).toBeGreaterThan(2)
+      await waitForOutcome(app, 'say', 'other', AbortSignal.timeout(20_000))
+      await expect.poll(() => validated.filter((text) => text === 'one').length).toBeGreaterThan(2)
       expect(applied).toEqual(['other'])
       expect((await stateOf(app, 'say', 'two')).state).toBe('pending')
-      away = false
+      isUnavailable = false
       await expect.poll(() => applied).toEqual(['other', 'one', 'two', 'three'])
       await acknowledged(at)
-      expect(await lettersOf(at)).toEqual([])
+      expect(await deadLettersOf(at)).toEqual([])
     })
   })
 }
@@ -175,7 +175,7 @@ for (const [name, { missing }] of Object.entries(engines)) {
 describe('a command in a queue', () => {
   it('waits for room in the partition of its key', async () => {
     const at = await place()
-    const n = notes({ queuePartitions: 2, waitingCommandsMax: 1 })
+    const n = createNotesApp({ queuePartitions: 2, waitingCommandsMax: 1 })
     afterTest(() => n.app.stop())
     await n.app.start({ queue: at.engine() })
     const open = await n.hold()
@@ -185,8 +185,8 @@ describe('a command in a queue', () => {
     expect(await at.topic.append([moves])).toEqual(['kept'])
     await expect.poll(async () => (await stateOf(n.app, 'note.run', 'moves')).state).toBe('pending')
     await open()
-    expect(await awaited(n.app, 'note.run', 'moves', AbortSignal.timeout(20_000))).toMatchObject({ status: 'committed' })
-    expect(await lettersOf(at)).toEqual([])
+    expect(await waitForOutcome(n.app, 'note.run', 'moves', AbortSignal.timeout(20_000))).toMatchObject({ status: 'committed' })
+    expect(await deadLettersOf(at)).toEqual([])
   })
 
   it('is applied where somebody has sent it, when its own partition is full as well', async () => {
@@ -195,59 +195,62 @@ describe('a command in a queue', () => {
       message(`m-${partition}`, { key: keyIn(1 - partition), value: 1 }, { key: keyIn(partition) }),
     )
     await at.topic.append(misplaced)
-    const n = notes({ queuePartitions: 2, waitingCommandsMax: 1 })
+    const n = createNotesApp({ queuePartitions: 2, waitingCommandsMax: 1 })
     afterTest(() => n.app.stop())
     await n.app.start({ queue: at.engine() })
     await acknowledged(at)
     expect(n.effects().length).toBe(2)
-    expect(await lettersOf(at)).toEqual([])
+    expect(await deadLettersOf(at)).toEqual([])
   })
 
   const missing = serverMissing('postgres')
-  it.skipIf(missing !== null)(`waits in home for a node that knows it, and holds up no other in the queue${because(missing)}`, async () => {
-    const at = await place('sqlite', 1)
-    const url = await newDatabase('postgres')
-    const applied: string[] = []
-    const version = async (...names: string[]): Promise<App> => {
-      const book = postgres('book', { url, schema: 'create table if not exists note (n integer primary key)' })
-      const participant = await book.connect()
-      await participant.migrate()
-      await participant.close()
-      const run = (name: string) => () => {
-        applied.push(name)
-        return accept()
+  it.skipIf(missing !== null)(
+    `waits in home for a node that knows it, and holds up no other in the queue${skipSuffix(missing)}`,
+    async () => {
+      const at = await place('sqlite', 1)
+      const url = await newDatabase('postgres')
+      const applied: string[] = []
+      const version = async (...names: string[]): Promise<App> => {
+        const book = postgres('book', { url, schema: 'create table if not exists note (n integer primary key)' })
+        const participant = await book.connect()
+        await participant.migrate()
+        await participant.close()
+        const run = (name: string) => () => {
+          applied.push(name)
+          return accept()
+        }
+        const commands = names.map((name) => command(name, { input: z.object({}), key: () => name, databases: { book }, run: run(name) }))
+        const app = defineApp({ name: 'notes', commands, dataDir: temporaryFolder(), queuePartitions: 1, retryBaseMs: 5, retryMaxMs: 20 })
+        afterTest(() => app.stop())
+        await app.start({ queue: at.engine() })
+        return app
       }
-      const commands = names.map((name) => command(name, { input: z.object({}), key: () => name, databases: { book }, run: run(name) }))
-      const app = defineApp({ name: 'notes', commands, dataDir: temporaryFolder(), queuePartitions: 1, retryBaseMs: 5, retryMaxMs: 20 })
-      afterTest(() => app.stop())
-      await app.start({ queue: at.engine() })
-      return app
-    }
-    await at.topic.setPaused('apply', true)
-    const newer = await version('old', 'new')
-    for (const name of ['new', 'old']) await take(newer, name, {}, { id: name }).kept()
-    await newer.stop()
-    // Nobody has accepted this one: its name is mistyped.
-    await at.topic.append([{ ...message('typo', {}, { type: 'odl' }), partition: 0 }])
-    await at.topic.setPaused('apply', false)
-    const older = await version('old')
-    await acknowledged(at)
-    expect(applied).toEqual(['old'])
-    expect(await lettersOf(at)).toEqual(['typo: command-unknown'])
-    await older.stop()
-    const again = await version('old', 'new')
-    expect(await awaited(again, 'new', 'new', AbortSignal.timeout(20_000))).toMatchObject({ status: 'committed' })
-  })
+      await at.topic.setPaused('apply', true)
+      const newer = await version('old', 'new')
+      for (const name of ['new', 'old']) await sendCommand(newer, name, {}, { id: name }).persisted()
+      await newer.stop()
+      // Nobody has accepted this one: its name is mistyped.
+      await at.topic.append([{ ...message('typo', {}, { type: 'odl' }), partition: 0 }])
+      await at.topic.setPaused('apply', false)
+      const older = await version('old')
+      await acknowledged(at)
+      expect(applied).toEqual(['old'])
+      expect(await deadLettersOf(at)).toEqual(['typo: command-unknown'])
+      await older.stop()
+      const again = await version('old', 'new')
+      expect(await waitForOutcome(again, 'new', 'new', AbortSignal.timeout(20_000))).toMatchObject({ status: 'committed' })
+    },
+  )
 
   it('is checked again beside the others of its batch, when it was accepted and its input is refused now', async () => {
     const at = await place()
-    const asked = new Map<string, number>()
+    const calls = new Map<string, number>()
     const delivered = deferred<void>()
     const together = deferred<void>()
     const { app, applied } = await checking(at, async (text) => {
-      const times = (asked.get(text) ?? 0) + 1
-      asked.set(text, times)
-      const all = ['b', 'c', 'd'].every((each) => (asked.get(each) ?? 0) >= times)
+      const times = (calls.get(text) ?? 0) + 1
+      calls.set(text, times)
+      const all = ['b', 'c', 'd'].every((each) => (calls.get(each) ?? 0) >= times)
       if (times === 2) {
         if (all) delivered.resolve()
         throw new HeadraceError('input-invalid')
@@ -259,11 +262,11 @@ describe('a command in a queue', () => {
       await together.promise
     })
     await at.topic.setPaused('apply', true)
-    for (const text of ['a', 'b', 'c', 'd']) await take(app, 'say', { key: text, text }, { id: text }).kept()
+    for (const text of ['a', 'b', 'c', 'd']) await sendCommand(app, 'say', { key: text, text }, { id: text }).persisted()
     await at.topic.setPaused('apply', false)
     await expect.poll(() => applied.length).toBe(4)
-    expect([...asked.values()]).toEqual([3, 3, 3, 3])
-    expect(await lettersOf(at)).toEqual([])
+    expect([...calls.values()]).toEqual([3, 3, 3, 3])
+    expect(await deadLettersOf(at)).toEqual([])
   })
 
   it('does not keep its owner from stopping when the server of the queue is silent', async () => {
@@ -271,18 +274,18 @@ describe('a command in a queue', () => {
     const engine = at.engine()
     const { topic } = at
     const silent = deferred<void>()
-    let asked = 0
+    let calls = 0
     const call = (): Promise<void> => {
-      asked += 1
+      calls += 1
       return silent.promise
     }
     const { lease } = topic
     topic.lease = async (options) => {
-      const given = await lease.call(topic, options)
-      return given && Object.assign(given, { acknowledge: call, release: call })
+      const acquired = await lease.call(topic, options)
+      return acquired && Object.assign(acquired, { acknowledge: call, release: call })
     }
     engine.declare = async () => topic
-    const n = notes({ queuePartitions: 2 })
+    const n = createNotesApp({ queuePartitions: 2 })
     afterTest(() => n.app.stop())
     afterTest(silent.resolve)
     await n.app.start({ queue: engine })
@@ -291,30 +294,30 @@ describe('a command in a queue', () => {
       { ...message('keyless', { key: 'a', value: 2 }), partition: -1, key: '' },
     ])
     await expect.poll(() => n.effects().length).toBe(2)
-    await expect.poll(() => asked).toBeGreaterThan(1)
-    expect(await within(n.app.stop(), 20_000)).not.toBe(late)
+    await expect.poll(() => calls).toBeGreaterThan(1)
+    expect(await withTimeout(n.app.stop(), 20_000)).not.toBe(timedOut)
   })
 
   it('waits no longer for its check when that has failed for all of its name for a minute, and counts tries again when one has gone through', () => {
-    const checks = new FailedChecks()
-    for (const now of [0, 10_000, 60_000]) expect(checks.failed('say', 'one', now)).toBe(0)
-    expect(checks.failed('say', 'one', 60_001)).toBe(Number.POSITIVE_INFINITY)
-    checks.passed('say', 'two')
-    expect(checks.failed('say', 'one', 60_002)).toBe(1)
+    const checks = new ValidationFailures()
+    for (const now of [0, 10_000, 60_000]) expect(checks.recordFailure('say', 'one', now)).toBe(0)
+    expect(checks.recordFailure('say', 'one', 60_001)).toBe(Number.POSITIVE_INFINITY)
+    checks.recordSuccess('say', 'two')
+    expect(checks.recordFailure('say', 'one', 60_002)).toBe(1)
   })
 
   it('waits for its check in an outage that comes long after another one', () => {
-    const checks = new FailedChecks()
-    checks.failed('say', 'one', 0)
-    checks.forget('one')
-    expect(checks.failed('say', 'two', 3_600_000)).toBe(0)
+    const checks = new ValidationFailures()
+    checks.recordFailure('say', 'one', 0)
+    checks.remove('one')
+    expect(checks.recordFailure('say', 'two', 3_600_000)).toBe(0)
   })
 
   it('waits for room when it is a line of a bulk request, and keeps its place', async () => {
-    const n = notes({ inFlightMax: 2, queuePartitions: 2 })
+    const n = createNotesApp({ inFlightMax: 2, queuePartitions: 2 })
     afterTest(() => n.app.stop())
     await n.app.start({ queue: (await place()).engine() })
-    const line = (value: number) => take(n.app, 'note.run', { key: 'a', value }, { id: `l${value}`, patient: true })
+    const line = (value: number) => sendCommand(n.app, 'note.run', { key: 'a', value }, { id: `l${value}`, patient: true })
     const values = [0, 1, 2, 3, 4, 5]
     const lines = values.map(line)
     expect(await stateOf(n.app, 'note.run', 'l5')).toEqual({ state: 'pending' })
@@ -327,29 +330,35 @@ describe('a command in a queue', () => {
 
   it('is not said to be nowhere before the queue has taken what was sent after it', () => {
     const stopped = new AbortController().signal
-    const underWay = new UnderWay({ home: {} as Home, callers: {} as Callers, retryBaseMs: 1, retryMaxMs: 1, stopped })
-    const look = (): void => underWay.look()(() => 0)
-    underWay.begin('sent', 'digest')
-    underWay.unconfirmed('sent', 1)
-    look()
-    underWay.confirmed(0)
-    look()
-    expect(underWay.has('sent')).toBe(true)
-    underWay.confirmed(1)
-    look()
-    expect(underWay.has('sent')).toBe(false)
+    const inFlight = new InFlightCommands({ home: {} as Home, callers: {} as Callers, retryBaseMs: 1, retryMaxMs: 1, stopped })
+    const poll = (): void => inFlight.beginDepthPoll()(() => 0)
+    inFlight.begin('sent', 'digest')
+    inFlight.markUnconfirmed('sent', 1)
+    poll()
+    inFlight.markConfirmed(0)
+    poll()
+    expect(inFlight.has('sent')).toBe(true)
+    inFlight.markConfirmed(1)
+    poll()
+    expect(inFlight.has('sent')).toBe(false)
   })
 
   it('is looked up in home anew when it is repeated during a look', async () => {
-    const looks: Deferred<Map<string, never>>[] = []
-    const outcomes = () => looks[looks.push(deferred()) - 1]?.promise
+    const lookups: Deferred<Map<string, never>>[] = []
+    const outcomes = () => lookups[lookups.push(deferred()) - 1]?.promise
     const home = { waitingAmong: async () => new Map(), outcomes } as unknown as Home
-    const underWay = new UnderWay({ home, callers: {} as Callers, retryBaseMs: 1, retryMaxMs: 1, stopped: new AbortController().signal })
-    underWay.repeated('sent')
-    await expect.poll(() => looks.length).toBe(1)
-    underWay.repeated('sent')
-    looks[0]?.resolve(new Map<string, never>())
-    await expect.poll(() => looks.length).toBe(2)
+    const inFlight = new InFlightCommands({
+      home,
+      callers: {} as Callers,
+      retryBaseMs: 1,
+      retryMaxMs: 1,
+      stopped: new AbortController().signal,
+    })
+    inFlight.markDuplicate('sent')
+    await expect.poll(() => lookups.length).toBe(1)
+    inFlight.markDuplicate('sent')
+    lookups[0]?.resolve(new Map<string, never>())
+    await expect.poll(() => lookups.length).toBe(2)
   })
 
   it('is given up when its check fails although it goes through for others, and holds up nobody', async () => {
@@ -357,30 +366,30 @@ describe('a command in a queue', () => {
     const { applied } = await checking(at, async (text) => {
       if (text === 'bad') throw new Error('no text for it')
     })
-    const said = (text: string) => message(text, { key: 'a', text }, { key: 'a', type: 'say' })
-    const keyless = (text: string) => ({ ...said(text), partition: -1, key: '' })
-    await at.topic.append([said('bad'), said('one'), said('two')])
+    const textMessage = (text: string) => message(text, { key: 'a', text }, { key: 'a', type: 'say' })
+    const keyless = (text: string) => ({ ...textMessage(text), partition: -1, key: '' })
+    await at.topic.append([textMessage('bad'), textMessage('one'), textMessage('two')])
     await expect.poll(() => applied).toEqual(['one', 'two'])
     await at.topic.append([{ ...keyless('bad'), id: 'keyless' }, keyless('three'), keyless('four')])
     await expect.poll(() => applied).toEqual(['one', 'two', 'three', 'four'])
     await acknowledged(at)
-    expect(await lettersOf(at)).toEqual(['bad: handler-failed', 'keyless: handler-failed'])
+    expect(await deadLettersOf(at)).toEqual(['bad: handler-failed', 'keyless: handler-failed'])
   })
 
   it('is pending at each moment on its way', async () => {
     const at = await place()
-    const n = notes({ queuePartitions: 2, does: ({ value }) => (value === 1 ? 'throw' : 'accept'), retries: 2, retryBaseMs: 5 })
+    const n = createNotesApp({ queuePartitions: 2, does: ({ value }) => (value === 1 ? 'throw' : 'accept'), retries: 2, retryBaseMs: 5 })
     afterTest(() => n.app.stop())
     await n.app.start({ queue: at.engine() })
     await expect.poll(async () => (await stateOf(n.app, 'note.run', 'never')).state).toBe('unknown')
     const seen = new Set<string>()
     for (const value of [0, 1]) {
-      const kept = n.app.enqueue(n.run, { key: 'a', value }, { id: `id-${value}` })
+      const receipt = n.app.enqueue(n.run, { key: 'a', value }, { id: `id-${value}` })
       for (let state = ''; state !== 'done'; seen.add(state)) {
         state = (await stateOf(n.app, 'note.run', `id-${value}`)).state
         await new Promise(setImmediate)
       }
-      await kept
+      await receipt
     }
     expect([...seen].sort()).toEqual(['done', 'pending'])
   })
@@ -388,12 +397,12 @@ describe('a command in a queue', () => {
   it('is pending for the next owner, too, before that is given it', async () => {
     const at = await place()
     await at.topic.setPaused('apply', true)
-    const first = notes({ queuePartitions: 2 })
+    const first = createNotesApp({ queuePartitions: 2 })
     afterTest(() => first.app.stop())
     await first.app.start({ queue: at.engine() })
     await first.app.enqueue(first.run, { key: 'a', value: 1 }, { id: 'kept' })
     await first.app.stop()
-    const second = notes({ queuePartitions: 2, dataDir: first.dataDir })
+    const second = createNotesApp({ queuePartitions: 2, dataDir: first.dataDir })
     afterTest(() => second.app.stop())
     await second.app.start({ queue: at.engine() })
     // Longer than an owner needs to see that nothing comes.
@@ -403,13 +412,13 @@ describe('a command in a queue', () => {
       await new Promise(setImmediate)
     }
     await at.topic.setPaused('apply', false)
-    expect(await awaited(second.app, 'note.run', 'kept', AbortSignal.timeout(20_000))).toMatchObject({ status: 'committed' })
+    expect(await waitForOutcome(second.app, 'note.run', 'kept', AbortSignal.timeout(20_000))).toMatchObject({ status: 'committed' })
     await expect.poll(async () => (await stateOf(second.app, 'note.run', 'never')).state).toBe('unknown')
   })
 
   it('is unknown again when it was sent twice, and its outcome is forgotten', async () => {
     const at = await place()
-    const n = notes({ queuePartitions: 2, outcomeRetentionMs: 1_000 })
+    const n = createNotesApp({ queuePartitions: 2, outcomeRetentionMs: 1_000 })
     afterTest(() => n.app.stop())
     await n.app.start({ queue: at.engine() })
     const open = await n.hold()
@@ -432,20 +441,20 @@ describe('a command in a queue', () => {
     const { options, databases, commands } = definition
     const home = await openHome({ ...options, app: 'notes', dataDir, databases, home: 'book', queue: null })
     afterTest(() => home.close())
-    let away = 3
+    let isUnavailable = 3
     const failing: Home = Object.create(home, {
       outcomes: {
         value: async (ids: string[]) => {
-          if (away-- > 0) throw new HeadraceError('engine-unavailable')
+          if (isUnavailable-- > 0) throw new HeadraceError('engine-unavailable')
           return home.outcomes(ids)
         },
       },
       waitingAmong: { value: (ids: string[]) => home.waitingAmong(ids) },
     }) as Home
-    const waiting = new Waiting({ limits: options, commands, firstPosition: 1, counts: await home.counts(), blocked: [] })
+    const backlog = new Backlog({ limits: options, commands, firstPosition: 1, counts: await home.counts(), blocked: [] })
     // Nothing is delivered: the queue has the command, and home its outcome.
     await at.topic.setPaused('apply', true)
-    const queue = await CommandQueue.open(at.engine(), { definition, waiting, home: failing, lookForNext: undefined, watch: undefined })
+    const queue = await CommandQueue.open(at.engine(), { definition, backlog, home: failing, checkOwnership: undefined, watch: undefined })
     afterTest(() => queue.close())
     const sent: CommandMessage = {
       command: 'note',
@@ -459,7 +468,7 @@ describe('a command in a queue', () => {
       again: false,
       suspect: false,
     }
-    const checked = await check(commands, options, sent)
+    const checked = await validateCommand(commands, options, sent)
     const take = (): Promise<Settled> => {
       const { promise, resolve, reject } = deferred<Settled>()
       queue.add(checked, sent, { settled: resolve, kept: () => {}, refused: reject })
@@ -469,6 +478,6 @@ describe('a command in a queue', () => {
     const { id, digest } = checked
     await commitOf(home, { position: 1, outcomes: [{ id, status: 'committed', digest, body: '{}', position: 1, at: Date.now() }] })
     expect(await take()).toMatchObject({ status: 'committed' })
-    expect(away).toBeLessThan(0)
+    expect(isUnavailable).toBeLessThan(0)
   })
 })

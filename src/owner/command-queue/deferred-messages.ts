@@ -6,13 +6,13 @@
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { Deque } from '../../std/collections/deque.ts'
 
-interface Held {
+interface DeferrableMessage {
   readonly key: string
   readonly headers: Readonly<Record<string, string>>
   readonly body: { readonly length: number }
 }
 
-export interface HeldBackContext<Message> {
+export interface DeferredMessagesContext<Message> {
   readonly retryBaseMs: number
   readonly retryMaxMs: number
   /** Rejects while the message cannot be admitted. */
@@ -23,68 +23,68 @@ export interface HeldBackContext<Message> {
   readonly idOf?: (message: Message) => string
 }
 
-export class HeldBack<Message extends Held> {
-  readonly #context: HeldBackContext<Message>
-  readonly #keys = new Map<string, Deque<Message>>()
+export class DeferredMessages<Message extends DeferrableMessage> {
+  readonly #context: DeferredMessagesContext<Message>
+  readonly #byKey = new Map<string, Deque<Message>>()
   /** The number of messages by id. */
-  readonly #ids = new Map<string, number>()
+  readonly #countById = new Map<string, number>()
   /** Of all that is held back, about. */
   bytes = 0
 
-  constructor(context: HeldBackContext<Message>) {
+  constructor(context: DeferredMessagesContext<Message>) {
     this.#context = context
   }
 
   get keys(): ReadonlySet<string> {
-    return new Set(this.#keys.keys())
+    return new Set(this.#byKey.keys())
   }
 
   has(id: string): boolean {
-    return this.#ids.has(id)
+    return this.#countById.has(id)
   }
 
   /** Puts a message behind an earlier one of its key that is held back; false when there is none. */
-  follows(message: Message): boolean {
-    const before = this.#keys.size === 0 ? undefined : this.#keys.get(message.key)
-    if (before !== undefined) this.#push(before, message)
-    return before !== undefined
+  appendIfKeyDeferred(message: Message): boolean {
+    const queue = this.#byKey.size === 0 ? undefined : this.#byKey.get(message.key)
+    if (queue !== undefined) this.#push(queue, message)
+    return queue !== undefined
   }
 
   /** Holds back a message that could not be admitted, until it can be, or the signal aborts. */
-  async hold(first: Message, signal: AbortSignal): Promise<void> {
+  async defer(first: Message, signal: AbortSignal): Promise<void> {
     const { retryBaseMs, retryMaxMs, admit, probe } = this.#context
-    const waiting = new Deque<Message>()
-    this.#keys.set(first.key, waiting)
-    this.#push(waiting, first)
-    for (let failures = 1, head = waiting.peek(); head !== undefined; head = waiting.peek()) {
+    const queue = new Deque<Message>()
+    this.#byKey.set(first.key, queue)
+    this.#push(queue, first)
+    for (let failures = 1, head = queue.peek(); head !== undefined; head = queue.peek()) {
       if (failures > 0) await pause(backoffMs(failures - 1, retryBaseMs, retryMaxMs), signal)
       if (signal.aborted) return
       try {
         await admit(head)
-        waiting.shift()
-        this.#count(head, -1)
+        queue.shift()
+        this.#updateCounts(head, -1)
         failures = 0
       } catch {
         failures += 1
-        const next = alikeBehind(waiting, 0)
+        const next = newestOfSameCommand(queue, 0)
         if (next !== undefined) await probe(next)
       }
     }
-    this.#keys.delete(first.key)
+    this.#byKey.delete(first.key)
   }
 
-  #push(waiting: Deque<Message>, message: Message): void {
-    waiting.push(message)
-    this.#count(message, 1)
+  #push(queue: Deque<Message>, message: Message): void {
+    queue.push(message)
+    this.#updateCounts(message, 1)
   }
 
-  #count(message: Message, more: 1 | -1): void {
-    this.bytes += more * bytesOf(message)
+  #updateCounts(message: Message, delta: 1 | -1): void {
+    this.bytes += delta * bytesOf(message)
     const id = this.#context.idOf?.(message)
     if (id === undefined) return
-    const count = (this.#ids.get(id) ?? 0) + more
-    if (count === 0) this.#ids.delete(id)
-    else this.#ids.set(id, count)
+    const count = (this.#countById.get(id) ?? 0) + delta
+    if (count === 0) this.#countById.delete(id)
+    else this.#countById.set(id, count)
   }
 }
 
@@ -94,11 +94,11 @@ interface Messages<Message> {
 }
 
 /** The newest message of the same command behind the one at `index`. */
-export function alikeBehind<Message extends Held>(messages: Messages<Message>, index: number): Message | undefined {
+export function newestOfSameCommand<Message extends DeferrableMessage>(messages: Messages<Message>, index: number): Message | undefined {
   const type = messages.at(index)?.headers['type']
   for (let last = messages.length - 1; last > index; last--) if (messages.at(last)?.headers['type'] === type) return messages.at(last)
   return undefined
 }
 
 /** With what a message takes beside its body. */
-const bytesOf = ({ body }: Held): number => body.length + 500
+const bytesOf = ({ body }: DeferrableMessage): number => body.length + 500

@@ -11,8 +11,8 @@ it('finds an event behind the backlog of a held topic without reading that, and 
   await commitOf(home, { events: [...backlog, event('news', 0)] })
   let read = 0
   const counting: EventHome = {
-    passEvents: home.passEvents.bind(home),
-    forgetEvents: home.forgetEvents.bind(home),
+    skipEvents: home.skipEvents.bind(home),
+    deleteEvents: home.deleteEvents.bind(home),
     markEvents: home.markEvents.bind(home),
     async events(limit, after) {
       const events = await home.events(limit, after)
@@ -23,9 +23,9 @@ it('finds an event behind the backlog of a held topic without reading that, and 
   const feed = new EventFeed(counting, new Set(['full', 'news']), () => {})
   const drain = async (passedOver: string[]): Promise<string[]> => {
     const ids: string[] = []
-    for (let page = await feed.page(passedOver); page.more || page.items.length > 0; page = await feed.page(passedOver)) {
+    for (let page = await feed.readPage(passedOver); page.hasMore || page.items.length > 0; page = await feed.readPage(passedOver)) {
       ids.push(...page.items.map(({ topic, id }) => `${topic} ${id}`))
-      if (page.items.length > 0) await feed.forget(page.items)
+      if (page.items.length > 0) await feed.remove(page.items)
     }
     return ids
   }

@@ -10,21 +10,21 @@ import { EventRelay } from './event-relay.ts'
 
 const eventOf = (n: number, topic: string): QueuedEvent => ({ n, topic, key: 'a', id: `${n}`, headers: '{}', body: '1', at: 1 })
 const markEvents = async (): Promise<number> => 0
-const passEvents: EventHome['passEvents'] = async (_topics, after) => after
+const skipEvents: EventHome['skipEvents'] = async (_topics, after) => after
 
 it('forgets each event that is published, also one that is published while others are forgotten', async () => {
   let events = [eventOf(1, 'quick'), eventOf(2, 'slow')]
   const forgetting: Deferred<void>[] = []
   const home: EventHome = {
-    passEvents,
+    skipEvents,
     markEvents,
     events: async (limit, after = 0) => events.filter(({ n }) => n > after).slice(0, limit),
-    async forgetEvents(numbers) {
-      const given = new Set(numbers)
+    async deleteEvents(numbers) {
+      const deleted = new Set(numbers)
       const forgotten = deferred<void>()
       forgetting.push(forgotten)
       await forgotten.promise
-      events = events.filter(({ n }) => !given.has(n))
+      events = events.filter(({ n }) => !deleted.has(n))
     },
   }
   const slow = deferred<void>()
@@ -40,7 +40,7 @@ it('forgets each event that is published, also one that is published while other
   } as unknown as QueueEngine
   let forgotten = 0
   const relay = await EventRelay.open(
-    { app: 'shop', target: { engine, topics: { quick: {}, slow: {} } }, mayRefuse: true },
+    { app: 'shop', target: { engine, topics: { quick: {}, slow: {} } }, failFast: true },
     home,
     (more) => {
       forgotten -= more
@@ -60,10 +60,10 @@ it('forgets each event that is published, also one that is published while other
 it('lets no event pass an earlier one of its key that has failed', async () => {
   let events = [eventOf(1, 'placed')]
   const home: EventHome = {
-    passEvents,
+    skipEvents,
     markEvents,
     events: async (_limit, after = 0) => events.filter(({ n }) => n > after),
-    async forgetEvents(numbers) {
+    async deleteEvents(numbers) {
       events = events.filter(({ n }) => !numbers.includes(n))
     },
   }
@@ -75,7 +75,7 @@ it('lets no event pass an earlier one of its key that has failed', async () => {
     return messages.map(({ id }) => published.push(id) && 'kept')
   }
   const engine = { declare: async () => ({ partitions: 1, append }) } as unknown as QueueEngine
-  const relay = await EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, mayRefuse: true }, home, () => {})
+  const relay = await EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, failFast: true }, home, () => {})
   onTestFinished(() => relay.close())
   await expect.poll(() => calls).toBe(1)
   const read = vi.spyOn(home, 'events')
@@ -90,13 +90,13 @@ it('lets the event loop turn while it sets a backlog aside', async () => {
   const events = Array.from({ length: 1_500 }, (_, n) => eventOf(n + 1, 'removed'))
   let waiting = events.length
   const home: EventHome = {
-    passEvents,
+    skipEvents,
     events: async (limit, after = 0) => events.slice(after, after + limit),
-    async forgetEvents() {},
+    async deleteEvents() {},
     markEvents,
   }
   const turned = new Promise((resolve) => setImmediate(() => resolve(waiting)))
-  const relay = await EventRelay.open({ app: 'shop', target: null, mayRefuse: true }, home, (more) => {
+  const relay = await EventRelay.open({ app: 'shop', target: null, failFast: true }, home, (more) => {
     waiting += more
   })
   onTestFinished(() => relay.close())
@@ -107,9 +107,9 @@ it('lets the event loop turn while it sets a backlog aside', async () => {
 it('publishes an event whose redrive had its effect, and failed', async () => {
   let events: QueuedEvent[] = [{ ...eventOf(1, 'placed'), refusal: { code: 'message-too-large', message: '', diedAt: 1 } }]
   const home: EventHome = {
-    passEvents,
+    skipEvents,
     events: async (_limit, after = 0) => events.filter(({ n }) => n > after),
-    async forgetEvents() {
+    async deleteEvents() {
       events = []
     },
     async markEvents(marked) {
@@ -118,7 +118,7 @@ it('publishes an event whose redrive had its effect, and failed', async () => {
     },
   }
   const engine = { declare: async () => ({ partitions: 1, append: async () => ['kept'] }) } as unknown as QueueEngine
-  const relay = await EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, mayRefuse: true }, home, () => {})
+  const relay = await EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, failFast: true }, home, () => {})
   onTestFinished(() => relay.close())
   expect(await codeOf(relay.redrive(1))).toBe('engine-failed')
   await expect.poll(() => events, { interval: 5 }).toEqual([])
@@ -126,14 +126,14 @@ it('publishes an event whose redrive had its effect, and failed', async () => {
 
 describe('while the queue of the events cannot be opened', () => {
   /** A relay with one event, whose topic is refused with these errors, and then declared. */
-  async function begun(mayRefuse: boolean, ...refusals: ErrorCode[]) {
+  async function begun(failFast: boolean, ...refusals: ErrorCode[]) {
     const published: string[] = []
     let events = [eventOf(1, 'placed')]
     const home: EventHome = {
-      passEvents,
+      skipEvents,
       markEvents,
       events: async (_limit, after = 0) => events.filter(({ n }) => n > after),
-      async forgetEvents() {
+      async deleteEvents() {
         events = []
       },
     }
@@ -144,7 +144,7 @@ describe('while the queue of the events cannot be opened', () => {
         return { append: async (messages: readonly NewMessage[]) => messages.map(({ id }) => published.push(id) && 'kept') }
       },
     } as unknown as QueueEngine
-    const relay = await EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, mayRefuse }, home, () => {})
+    const relay = await EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, failFast }, home, () => {})
     onTestFinished(() => relay.close())
     return published
   }
@@ -166,13 +166,13 @@ describe('while the queue of the events cannot be opened', () => {
     const engine = { declare: () => declaring.promise.then(() => ({ append: published })) } as unknown as QueueEngine
     const home = {
       events: async (_limit: number, after = 0) => (after === 0 ? [eventOf(1, 'placed')] : []),
-      async forgetEvents() {},
+      async deleteEvents() {},
       markEvents,
-      passEvents,
+      skipEvents,
     }
     vi.useFakeTimers({ toFake: ['setTimeout'] })
     onTestFinished(() => void vi.useRealTimers())
-    const opening = EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, mayRefuse: false }, home, () => {})
+    const opening = EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, failFast: false }, home, () => {})
     await vi.advanceTimersByTimeAsync(10_000)
     const relay = await opening
     const closing = relay.close()

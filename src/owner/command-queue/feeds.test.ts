@@ -2,12 +2,12 @@
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { afterTest, codeOf, heard, temporaryFolder } from '../../../test/support/apps.ts'
+import { afterTest, codeOf, collectEvents, temporaryFolder } from '../../../test/support/apps.ts'
 import type { EventOptions } from '../../app/definition.ts'
 import { sqliteTransactions } from '../../databases/sqlite/transactions.ts'
 import { accept, command, defineApp } from '../../index.ts'
 import type { NewMessage, QueueEngine, QueueTopic } from '../../queue/contract.ts'
-import { passOn } from '../../link/forward.ts'
+import { forward } from '../../link/forward.ts'
 import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
 import { addToOutbox, outboxSchema, startOutboxRelay } from '../../queue/outbox/outbox.ts'
 import { sqliteQueue } from '../../queue/sqlite/engine.ts'
@@ -33,9 +33,9 @@ class Broker {
       append: async (messages: readonly NewMessage[]) => {
         const large = messages.find(({ body }) => body.length > this.bytesMax)
         const taken = large === undefined ? messages : messages.slice(0, messages.indexOf(large))
-        const answers = taken.length === 0 ? [] : await topic.append(taken)
-        for (const [index, { body }] of taken.entries()) if (answers[index] !== 'full') this.arrived.push(String(JSON.parse(body)).trim())
-        if (large === undefined) return answers
+        const results = taken.length === 0 ? [] : await topic.append(taken)
+        for (const [index, { body }] of taken.entries()) if (results[index] !== 'full') this.arrived.push(String(JSON.parse(body)).trim())
+        if (large === undefined) return results
         this.refusals += 1
         throw new HeadraceError('message-too-large', 'It is too large.', { details: { id: large.id } })
       },
@@ -54,7 +54,7 @@ interface Running {
   redrive(position: number): Promise<boolean>
   drop(position: number): Promise<boolean>
   /** What its log has been told. */
-  told(): string[]
+  notices(): string[]
   stop(): Promise<void>
 }
 
@@ -63,10 +63,10 @@ const emitting = command('emit', { input: z.array(item), key: () => 'a', run: ({
 async function startApp(broker: Broker, topics: Topics | null) {
   const events = topics === null ? {} : { events: { queue: broker.engine(), topics } }
   const app = defineApp({ name: 'shop', commands: [emitting], dataDir: broker.folder, ...events })
-  const notices = heard('headrace:notice')
+  const notices = collectEvents('headrace:notice')
   afterTest(() => app.stop())
   await app.start()
-  const { operations } = passOn(() => app.link)
+  const { operations } = forward(() => app.link)
   const isFound = async (call: Promise<void>): Promise<boolean> => (await codeOf(call)) !== 'dead-letter-unknown'
   return {
     async add(items: readonly Item[]) {
@@ -76,7 +76,7 @@ async function startApp(broker: Broker, topics: Topics | null) {
     dead: () => operations.deadEvents({ after: 0, limit: 1_000 }),
     redrive: (position: number) => isFound(operations.redriveEvent(position)),
     drop: (position: number) => isFound(operations.dropEvent(position)),
-    told: () => notices.map(({ message }) => message),
+    notices: () => notices.map(({ message }) => message),
     stop: () => app.stop(),
     counts: async () => (await app.status()).counts,
   }
@@ -87,15 +87,15 @@ async function startOutbox(broker: Broker, topics: Topics): Promise<Running> {
   for (const [name, { messagesMax = 10_000 }] of Object.entries(topics))
     await engine.declare({ name, partitions: 1, groups: ['default'], messagesMax })
   const { transact, close } = sqliteTransactions({ file: join(broker.folder, 'shop.sqlite'), schema: outboxSchema.sqlite })
-  const told: string[] = []
-  const relay = startOutboxRelay({ engine, transact, onError: ({ message }) => told.push(message) })
+  const notices: string[] = []
+  const relay = startOutboxRelay({ engine, transact, onError: ({ message }) => notices.push(message) })
   afterTest(() => relay.close().then(close))
   return {
     add: async (items) => void (await transact((database) => addToOutbox(database, items))),
     dead: () => relay.deadLetters({ limit: 1_000 }),
     redrive: (position) => relay.redrive(position),
     drop: (position) => relay.drop(position),
-    told: () => told,
+    notices: () => notices,
     stop: () => relay.close(),
   }
 }
@@ -127,11 +127,11 @@ describe.each([
 
   it('sets them aside with their reason, over a restart too, until they are redriven or dropped', async () => {
     const broker = new Broker()
-    const counted = heard('headrace:queue-publish')
+    const counted = collectEvents('headrace:queue-publish')
     const first = await start(broker, { news: one })
     await first.add([large('wanted'), large('unwanted')])
     await expect
-      .poll(first.told, quickly)
+      .poll(first.notices, quickly)
       .toEqual([expect.stringMatching(/(?=.*(became dead letters|moved to the dead events))(?=.*'news')(?=.*It is too large)/)])
     expect(counted.filter(({ code }) => code === 'message-too-large')).toHaveLength(2)
     await first.stop()
@@ -159,7 +159,7 @@ describe.each([
     const running = await start(broker, { full: { ...one, messagesMax: 1 }, news: one })
     await running.add([...many(1_100, (message) => ({ topic: 'full', key: 'a', message })), news('last')])
     await expect.poll(() => broker.arrived, quickly).toEqual(['0', 'last'])
-    expect([await running.dead(), running.told()]).toEqual([[], []])
+    expect([await running.dead(), running.notices()]).toEqual([[], []])
   })
 })
 

@@ -14,13 +14,13 @@
 import type { Home } from '../../home/contract.ts'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { hash53 } from '../../std/hash.ts'
-import { Rounds } from '../../std/async/coalescer.ts'
+import { Coalescer } from '../../std/async/coalescer.ts'
 import type { Callers } from '../backlog/callers.ts'
 
 /** Ids in one question to home. */
-const askedMax = 500
+const lookupIdsMax = 500
 
-export interface UnderWayContext {
+export interface InFlightCommandsContext {
   readonly home: Home
   readonly callers: Callers
   readonly retryBaseMs: number
@@ -29,78 +29,78 @@ export interface UnderWayContext {
   readonly stopped: AbortSignal
 }
 
-export class UnderWay {
-  readonly #context: UnderWayContext
+export class InFlightCommands {
+  readonly #context: InFlightCommandsContext
   /** Hashes of their ids, each with the fingerprint of the input that came last under it: a few bytes each. */
-  readonly #hashes = new Map<number, number>()
+  readonly #fingerprints = new Map<number, number>()
   /** Of those, the ones that the queue did not confirm, and what it had confirmed of their partition by then. */
   readonly #unconfirmed = new Map<number, { readonly partition: number; readonly confirmed: number }>()
   /** How many messages the queue has confirmed, by partition. */
   readonly #confirmed: number[] = []
   /** The keys of the commands that were given to the queue while their key was blocked, by hash; and their number by key. */
   readonly #blockedKeys = new Map<number, string>()
-  readonly #countOfKey = new Map<string, number>()
-  readonly #repeated = new Set<string>()
-  readonly #questions = new Rounds(() => this.#ask())
+  readonly #countByKey = new Map<string, number>()
+  readonly #duplicateIds = new Set<string>()
+  readonly #lookups = new Coalescer(() => this.#lookUpDuplicates())
 
-  constructor(context: UnderWayContext) {
+  constructor(context: InFlightCommandsContext) {
     this.#context = context
   }
 
   has(id: string): boolean {
-    return this.#hashes.has(hash53(id))
+    return this.#fingerprints.has(hash53(id))
   }
 
   /** Whether the queue is known to have this command. Until the queue has confirmed a command or failed to, its caller waits. */
   isStored(id: string, digest: string): boolean {
     const hash = hash53(id)
-    return this.#hashes.get(hash) === fingerprintOf(digest) && !this.#unconfirmed.has(hash) && !this.#context.callers.has(id)
+    return this.#fingerprints.get(hash) === fingerprintOf(digest) && !this.#unconfirmed.has(hash) && !this.#context.callers.has(id)
   }
 
   /** A command is given to the queue, or was delivered. False when it was under way already. */
   begin(id: string, digest: string): boolean {
     const hash = hash53(id)
-    const { size } = this.#hashes
-    this.#hashes.set(hash, fingerprintOf(digest))
+    const { size } = this.#fingerprints
+    this.#fingerprints.set(hash, fingerprintOf(digest))
     if (this.#unconfirmed.size > 0) this.#unconfirmed.delete(hash)
-    return this.#hashes.size > size
+    return this.#fingerprints.size > size
   }
 
   /** Home has its outcome, or keeps it; or it never was in the queue. */
   end(id: string): void {
-    this.#forget(hash53(id))
+    this.#remove(hash53(id))
   }
 
   /** A command that is under way will be parked behind this key, unless the key is free by then. */
-  willPark(id: string, key: string): void {
+  expectParked(id: string, key: string): void {
     const hash = hash53(id)
     if (this.#blockedKeys.has(hash)) return
     this.#blockedKeys.set(hash, key)
-    this.#countOfKey.set(key, this.toPark(key) + 1)
+    this.#countByKey.set(key, this.expectedParkedCount(key) + 1)
   }
 
-  /** How many commands are under way that `willPark` was called for with this key. */
-  toPark(key: string): number {
-    return this.#countOfKey.get(key) ?? 0
+  /** How many commands are under way that `expectParked` was called for with this key. */
+  expectedParkedCount(key: string): number {
+    return this.#countByKey.get(key) ?? 0
   }
 
-  #forget(hash: number): void {
-    this.#hashes.delete(hash)
+  #remove(hash: number): void {
+    this.#fingerprints.delete(hash)
     const key = this.#blockedKeys.size === 0 ? undefined : this.#blockedKeys.get(hash)
     if (key === undefined) return
     this.#blockedKeys.delete(hash)
-    const left = this.toPark(key) - 1
-    if (left === 0) this.#countOfKey.delete(key)
-    else this.#countOfKey.set(key, left)
+    const left = this.expectedParkedCount(key) - 1
+    if (left === 0) this.#countByKey.delete(key)
+    else this.#countByKey.set(key, left)
   }
 
   /** The queue has a message of this partition, and with it all that was sent to it before. */
-  confirmed(partition: number): void {
+  markConfirmed(partition: number): void {
     this.#confirmed[partition] = this.#confirmedOf(partition) + 1
   }
 
   /** The queue did not say that it has a command of this partition. It may be on its way for as long as the queue takes nothing. */
-  unconfirmed(id: string, partition: number): void {
+  markUnconfirmed(id: string, partition: number): void {
     this.#unconfirmed.set(hash53(id), { partition, confirmed: this.#confirmedOf(partition) })
   }
 
@@ -109,38 +109,38 @@ export class UnderWay {
   }
 
   /** Call it before the queue is asked how much waits, and what it returns with the answer. */
-  look(): (depthOf: (partition: number) => number | undefined) => void {
+  beginDepthPoll(): (depthOf: (partition: number) => number | undefined) => void {
     const arrived = [...this.#unconfirmed].filter(([, { partition, confirmed }]) => this.#confirmedOf(partition) > confirmed)
     return (depthOf) => {
-      for (const [hash, { partition }] of arrived) if (depthOf(partition) === 0 && this.#unconfirmed.delete(hash)) this.#forget(hash)
+      for (const [hash, { partition }] of arrived) if (depthOf(partition) === 0 && this.#unconfirmed.delete(hash)) this.#remove(hash)
     }
   }
 
   /** The queue had a command before that it was given again. Whoever waits for it is told its outcome, if there is one. */
-  repeated(id: string): void {
-    this.#repeated.add(id)
-    this.#questions.ask()
+  markDuplicate(id: string): void {
+    this.#duplicateIds.add(id)
+    this.#lookups.trigger()
   }
 
   /** Until home has answered for all: it may be away for longer than it tries by itself. */
-  async #ask(): Promise<void> {
+  async #lookUpDuplicates(): Promise<void> {
     const { home, callers, retryBaseMs, retryMaxMs, stopped } = this.#context
-    for (let failures = 0; this.#repeated.size > 0 && !stopped.aborted; ) {
-      const ids = [...this.#repeated].slice(0, askedMax)
+    for (let failures = 0; this.#duplicateIds.size > 0 && !stopped.aborted; ) {
+      const ids = [...this.#duplicateIds].slice(0, lookupIdsMax)
       // Now: one that is repeated once more meanwhile needs a newer answer.
-      for (const id of ids) this.#repeated.delete(id)
+      for (const id of ids) this.#duplicateIds.delete(id)
       try {
         // In the order in which a command goes. What is in neither place yet ends by its delivery.
         const waiting = await home.waitingAmong(ids)
         const outcomes = await home.outcomes(ids)
         for (const id of ids) {
           const outcome = outcomes.get(id)
-          if (outcome !== undefined) callers.tell(callers.answersTo(outcome))
+          if (outcome !== undefined) callers.sendReplies(callers.repliesFor(outcome))
           if (outcome !== undefined || waiting.has(id)) this.end(id)
         }
         failures = 0
       } catch {
-        for (const id of ids) this.#repeated.add(id)
+        for (const id of ids) this.#duplicateIds.add(id)
         await pause(backoffMs(failures++, retryBaseMs, retryMaxMs), stopped)
       }
     }

@@ -1,7 +1,7 @@
 /** The limits on what waits behind a blocked key, with a queue in front. */
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { afterTest, codeOf, notes, type NotesOptions, temporaryFolder } from '../../../test/support/apps.ts'
+import { afterTest, codeOf, createNotesApp, type NotesOptions, temporaryFolder } from '../../../test/support/apps.ts'
 import { sqliteQueue } from '../../entries/sqlite.ts'
 import { pause } from '../../std/async/backoff.ts'
 
@@ -9,7 +9,7 @@ import { pause } from '../../std/async/backoff.ts'
 async function blocked(limits: NotesOptions) {
   const file = join(temporaryFolder(), 'queue.sqlite')
   const does: NotesOptions['does'] = ({ value }) => (value < 0 ? 'throw' : 'accept')
-  const n = notes({ queuePartitions: 1, retries: 0, onDeadLetter: 'block', does, ...limits })
+  const n = createNotesApp({ queuePartitions: 1, retries: 0, onDeadLetter: 'block', does, ...limits })
   afterTest(() => n.app.stop())
   await n.app.start({ queue: sqliteQueue({ file }) })
   const { position } = await n.app.submit(n.run, { key: 'a', value: -1 })

@@ -1,20 +1,20 @@
 /** Commands that other programs put into the queue. */
 import { expect, test } from 'vitest'
 import type { QueueMessage } from '../../queue/contract.ts'
-import { readMessage } from '../../queue/message.ts'
-import { commandIn } from './message.ts'
+import { parseMessageBody } from '../../queue/message.ts'
+import { parseCommand } from './message.ts'
 
 const message = (body: string, caller = ''): QueueMessage =>
   ({ id: 'm', headers: { type: 'a.b', caller }, body, malformed: null }) as unknown as QueueMessage
-const read = (body: string, caller?: string) => commandIn(message(body, caller), { jsonDepthMax: 8 })
+const read = (body: string, caller?: string) => parseCommand(message(body, caller), { jsonDepthMax: 8 })
 
 test('a byte order mark changes nothing', () => {
   expect(read('\ufeff{"a":1}\r\n', '\ufeff"ann"')).toEqual(read('{"a":1}', '"ann"'))
-  expect(readMessage(message('\ufeff{"a":1}'))).toEqual({ value: { a: 1 } })
+  expect(parseMessageBody(message('\ufeff{"a":1}'))).toEqual({ value: { a: 1 } })
 })
 
 test('what is not JSON is refused with its place', () => {
   expect(() => read('{"a":None}')).toThrow('The body is not JSON at line 1, column 6: None')
   expect(() => read('1', "{'id':1}")).toThrow("The header 'caller' is not JSON at line 1, column 2: a single quote")
-  expect(readMessage(message('[1,]'))).toEqual({ malformed: expect.stringContaining('column 3: a trailing comma') as string })
+  expect(parseMessageBody(message('[1,]'))).toEqual({ malformed: expect.stringContaining('column 3: a trailing comma') as string })
 })

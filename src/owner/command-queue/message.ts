@@ -20,24 +20,24 @@
 import type { Limits } from '../../app/options.ts'
 import type { CommandMessage } from '../../link/contract.ts'
 import type { NewMessage, QueueMessage } from '../../queue/contract.ts'
-import { type Partitioning, partitionIn } from '../../queue/partition.ts'
+import { type Partitioning, partitionOfKey } from '../../queue/partition.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { digestOf } from '../../std/hash.ts'
 import { jsonDepth, jsonText } from '../../std/json/json-limits.ts'
 import { parseJson } from '../../std/json/json-input.ts'
-import { traceparentIn } from '../../std/net/traceparent.ts'
+import { parseTraceparent } from '../../std/net/traceparent.ts'
 import { digestOfJson } from '../../std/json/json-digest.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
-import type { Accepted, Checked } from '../admission/validate.ts'
+import type { AcceptedCommand, ValidatedCommand } from '../admission/validate.ts'
 import { scopedId } from '../outcome.ts'
 
 /** The group that applies commands. */
 export const commandGroup = 'apply'
 
-export function messageOf({ key, id, digest }: Checked, message: CommandMessage, topic: Partitioning): NewMessage {
+export function messageOf({ key, id, digest }: ValidatedCommand, message: CommandMessage, topic: Partitioning): NewMessage {
   const { command, tenant, caller, input, traceparent } = message
   return {
-    partition: partitionIn(key, topic),
+    partition: partitionOfKey(key, topic),
     key,
     id: messageIdOf(id, digest),
     headers: {
@@ -54,7 +54,10 @@ export function messageOf({ key, id, digest }: Checked, message: CommandMessage,
 }
 
 /** The command of a message that Headrace has made, when it had accepted the command; null for those of others, whose key nobody has checked. */
-export function acceptedIn(message: QueueMessage, { command, tenant, id, input }: CommandMessage): Omit<Accepted, 'command'> | null {
+export function acceptedCommandOf(
+  message: QueueMessage,
+  { command, tenant, id, input }: CommandMessage,
+): Omit<AcceptedCommand, 'command'> | null {
   const scoped = scopedId(command, tenant, id)
   const digest = digestOfJson(JSON.parse(input))
   if (message.partition < 0 || message.id !== messageIdOf(scoped, digest)) return null
@@ -64,10 +67,10 @@ export function acceptedIn(message: QueueMessage, { command, tenant, id, input }
 const messageIdOf = (id: string, digest: string): string => digestOf(`${id}\n${digest}`)
 
 /** What a message says, before the schema has seen it. Throws 'message-invalid', 'body-not-json' and 'body-too-deep' for what cannot be a command. */
-export function commandIn(message: QueueMessage, { jsonDepthMax }: Pick<Limits, 'jsonDepthMax'>): CommandMessage {
+export function parseCommand(message: QueueMessage, { jsonDepthMax }: Pick<Limits, 'jsonDepthMax'>): CommandMessage {
   const { body, malformed } = message
   if (malformed !== null) throw new HeadraceError('message-invalid', malformed)
-  return commandWith(message, () => {
+  return commandFromHeaders(message, () => {
     const value = parseJson(body, { name: 'The body' })
     if (jsonDepth(value, jsonDepthMax) > jsonDepthMax)
       throw new HeadraceError('body-too-deep', `The input is nested more than ${jsonDepthMax} levels deep.`)
@@ -76,11 +79,11 @@ export function commandIn(message: QueueMessage, { jsonDepthMax }: Pick<Limits, 
 }
 
 /** The command that the headers of a message name. Throws 'message-invalid', and then what `input` throws. */
-export function commandWith({ id: own, headers }: Pick<QueueMessage, 'id' | 'headers'>, input: () => string): CommandMessage {
-  const { type, tenant = 'default', id = own, caller = '' } = headers
+export function commandFromHeaders({ id: messageId, headers }: Pick<QueueMessage, 'id' | 'headers'>, input: () => string): CommandMessage {
+  const { type, tenant = 'default', id = messageId, caller = '' } = headers
   if (type === undefined) throw new HeadraceError('message-invalid', "The header 'type' must be the name of a command.")
   if (caller !== '') checkCaller(caller)
-  const traceparent = traceparentIn(headers['traceparent'])
+  const traceparent = parseTraceparent(headers['traceparent'])
   return {
     command: type,
     tenant,
@@ -96,7 +99,7 @@ export function commandWith({ id: own, headers }: Pick<QueueMessage, 'id' | 'hea
 }
 
 /** The scoped id of the command that the headers of a message name. */
-export function scopedIdIn(message: Pick<QueueMessage, 'id' | 'headers'>): string {
+export function scopedIdOfMessage(message: Pick<QueueMessage, 'id' | 'headers'>): string {
   const { type = '', tenant = 'default', id = message.id } = message.headers
   return scopedId(type, tenant, id)
 }

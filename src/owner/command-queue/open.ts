@@ -2,8 +2,8 @@
 import type { Definition } from '../../app/definition.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { CommandLog } from '../command-log/command-log.ts'
-import { CommandQueue, type CommandQueueParts } from './command-queue.ts'
-import { type EventQueue, EventRelay } from './event-relay.ts'
+import { CommandQueue, type CommandQueueDependencies } from './command-queue.ts'
+import { type EventRelayOptions, EventRelay } from './event-relay.ts'
 
 export interface Queues {
   readonly commands: CommandQueue | null
@@ -21,8 +21,8 @@ export async function closeEngines({ queue, log = null, events, eventLog = null 
 }
 
 /** Opens both, or neither. Throws what the queue in front refuses with, and with `isFirst` what that of events refuses for good. */
-export async function openQueues(parts: CommandQueueParts, isFirst: boolean): Promise<Queues> {
-  const { definition, waiting, home } = parts
+export async function openQueues(dependencies: CommandQueueDependencies, isFirst: boolean): Promise<Queues> {
+  const { definition, backlog, home } = dependencies
   const { name, queue, log: source = null } = definition
   let commands: CommandQueue | null = null
   let log: CommandLog | null = null
@@ -33,12 +33,16 @@ export async function openQueues(parts: CommandQueueParts, isFirst: boolean): Pr
     if (!home.shared) await closeEngines(definition)
   }
   try {
-    relay = await EventRelay.open({ app: name, target: targetOf(definition), source, mayRefuse: isFirst }, home, (more, moreSetAside) => {
-      waiting.load.events += more
-      waiting.load.deadEvents += moreSetAside
-    })
-    if (queue !== null) commands = await CommandQueue.open(queue, parts)
-    if (source !== null) log = await CommandLog.open(source, parts, isFirst)
+    relay = await EventRelay.open(
+      { app: name, target: targetOf(definition), source, failFast: isFirst },
+      home,
+      (waitingDelta, deadDelta) => {
+        backlog.admission.events += waitingDelta
+        backlog.admission.deadEvents += deadDelta
+      },
+    )
+    if (queue !== null) commands = await CommandQueue.open(queue, dependencies)
+    if (source !== null) log = await CommandLog.open(source, dependencies, isFirst)
     return { commands, log, relay, stop: () => (commands ?? log)?.stop(), close }
   } catch (error) {
     await close().catch(() => undefined)
@@ -46,7 +50,7 @@ export async function openQueues(parts: CommandQueueParts, isFirst: boolean): Pr
   }
 }
 
-function targetOf({ queue, log = null, events, eventLog }: Definition): EventQueue['target'] {
+function targetOf({ queue, log = null, events, eventLog }: Definition): EventRelayOptions['target'] {
   if (events === null) return null
   const engine = events.queue ?? eventLog ?? queue ?? log
   if (engine !== null) return { engine, topics: events.topics }

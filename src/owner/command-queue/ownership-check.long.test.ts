@@ -1,11 +1,11 @@
 /** Real nodes with a queue in front, whose owner loses its sessions to home. A failover takes seconds of real time. */
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { z } from 'zod'
-import { because } from '../../../test/crash/disk.ts'
+import { skipSuffix } from '../../../test/crash/disk.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { postgres, postgresQueue } from '../../entries/postgres.ts'
 import { accept, command, defineApp } from '../../index.ts'
-import { connected, countingApp, database, nodes, started } from '../../cluster/test-support/harness.ts'
+import { connectClient, countingApp, createDatabase, nodes, startApp } from '../../cluster/test-support/harness.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
@@ -13,7 +13,7 @@ import { CommandPartition } from './partition.ts'
 
 /** A role for one owner, so that its sessions alone can be limited and ended. `client` is not of that role. */
 async function withOwnRole(url: string) {
-  const [client, own] = [await connected(url), new URL(url)]
+  const [client, own] = [await connectClient(url), new URL(url)]
   const role = `owner_of_${own.pathname.slice(1)}`
   await client.query(`create role ${role} login in role ${own.username}`)
   own.username = role
@@ -21,20 +21,20 @@ async function withOwnRole(url: string) {
 }
 
 const missing = serverMissing('postgres')
-describe.skipIf(missing !== null)(`an owner whose signs of life do not get to home${because(missing)}`, () => {
+describe.skipIf(missing !== null)(`an owner whose signs of life do not get to home${skipSuffix(missing)}`, () => {
   it.each(['hold', 'cut'] as const)('leaves what waits to the next one when it has lost its way there: %s', async (fault) => {
-    const [url, queueUrl] = [await database(), await newDatabase('postgres')]
+    const [url, queueUrl] = [await createDatabase(), await newDatabase('postgres')]
     const home = await TcpProxy.to(Number(new URL(url).port))
     onTestFinished(() => home.close())
     const throughProxy = Object.assign(new URL(url), { hostname: '127.0.0.1', port: String(home.port) }).href
     const options = () => ({ queue: postgresQueue({ url: queueUrl }), queuePartitions: 1, queueLeaseTtlMs: 600_000, stopTimeoutMs: 1_000 })
-    const first = await started(countingApp(throughProxy, { ...options(), nodeName: 'a' }))
-    const { app, add } = await started(countingApp(url, { ...options(), nodeName: 'b' }))
+    const first = await startApp(countingApp(throughProxy, { ...options(), nodeName: 'a' }))
+    const { app, add } = await startApp(countingApp(url, { ...options(), nodeName: 'b' }))
     await expect.poll(() => nodes(app)).toHaveLength(2)
     await app.submit(add, { id: 'one' })
     home[fault]()
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ result: { n: 2 } })
-    const owner = (await (await connected(url)).query('select node from headrace.headrace_home')).rows
+    const owner = (await (await connectClient(url)).query('select node from headrace.headrace_home')).rows
     expect(owner).toEqual([{ node: 'b' }])
     home.heal()
     expect(await first.app.submit(first.add, { id: 'one' })).toMatchObject({ result: { n: 3 } })
@@ -43,11 +43,11 @@ describe.skipIf(missing !== null)(`an owner whose signs of life do not get to ho
   it.each(['connection limit 0', 'set default_transaction_read_only = on'])(
     'leaves it as well when its sessions can write nothing: %s',
     async (change) => {
-      const [url, queueUrl] = [await database(), await newDatabase('postgres')]
+      const [url, queueUrl] = [await createDatabase(), await newDatabase('postgres')]
       const { client, role, ownUrl } = await withOwnRole(url)
       const options = () => ({ queue: postgresQueue({ url: queueUrl }), queuePartitions: 1, stopTimeoutMs: 1_000 })
-      await started(countingApp(ownUrl, { ...options(), nodeName: 'a' }))
-      const { app, add } = await started(countingApp(url, { ...options(), nodeName: 'b' }))
+      await startApp(countingApp(ownUrl, { ...options(), nodeName: 'a' }))
+      const { app, add } = await startApp(countingApp(url, { ...options(), nodeName: 'b' }))
       await app.submit(add, { id: 'one' })
       await client.query(`alter role ${role} ${change}`)
       await client.query(`select pg_terminate_backend(pid) from pg_stat_activity where usename = '${role}'`)
@@ -56,21 +56,21 @@ describe.skipIf(missing !== null)(`an owner whose signs of life do not get to ho
   )
 
   it('keeps its partitions while home answers', async () => {
-    const url = await database()
+    const url = await createDatabase()
     const inFront = { queue: postgresQueue({ url }), queuePartitions: 1 }
-    const { app, add } = await started(countingApp(url, inFront))
-    const giveBack = vi.spyOn(CommandPartition.prototype, 'giveBack')
-    onTestFinished(() => giveBack.mockRestore())
-    await (await connected(url)).query(`
+    const { app, add } = await startApp(countingApp(url, inFront))
+    const releaseLease = vi.spyOn(CommandPartition.prototype, 'releaseLease')
+    onTestFinished(() => releaseLease.mockRestore())
+    await (await connectClient(url)).query(`
     create function crowded() returns trigger language plpgsql as 'begin raise too_many_connections; end';
     create trigger crowded before insert or update on headrace.headrace_node execute function crowded()`)
     await pause(3_500)
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ result: { n: 1 } })
-    expect(giveBack).not.toHaveBeenCalled()
+    expect(releaseLease).not.toHaveBeenCalled()
   })
 
   it('keeps them while its batches have the one session that is left', async () => {
-    const { client, role, ownUrl } = await withOwnRole(await database())
+    const { client, role, ownUrl } = await withOwnRole(await createDatabase())
     const work = command('work', {
       input: z.object({ endsOthers: z.boolean() }),
       key: () => 'one',
@@ -85,7 +85,7 @@ describe.skipIf(missing !== null)(`an owner whose signs of life do not get to ho
       },
     })
     const queue = postgresQueue({ url: await newDatabase('postgres') })
-    const { app } = await started({
+    const { app } = await startApp({
       app: defineApp({
         name: 'crowded',
         commands: [work],
@@ -96,10 +96,10 @@ describe.skipIf(missing !== null)(`an owner whose signs of life do not get to ho
         stopTimeoutMs: 1_000,
       }),
     })
-    const giveBack = vi.spyOn(CommandPartition.prototype, 'giveBack')
-    onTestFinished(() => giveBack.mockRestore())
+    const releaseLease = vi.spyOn(CommandPartition.prototype, 'releaseLease')
+    onTestFinished(() => releaseLease.mockRestore())
     const outcomes = await Promise.all(Array.from({ length: 35 }, (_, n) => app.submit(work, { endsOthers: n === 0 })))
     expect(outcomes.filter(({ status }) => status !== 'committed')).toEqual([])
-    expect(giveBack).not.toHaveBeenCalled()
+    expect(releaseLease).not.toHaveBeenCalled()
   })
 })

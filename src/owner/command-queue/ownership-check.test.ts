@@ -3,7 +3,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { StillOwner } from './ownership-check.ts'
+import { OwnershipCheck } from './ownership-check.ts'
 
 const settled = async (): Promise<void> => {
   for (let turn = 0; turn < 5; turn++) await new Promise(setImmediate)
@@ -14,13 +14,13 @@ describe('what other nodes send', () => {
   function owner() {
     const stop = new Lifetime()
     onTestFinished(() => stop.end())
-    const looks: Deferred<void>[] = []
-    const still = new StillOwner(
+    const polls: Deferred<void>[] = []
+    const still = new OwnershipCheck(
       { isOwned: async () => true },
       () => {
-        const look = deferred<void>()
-        looks.push(look)
-        return look.promise
+        const poll = deferred<void>()
+        polls.push(poll)
+        return poll.promise
       },
       stop,
       () => [],
@@ -28,39 +28,39 @@ describe('what other nodes send', () => {
     const published: string[] = []
     const send = (...ids: string[]): void => {
       for (const id of ids)
-        still.confirmed().then(
+        still.waitUntilConfirmed().then(
           () => published.push(id),
           ({ code }: { code: string }) => published.push(`${id} ${code}`),
         )
     }
-    return { stop, looks, published, send }
+    return { stop, looks: polls, published, send }
   }
 
   it('is published in its order, each after a look at home that began when it was there', async () => {
-    const { looks, published, send } = owner()
+    const { looks: polls, published, send } = owner()
     send('a')
     await settled()
     send('b', 'c')
     await settled()
     expect(published).toEqual([])
-    looks[0]?.resolve()
+    polls[0]?.resolve()
     await settled()
     expect(published).toEqual(['a'])
     send('d')
-    looks[1]?.resolve()
+    polls[1]?.resolve()
     await settled()
     expect(published).toEqual(['a', 'b', 'c'])
-    looks[2]?.resolve()
+    polls[2]?.resolve()
     await settled()
     expect(published).toEqual(['a', 'b', 'c', 'd'])
   })
 
   it('is not published when home answers that another node owns it', async () => {
-    const { stop, looks, published, send } = owner()
+    const { stop, looks: polls, published, send } = owner()
     send('a', 'b')
     await settled()
     stop.end()
-    looks[0]?.resolve()
+    polls[0]?.resolve()
     await settled()
     expect(published).toEqual(['a queue-closed', 'b queue-closed'])
   })
@@ -68,23 +68,23 @@ describe('what other nodes send', () => {
   it('is published however long home takes to answer', async () => {
     vi.useFakeTimers({ toFake: ['performance'] })
     onTestFinished(() => void vi.useRealTimers())
-    const { looks, published, send } = owner()
+    const { looks: polls, published, send } = owner()
     send('a')
     await settled()
     // The answer to an earlier question comes first.
     vi.advanceTimersByTime(1_400)
-    looks[0]?.resolve()
+    polls[0]?.resolve()
     await settled()
     expect(published).toEqual(['a'])
   })
 })
 
 it.each([
-  ['are given back while home is silent', { answers: false, commits: 0, stay: false }],
-  ['stay while home answers, though no sign of life gets there', { answers: true, commits: 0, stay: true }],
-  ['stay while batches commit, though nothing else gets to home', { answers: false, commits: 20, stay: true }],
-  ['are given back when batches commit no more', { answers: false, commits: 5, stay: false }],
-])('partitions %s', async (_, { answers, commits, stay }) => {
+  ['are given back while home is silent', { responds: false, commits: 0, stay: false }],
+  ['stay while home answers, though no sign of life gets there', { responds: true, commits: 0, stay: true }],
+  ['stay while batches commit, though nothing else gets to home', { responds: false, commits: 20, stay: true }],
+  ['are given back when batches commit no more', { responds: false, commits: 5, stay: false }],
+])('partitions %s', async (_, { responds, commits, stay }) => {
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
   onTestFinished(() => void vi.useRealTimers())
   const stop = new Lifetime()
@@ -92,13 +92,13 @@ it.each([
   const refuse = async (): Promise<never> => {
     throw new HeadraceError('engine-unavailable')
   }
-  const giveBack = vi.fn()
-  const home = { batch: 7, isOwned: async () => answers }
-  new StillOwner(home, refuse, stop, () => [{ giveBack }])
-  for (let look = 0; look < 20; look++) {
-    if (look < commits) home.batch += 1
+  const releaseLease = vi.fn()
+  const home = { batch: 7, isOwned: async () => responds }
+  new OwnershipCheck(home, refuse, stop, () => [{ releaseLease }])
+  for (let poll = 0; poll < 20; poll++) {
+    if (poll < commits) home.batch += 1
     vi.advanceTimersByTime(250)
     await settled()
   }
-  expect(giveBack.mock.calls.length === 0).toBe(stay)
+  expect(releaseLease.mock.calls.length === 0).toBe(stay)
 })

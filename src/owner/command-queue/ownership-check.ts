@@ -16,67 +16,67 @@ import type { Home } from '../../home/contract.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
-import { Rounds } from '../../std/async/coalescer.ts'
-import { within } from '../../std/async/timeout.ts'
+import { Coalescer } from '../../std/async/coalescer.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
 import type { CommandPartition } from './partition.ts'
 
 /** Between two looks, in milliseconds, and how many may be without an answer before home counts as silent. */
-const lookEveryMs = 250
+const pollMs = 250
 const missedMax = 8
 /** Longest wait for what home is asked beside the signs of life, in milliseconds. */
 const readMsMax = 1_000
 
-export class StillOwner {
+export class OwnershipCheck {
   readonly #home: Pick<Home, 'isOwned' | 'batch'>
-  readonly #lookForNext: () => Promise<void>
-  readonly #life: Lifetime
-  readonly #partitions: () => readonly Pick<CommandPartition, 'giveBack'>[]
+  readonly #checkOwnership: () => Promise<void>
+  readonly #lifetime: Lifetime
+  readonly #partitions: () => readonly Pick<CommandPartition, 'releaseLease'>[]
   /** Looks that were due since home has answered last. No clock: this process may have stood still. */
-  #missed = 0
+  #missedPolls = 0
   /** Of home, when the last look was due. */
-  #batch: number | undefined
-  readonly #confirmations = new Rounds(() => this.#confirm())
+  #lastBatch: number | undefined
+  readonly #confirmations = new Coalescer(() => this.#confirm())
 
-  /** `lookForNext` is that of `OwnerParts`; `life` is over when this owner ends. */
+  /** `checkOwnership` is that of `OwnerDependencies`; `lifetime` is over when this owner ends. */
   constructor(
     home: Pick<Home, 'isOwned' | 'batch'>,
-    lookForNext: () => Promise<void>,
-    life: Lifetime,
-    partitions: () => readonly Pick<CommandPartition, 'giveBack'>[],
+    checkOwnership: () => Promise<void>,
+    lifetime: Lifetime,
+    partitions: () => readonly Pick<CommandPartition, 'releaseLease'>[],
   ) {
     this.#home = home
-    this.#batch = home.batch
-    this.#lookForNext = lookForNext
-    this.#life = life
+    this.#lastBatch = home.batch
+    this.#checkOwnership = checkOwnership
+    this.#lifetime = lifetime
     this.#partitions = partitions
-    life.every(lookEveryMs, 'idle', () => this.#due())
-    life.every(lookEveryMs, 'idle', () => this.#hear())
+    lifetime.every(pollMs, 'idle', () => this.#tick())
+    lifetime.every(pollMs, 'idle', () => this.#pollHome())
   }
 
-  get isSilent(): boolean {
-    return this.#missed >= missedMax
+  get isHomeUnresponsive(): boolean {
+    return this.#missedPolls >= missedMax
   }
 
-  #due(): void {
+  #tick(): void {
     // A commit is an answer too: the batches may have the only session.
-    if (this.#home.batch !== this.#batch) this.#missed = 0
-    this.#batch = this.#home.batch
-    this.#missed += 1
+    if (this.#home.batch !== this.#lastBatch) this.#missedPolls = 0
+    this.#lastBatch = this.#home.batch
+    this.#missedPolls += 1
     // Each time: a lease may have been on its way.
-    if (this.isSilent) for (const partition of this.#partitions()) partition.giveBack()
+    if (this.isHomeUnresponsive) for (const partition of this.#partitions()) partition.releaseLease()
   }
 
-  async #hear(): Promise<void> {
-    if (await this.#look()) return
-    const asked = this.#home.isOwned?.()
-    if (asked === undefined || (await within(asked, readMsMax)) === true) this.#missed = 0
+  async #pollHome(): Promise<void> {
+    if (await this.#tryCheck()) return
+    const isOwned = this.#home.isOwned?.()
+    if (isOwned === undefined || (await withTimeout(isOwned, readMsMax)) === true) this.#missedPolls = 0
   }
 
   /** Whether home has just said that there is no other owner. */
-  async #look(): Promise<boolean> {
+  async #tryCheck(): Promise<boolean> {
     try {
-      await this.#lookForNext()
-      this.#missed = 0
+      await this.#checkOwnership()
+      this.#missedPolls = 0
       return true
     } catch {
       return false
@@ -84,16 +84,16 @@ export class StillOwner {
   }
 
   /** Resolves, in the order of the calls, when there is no other owner. Rejects with 'queue-closed' when this one has ended. */
-  confirmed(): Promise<void> {
-    return this.#confirmations.next()
+  waitUntilConfirmed(): Promise<void> {
+    return this.#confirmations.run()
   }
 
   async #confirm(): Promise<void> {
     for (;;) {
-      const isOwner = await this.#look()
-      if (this.#life.isOver) throw new HeadraceError('queue-closed')
+      const isOwner = await this.#tryCheck()
+      if (this.#lifetime.isClosed) throw new HeadraceError('queue-closed')
       if (isOwner) return
-      await pause(lookEveryMs, this.#life.signal)
+      await pause(pollMs, this.#lifetime.signal)
     }
   }
 }

@@ -21,8 +21,8 @@ it('takes a partition again whose lease it has lost, although the queue still kn
   const topic = await engine.declare({ name: 'notes.commands', partitions: 1, groups: ['apply'], messagesMax: 100 })
   const lost = new AbortController()
   const { lease } = topic
-  topic.lease = async (asked) => {
-    const first = await lease.call(topic, asked)
+  topic.lease = async (options) => {
+    const first = await lease.call(topic, options)
     topic.lease = lease
     return first && Object.defineProperty(first, 'lost', { value: lost.signal })
   }
@@ -34,16 +34,16 @@ it('takes a partition again whose lease it has lost, although the queue still kn
     ttlMs: 60_000,
     retryBaseMs: 1,
     retryMaxMs: 10,
-    room: () => 100,
-    mayHold: () => true,
+    freeCapacity: () => 100,
+    mayLease: () => true,
     admit: ({ id }, delivery) => {
       admitted.push(id)
       delivery.end()
       return null
     },
     probe: async () => {},
-    onHeld: () => {},
-    looked: () => ({ askedAt: 0, depth: 0 }),
+    onLeasedElsewhere: () => {},
+    lastDepth: () => ({ requestedAt: 0, depth: 0 }),
   })
   afterTest(() => partition.close())
   await topic.append([message('before')])
@@ -57,21 +57,21 @@ it('settles without room for a message, once the queue says that none waits', as
   const engine = sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') })
   afterTest(() => engine.close())
   const topic = await engine.declare({ name: 'notes.commands', partitions: 1, groups: ['apply'], messagesMax: 100 })
-  let [depth, looks] = [1, 0]
+  let [depth, polls] = [1, 0]
   const partition = new CommandPartition({
     ...{ app: 'notes', topic, partition: 0, ttlMs: 60_000, retryBaseMs: 1, retryMaxMs: 10 },
-    room: () => 0,
-    mayHold: () => true,
+    freeCapacity: () => 0,
+    mayLease: () => true,
     admit: () => null,
     probe: async () => {},
-    onHeld: () => {},
-    looked() {
-      looks += 1
-      return { askedAt: performance.now(), depth }
+    onLeasedElsewhere: () => {},
+    lastDepth() {
+      polls += 1
+      return { requestedAt: performance.now(), depth }
     },
   })
   afterTest(() => partition.close())
-  await expect.poll(() => looks).toBeGreaterThan(2)
+  await expect.poll(() => polls).toBeGreaterThan(2)
   expect(partition.settledSince(0)).toBeNull()
   depth = 0
   await expect.poll(() => partition.settledSince(0)).toBe(0)

@@ -17,20 +17,20 @@
  *
  * No harm is done by two holders: home and the databases refuse the older owner.
  */
-import { tell } from '../../std/diagnostics.ts'
+import { publish } from '../../std/diagnostics.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 import type { QueueLease, QueueMessage, QueueTopic } from '../../queue/contract.ts'
-import { endsLease, keepLease } from '../../queue/consumer/lease-renewal.ts'
+import { isLeaseEndedError, startLeaseRenewal } from '../../queue/consumer/lease-renewal.ts'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { endOfTurn, Rounds } from '../../std/async/coalescer.ts'
+import { endOfTurn, Coalescer } from '../../std/async/coalescer.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
-import { unless, within } from '../../std/async/timeout.ts'
-import { commandGroup, scopedIdIn } from './message.ts'
-import { HeldBack } from './deferred-messages.ts'
-import { Progress } from './ack-progress.ts'
+import { withAbort, withTimeout } from '../../std/async/timeout.ts'
+import { commandGroup, scopedIdOfMessage } from './message.ts'
+import { DeferredMessages } from './deferred-messages.ts'
+import { AckProgress } from './ack-progress.ts'
 
 export interface CommandPartitionContext {
   readonly app: string
@@ -40,9 +40,9 @@ export interface CommandPartitionContext {
   readonly retryBaseMs: number
   readonly retryMaxMs: number
   /** How many commands memory has room for now. */
-  readonly room: () => number
+  readonly freeCapacity: () => number
   /** False while another node may own home: then it gets the partition. */
-  readonly mayHold: () => boolean
+  readonly mayLease: () => boolean
   /**
    * Puts a message among what waits, or ends it as no command; a promise only
    * when that takes time. Rejects when neither can be said now: then it is tried
@@ -51,15 +51,15 @@ export interface CommandPartitionContext {
   readonly admit: (message: QueueMessage, delivery: Delivery) => Promise<unknown> | null
   /** Looks whether a message could be admitted. Never rejects. */
   readonly probe: (message: QueueMessage) => Promise<void>
-  readonly onHeld: (partition: number) => void
+  readonly onLeasedElsewhere: (partition: number) => void
   /** What the engine answered last. */
-  readonly looked: () => Look
+  readonly lastDepth: () => DepthSample
 }
 
 /** How much waited in a partition. */
-export interface Look {
+export interface DepthSample {
   /** When the engine was asked, on the monotonic clock. */
-  readonly askedAt: number
+  readonly requestedAt: number
   /** Messages that were not acknowledged. */
   readonly depth: number
 }
@@ -67,9 +67,9 @@ export interface Look {
 /** The message of a command that was delivered. */
 export interface Delivery {
   /** Aborts when nothing more can be done with the message here: it comes again. */
-  readonly over: AbortSignal
+  readonly signal: AbortSignal
   /** So much is done behind the message, and cannot be acknowledged, that the partition will soon take nothing more. */
-  readonly isInTheWay: () => boolean
+  readonly blocksPartition: () => boolean
   /** The commit that ends the command, or that parks it in home, is on disk; or `refusal` says why it is no command, and the message becomes a dead letter. */
   end(refusal?: HeadraceError): void
   /** The message stays in the queue, for the next start. */
@@ -84,36 +84,36 @@ const settlingWaitMs = 100
 const takeMessagesMax = 512
 const takeBytesMax = 1024 ** 2
 /** Bytes of messages that are held back, past which a partition takes nothing more. */
-const heldBackBytesMax = 4 * 1024 ** 2
+const deferredBytesMax = 4 * 1024 ** 2
 /** Messages between the first that is not done and the newest. */
-const undoneMax = 10_000
+const unfinishedMax = 10_000
 /** Of those, messages that are done behind one that waits for its check; past it that one waits no longer. */
-const doneBehindMax = undoneMax / 2
+const doneOutOfOrderMax = unfinishedMax / 2
 /** Longest wait of `close` for commands that were taken to be acknowledged, in milliseconds. The loop has ended before. */
 const drainMsMax = 1_000
 /** Between two looks for room, while memory is full, in milliseconds. */
-const roomLookMs = 5
+const capacityPollMs = 5
 /** How long `close` waits between two looks, in milliseconds. */
-const drainLookMs = 5
+const drainPollMs = 5
 /** Between two looks for a lease that somebody else has, in milliseconds. */
-const heldPauseMs = 500
+const leaseRetryMs = 500
 
-interface Turn {
+interface LeaseSession {
   readonly lease: QueueLease
-  readonly progress: Progress
-  readonly life: Lifetime
-  readonly heldBack: HeldBack<QueueMessage>
+  readonly progress: AckProgress
+  readonly lifetime: Lifetime
+  readonly deferred: DeferredMessages<QueueMessage>
   /** When it began, on the monotonic clock. */
-  readonly since: number
+  readonly startedAt: number
   /** Messages that were admitted, and have not ended. */
-  open: number
+  openDeliveries: number
   delivered: number
   /** How many waited when it began, or a moment later; null while the engine has not said. */
-  before: number | null
+  initialDepth: number | null
   /** Since when nothing was delivered; null after a message. */
   emptySince: number | null
   acknowledged: number
-  readonly acknowledgements: Rounds
+  readonly acknowledgements: Coalescer
   /** When the oldest command that is done and not acknowledged was done; null when there is none. */
   doneSince: number | null
 }
@@ -121,11 +121,11 @@ interface Turn {
 export class CommandPartition {
   readonly #context: CommandPartitionContext
   /** Over when nothing more is taken. */
-  readonly #life = new Lifetime()
+  readonly #lifetime = new Lifetime()
   /** Over when what was taken is waited for no longer. */
   readonly #draining = new Lifetime()
   readonly #running: Promise<void>
-  #turn: Turn | null = null
+  #session: LeaseSession | null = null
   #settled = false
 
   constructor(context: CommandPartitionContext) {
@@ -134,13 +134,13 @@ export class CommandPartition {
   }
 
   /** Messages that were taken and are not done. */
-  get undone(): number {
-    return this.#turn?.progress.span ?? 0
+  get unfinished(): number {
+    return this.#session?.progress.span ?? 0
   }
 
   /** Whether this partition may have a command under this id that was accepted before its lease, or that is held back. */
-  mayHide(id: string): boolean {
-    return this.#turn === null || !this.#settled || this.#turn.heldBack.has(id)
+  mayContain(id: string): boolean {
+    return this.#session === null || !this.#settled || this.#session.deferred.has(id)
   }
 
   /**
@@ -149,123 +149,124 @@ export class CommandPartition {
    */
   settledSince(now: number): number | null {
     // A message that is held back may repeat a command whose outcome is old.
-    if (this.#turn === null || !this.#settled || this.#turn.heldBack.bytes > 0) return null
-    return this.#turn.doneSince ?? now
+    if (this.#session === null || !this.#settled || this.#session.deferred.bytes > 0) return null
+    return this.#session.doneSince ?? now
   }
 
-  /** Gives the lease back, with what is not done. It is asked for again as soon as `mayHold` says so. */
-  giveBack(): void {
-    this.#turn?.life.end()
+  /** Gives the lease back, with what is not done. It is asked for again as soon as `mayLease` says so. */
+  releaseLease(): void {
+    this.#session?.lifetime.end()
   }
 
   /** Takes nothing more. */
   stop(): void {
-    this.#life.end()
+    this.#lifetime.end()
   }
 
   /** Acknowledges what is done, and gives the lease back. */
   async close(): Promise<void> {
     this.stop()
-    await within(this.#running, drainMsMax)
+    await withTimeout(this.#running, drainMsMax)
     this.#draining.end()
     await this.#running
   }
 
   async #run(): Promise<void> {
-    const { topic, partition, ttlMs, mayHold, onHeld } = this.#context
-    for (let failures = 0; !this.#life.isOver; ) {
+    const { topic, partition, ttlMs, mayLease, onLeasedElsewhere } = this.#context
+    for (let failures = 0; !this.#lifetime.isClosed; ) {
       try {
-        const lease = mayHold() ? await topic.lease({ group: commandGroup, partition, ttlMs }) : null
+        const lease = mayLease() ? await topic.lease({ group: commandGroup, partition, ttlMs }) : null
         if (lease === null) {
-          if (mayHold()) onHeld(partition)
-          await pause(heldPauseMs, this.#life.signal)
+          if (mayLease()) onLeasedElsewhere(partition)
+          await pause(leaseRetryMs, this.#lifetime.signal)
           continue
         }
         failures = 0
         await this.#consume(lease)
       } catch (error) {
         failures += 1
-        if (failures === 2) this.#note('warn', `The queue cannot be read: ${errorMessage(error)}`)
-        await pause(backoffMs(failures - 1, this.#context.retryBaseMs, this.#context.retryMaxMs), this.#life.signal)
+        if (failures === 2) this.#publishNotice('warn', `The queue cannot be read: ${errorMessage(error)}`)
+        await pause(backoffMs(failures - 1, this.#context.retryBaseMs, this.#context.retryMaxMs), this.#lifetime.signal)
       }
     }
   }
 
   async #consume(lease: QueueLease): Promise<void> {
     const { ttlMs, retryBaseMs, retryMaxMs, probe } = this.#context
-    const life = new Lifetime()
-    const turn: Turn = {
+    const lifetime = new Lifetime()
+    const session: LeaseSession = {
       lease,
-      progress: new Progress(),
-      life,
-      heldBack: new HeldBack<QueueMessage>({
+      progress: new AckProgress(),
+      lifetime,
+      deferred: new DeferredMessages<QueueMessage>({
         retryBaseMs,
         retryMaxMs,
         probe,
-        idOf: scopedIdIn,
-        admit: async (message) => void (await this.#admit(turn, message)),
+        idOf: scopedIdOfMessage,
+        admit: async (message) => void (await this.#admit(session, message)),
       }),
-      since: performance.now(),
-      open: 0,
+      startedAt: performance.now(),
+      openDeliveries: 0,
       delivered: 0,
-      before: null,
+      initialDepth: null,
       emptySince: null,
       acknowledged: 0,
-      acknowledgements: new Rounds(() => this.#acknowledge(turn), endOfTurn),
+      acknowledgements: new Coalescer(() => this.#acknowledge(session), endOfTurn),
       doneSince: null,
     }
-    this.#turn = turn
+    this.#session = session
     this.#settled = false
-    const lose = (): void => life.end()
+    const lose = (): void => lifetime.end()
     lease.lost.addEventListener('abort', lose)
-    const beat = keepLease(lease, ttlMs, lose)
+    const renewal = startLeaseRenewal(lease, ttlMs, lose)
     const taking = new Lifetime()
-    life.atClose(() => taking.end())
-    life.atClose(this.#life.atClose(() => taking.end()))
+    lifetime.onClose(() => taking.end())
+    lifetime.onClose(this.#lifetime.onClose(() => taking.end()))
     try {
-      if (!lease.lost.aborted) await this.#take(turn, taking.signal)
+      if (!lease.lost.aborted) await this.#take(session, taking.signal)
       // Graceful: those who wait get their outcomes before the owner has stopped.
-      await this.#drained(turn)
+      await this.#waitUntilDrained(session)
       // A lost one, too: it may still keep everybody out, this process included.
       await lease.release().catch(() => undefined)
     } finally {
-      beat.stop()
+      renewal.stop()
       lease.lost.removeEventListener('abort', lose)
-      life.end()
-      this.#turn = null
+      lifetime.end()
+      this.#session = null
       this.#settled = false
     }
   }
 
-  async #take(turn: Turn, ended: AbortSignal): Promise<void> {
-    const { room, retryBaseMs, retryMaxMs } = this.#context
-    let takenAt = turn.since
+  async #take(session: LeaseSession, ended: AbortSignal): Promise<void> {
+    const { freeCapacity, retryBaseMs, retryMaxMs } = this.#context
+    let takenAt = session.startedAt
     for (let failures = 0; !ended.aborted; ) {
-      const free = turn.heldBack.bytes > heldBackBytesMax ? 0 : Math.min(room(), takeMessagesMax, undoneMax - turn.progress.span)
+      const free =
+        session.deferred.bytes > deferredBytesMax ? 0 : Math.min(freeCapacity(), takeMessagesMax, unfinishedMax - session.progress.span)
       if (free <= 0) {
         // A full home may leave no room for hours. The wait lets an engine count the messages that it was sending.
-        if (performance.now() - takenAt >= settlingWaitMs) this.#judge(turn, 0)
-        await pause(roomLookMs, ended)
+        if (performance.now() - takenAt >= settlingWaitMs) this.#updateSettled(session, 0)
+        await pause(capacityPollMs, ended)
         continue
       }
       try {
         const waitMs = this.#settled ? takeWaitMs : settlingWaitMs
-        const messages = await turn.lease.take({ messagesMax: free, bytesMax: takeBytesMax, waitMs, signal: ended })
+        const messages = await session.lease.take({ messagesMax: free, bytesMax: takeBytesMax, waitMs, signal: ended })
         failures = 0
         if (ended.aborted) return
         takenAt = performance.now()
-        this.#judge(turn, messages.length)
+        this.#updateSettled(session, messages.length)
         for (const message of messages) {
           // What is left comes again.
           if (ended.aborted) return
-          turn.progress.begin(message.position)
-          if (turn.heldBack.follows(message)) continue
-          const admitting = this.#admit(turn, message)?.catch(() => detach(turn.heldBack.hold(message, ended)))
-          if (admitting !== undefined) await unless(admitting, ended)
+          session.progress.begin(message.position)
+          if (session.deferred.appendIfKeyDeferred(message)) continue
+          const admitting = this.#admit(session, message)?.catch(() => detach(session.deferred.defer(message, ended)))
+          if (admitting !== undefined) await withAbort(admitting, ended)
         }
         crashPoint('queue.delivered')
       } catch (error) {
-        if (endsLease(error)) return turn.life.end()
+        if (isLeaseEndedError(error)) return session.lifetime.end()
         await pause(backoffMs(failures++, retryBaseMs, retryMaxMs), ended)
       }
     }
@@ -277,32 +278,32 @@ export class CommandPartition {
    * comes, and the engine has said since that nothing else waits; or as many
    * messages came as waited then, and those that may have been on their way.
    */
-  #judge(turn: Turn, taken: number): void {
+  #updateSettled(session: LeaseSession, taken: number): void {
     if (this.#settled) return
-    turn.delivered += taken
-    const { askedAt, depth } = this.#context.looked()
-    if (askedAt > turn.since) turn.before ??= depth
-    if (taken > 0) turn.emptySince = null
-    else turn.emptySince ??= performance.now()
-    const quiet = turn.emptySince !== null && askedAt > turn.emptySince && depth <= turn.progress.span
-    this.#settled = quiet || (turn.before !== null && turn.delivered > turn.before + undoneMax)
+    session.delivered += taken
+    const { requestedAt, depth } = this.#context.lastDepth()
+    if (requestedAt > session.startedAt) session.initialDepth ??= depth
+    if (taken > 0) session.emptySince = null
+    else session.emptySince ??= performance.now()
+    const quiet = session.emptySince !== null && requestedAt > session.emptySince && depth <= session.progress.span
+    this.#settled = quiet || (session.initialDepth !== null && session.delivered > session.initialDepth + unfinishedMax)
   }
 
   /** As `admit` of the context. */
-  #admit(turn: Turn, message: QueueMessage): Promise<unknown> | null {
+  #admit(session: LeaseSession, message: QueueMessage): Promise<unknown> | null {
     let ended = false
-    turn.open += 1
+    session.openDeliveries += 1
     const delivery: Delivery = {
-      over: turn.life.signal,
-      isInTheWay: () => turn.progress.doneBehind > doneBehindMax,
+      signal: session.lifetime.signal,
+      blocksPartition: () => session.progress.doneOutOfOrder > doneOutOfOrderMax,
       end: (refusal) => {
-        if (ended || turn.life.isOver) return
+        if (ended || session.lifetime.isClosed) return
         ended = true
-        if (refusal === undefined) this.#done(turn, message.position)
-        else detach(this.#bury(turn, message, refusal))
+        if (refusal === undefined) this.#markDone(session, message.position)
+        else detach(this.#deadLetter(session, message, refusal))
       },
       leave: () => {
-        if (!ended) turn.open -= 1
+        if (!ended) session.openDeliveries -= 1
         ended = true
       },
     }
@@ -315,54 +316,54 @@ export class CommandPartition {
   }
 
   /** Tries until the letter is durable, or the lease over. */
-  async #bury(turn: Turn, message: QueueMessage, refusal: HeadraceError): Promise<void> {
+  async #deadLetter(session: LeaseSession, message: QueueMessage, refusal: HeadraceError): Promise<void> {
     const { retryBaseMs, retryMaxMs } = this.#context
-    for (let failures = 0; !turn.life.isOver; ) {
+    for (let failures = 0; !session.lifetime.isClosed; ) {
       try {
-        await turn.lease.bury(message, { code: refusal.code, message: refusal.message, attempts: 1 })
-        return this.#done(turn, message.position)
+        await session.lease.bury(message, { code: refusal.code, message: refusal.message, attempts: 1 })
+        return this.#markDone(session, message.position)
       } catch (error) {
-        if (endsLease(error)) return turn.life.end()
-        await pause(backoffMs(failures++, retryBaseMs, retryMaxMs), turn.life.signal)
+        if (isLeaseEndedError(error)) return session.lifetime.end()
+        await pause(backoffMs(failures++, retryBaseMs, retryMaxMs), session.lifetime.signal)
       }
     }
   }
 
-  #done(turn: Turn, position: number): void {
-    if (turn.life.isOver) return
-    turn.open -= 1
-    turn.doneSince ??= performance.now()
-    if (turn.progress.finish(position)) turn.acknowledgements.ask()
+  #markDone(session: LeaseSession, position: number): void {
+    if (session.lifetime.isClosed) return
+    session.openDeliveries -= 1
+    session.doneSince ??= performance.now()
+    if (session.progress.finish(position)) session.acknowledgements.trigger()
   }
 
   /** Tries until the queue has heard it, or the lease is over. */
-  async #acknowledge(turn: Turn): Promise<void> {
+  async #acknowledge(session: LeaseSession): Promise<void> {
     const { retryBaseMs, retryMaxMs } = this.#context
-    for (let failures = 0; turn.acknowledged < turn.progress.reached && !turn.life.isOver; ) {
-      const position = turn.progress.reached
+    for (let failures = 0; session.acknowledged < session.progress.ackPosition && !session.lifetime.isClosed; ) {
+      const position = session.progress.ackPosition
       const since = performance.now()
       try {
         crashPoint('queue.before-acknowledge')
-        await turn.lease.acknowledge(position)
+        await session.lease.acknowledge(position)
         crashPoint('queue.after-acknowledge')
-        turn.acknowledged = position
-        turn.doneSince = turn.progress.reached > position || turn.progress.span > 0 ? since : null
+        session.acknowledged = position
+        session.doneSince = session.progress.ackPosition > position || session.progress.span > 0 ? since : null
         return
       } catch (error) {
-        if (endsLease(error)) turn.life.end()
-        else await pause(backoffMs(failures++, retryBaseMs, retryMaxMs), turn.life.signal)
+        if (isLeaseEndedError(error)) session.lifetime.end()
+        else await pause(backoffMs(failures++, retryBaseMs, retryMaxMs), session.lifetime.signal)
       }
     }
   }
 
   /** Until everything that was admitted has ended or stays in the queue, or the lease is over. */
-  async #drained(turn: Turn): Promise<void> {
-    const isOver = (): boolean => turn.life.isOver || this.#draining.isOver
-    while ((turn.open > 0 || turn.acknowledgements.isBusy) && !isOver()) await pause(drainLookMs, turn.life.signal)
+  async #waitUntilDrained(session: LeaseSession): Promise<void> {
+    const isOver = (): boolean => session.lifetime.isClosed || this.#draining.isClosed
+    while ((session.openDeliveries > 0 || session.acknowledgements.isBusy) && !isOver()) await pause(drainPollMs, session.lifetime.signal)
   }
 
-  #note(level: 'warn' | 'error', message: string): void {
+  #publishNotice(level: 'warn' | 'error', message: string): void {
     const { app, partition } = this.#context
-    tell('headrace:notice', () => ({ app, level, message, details: { partition } }))
+    publish('headrace:notice', () => ({ app, level, message, details: { partition } }))
   }
 }

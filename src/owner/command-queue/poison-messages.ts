@@ -5,19 +5,19 @@
 import { hash53 } from '../../std/hash.ts'
 
 /** In the form of `Caller.sent`. */
-export type MessageName = readonly [number, number]
+export type MessageHash = readonly [number, number]
 
 export interface QueueWatch {
   /** Calls `check`, in which schemas and keys of the app run, and may never return. It has the time of its command. */
-  checking<T>(name: MessageName, command: string, check: () => T): T
+  checking<T>(messageHash: MessageHash, command: string, check: () => T): T
   /** Whether its check has ended an earlier process. */
-  isGuilty(name: MessageName): boolean
+  crashedValidation(messageHash: MessageHash): boolean
   /** Whether it was in the batch with which the last process ended. True once. */
-  isSuspect(name: MessageName): boolean
+  isSuspect(messageHash: MessageHash): boolean
 }
 
 /** By its id: positions change from one lease to the next. */
-export function nameOf(id: string): MessageName {
+export function messageHashOf(id: string): MessageHash {
   const hash = hash53(id)
   return [Math.floor(hash / 2 ** 32), hash >>> 0]
 }

@@ -5,14 +5,14 @@
  */
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { type QueueLease, type QueueMessage, type QueueTopic, sharedPartition } from '../../queue/contract.ts'
-import { keepLease } from '../../queue/consumer/lease-renewal.ts'
+import { startLeaseRenewal } from '../../queue/consumer/lease-renewal.ts'
 import { LeaseCalls } from '../../queue/consumer/lease-calls.ts'
 import { checkConsumerLimits, type ConsumerLimits } from '../../queue/options.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { abortable } from '../backlog/abortable-wait.ts'
-import { alikeBehind } from './deferred-messages.ts'
+import { newestOfSameCommand } from './deferred-messages.ts'
 import { commandGroup } from './message.ts'
 import type { CommandPartitionContext, Delivery } from './partition.ts'
 
@@ -27,7 +27,7 @@ const holdMsMax = 5_000
 export class SharedPartition {
   readonly #context: SharedPartitionContext
   readonly #limits: ConsumerLimits
-  readonly #life = new Lifetime()
+  readonly #lifetime = new Lifetime()
   readonly #running: Promise<void>
   /** Since when the checks of a command fail, and when one did last, by its name. */
   readonly #failing = new Map<string | undefined, { readonly since: number; readonly last: number }>()
@@ -41,7 +41,7 @@ export class SharedPartition {
 
   /** Takes nothing more. */
   stop(): void {
-    this.#life.end()
+    this.#lifetime.end()
   }
 
   async close(): Promise<void> {
@@ -51,41 +51,48 @@ export class SharedPartition {
 
   async #run(): Promise<void> {
     const { topic, ttlMs, retryBaseMs, retryMaxMs } = this.#context
-    for (let failures = 0; !this.#life.isOver; failures++) {
+    for (let failures = 0; !this.#lifetime.isClosed; failures++) {
       try {
         const lease = await topic.lease({ group: commandGroup, partition: sharedPartition, ttlMs })
         if (lease !== null) await this.#takeFrom(lease, () => (failures = 0))
       } catch {
         // That the queue is away is told by those who take from the other partitions.
       }
-      await pause(backoffMs(failures, retryBaseMs, retryMaxMs), this.#life.signal)
+      await pause(backoffMs(failures, retryBaseMs, retryMaxMs), this.#lifetime.signal)
     }
   }
 
-  async #takeFrom(lease: QueueLease, taken: () => void): Promise<void> {
-    const held = new Lifetime()
+  async #takeFrom(lease: QueueLease, onMessages: () => void): Promise<void> {
+    const leaseLifetime = new Lifetime()
     /** Keeps the messages that are on their way to their partitions. */
     const taking = new Lifetime()
-    const lose = (): void => held.end()
-    held.atClose(() => taking.end())
-    const forget = this.#life.atClose(() => taking.end())
-    lease.lost.addEventListener('abort', lose)
-    if (lease.lost.aborted) lose()
-    const beat = keepLease(lease, this.#context.ttlMs, lose)
+    const onLost = (): void => leaseLifetime.end()
+    leaseLifetime.onClose(() => taking.end())
+    const unsubscribe = this.#lifetime.onClose(() => taking.end())
+    lease.lost.addEventListener('abort', onLost)
+    if (lease.lost.aborted) onLost()
+    const renewal = startLeaseRenewal(lease, this.#context.ttlMs, onLost)
     const { signal } = taking
-    const calls = new LeaseCalls({ lease, limits: this.#limits, random: Math.random, stop: this.#life.signal, lost: held.signal, lose })
+    const calls = new LeaseCalls({
+      lease,
+      limits: this.#limits,
+      random: Math.random,
+      stop: this.#lifetime.signal,
+      lost: leaseLifetime.signal,
+      onLost,
+    })
     try {
       while (!signal.aborted) {
         const messages = await lease.take({ ...takeOptions, signal })
-        if (messages.length > 0) taken()
+        if (messages.length > 0) onMessages()
         for (let index = 0; index < messages.length && !signal.aborted; index++) {
           const message = messages[index] as QueueMessage
           const ended = deferred<void>()
-          detach(taking.keep(ended.promise))
+          detach(taking.track(ended.promise))
           const delivery = deliveryOf(lease, calls, message, signal, ended.resolve)
-          if (!(await this.#isAdmitted(message, delivery, alikeBehind(messages, index)))) {
-            const tries = { attempts: message.attempts + 1, crashes: message.crashes }
-            await calls.insist(() => lease.putBack(message, tries, this.#limits.retryMaxMs))
+          if (!(await this.#tryAdmit(message, delivery, newestOfSameCommand(messages, index)))) {
+            const counts = { attempts: message.attempts + 1, crashes: message.crashes }
+            await calls.retry(() => lease.putBack(message, counts, this.#limits.retryMaxMs))
             delivery.leave()
           }
         }
@@ -93,29 +100,29 @@ export class SharedPartition {
     } finally {
       await taking.settled()
       await calls.settled()
-      beat.stop()
-      forget()
-      lease.lost.removeEventListener('abort', lose)
+      renewal.stop()
+      unsubscribe()
+      lease.lost.removeEventListener('abort', onLost)
       await lease.release().catch(() => undefined)
     }
   }
   /** False when the message cannot be admitted for now, and others shall not wait for it any longer. */
-  async #isAdmitted(message: QueueMessage, delivery: Delivery, alike: QueueMessage | undefined): Promise<boolean> {
+  async #tryAdmit(message: QueueMessage, delivery: Delivery, sameCommand: QueueMessage | undefined): Promise<boolean> {
     const { admit, probe, retryBaseMs, retryMaxMs } = this.#context
     const type = message.headers['type']
     // What was put back would have come again by now: that outage is over.
     if (performance.now() - (this.#failing.get(type)?.last ?? 0) > holdMsMax + 2 * retryMaxMs) this.#failing.delete(type)
-    for (let failures = 0; !delivery.over.aborted; failures++) {
+    for (let failures = 0; !delivery.signal.aborted; failures++) {
       try {
-        await abortable(admit(message, delivery) ?? Promise.resolve(), delivery.over)
+        await abortable(admit(message, delivery) ?? Promise.resolve(), delivery.signal)
         this.#failing.delete(type)
         return true
       } catch {
         const since = this.#failing.get(type)?.since ?? performance.now()
         this.#failing.set(type, { since, last: performance.now() })
-        if (performance.now() - since > holdMsMax && !delivery.over.aborted) return false
-        if (alike !== undefined) await abortable(probe(alike), delivery.over).catch(() => undefined)
-        await pause(backoffMs(failures, retryBaseMs, retryMaxMs), delivery.over)
+        if (performance.now() - since > holdMsMax && !delivery.signal.aborted) return false
+        if (sameCommand !== undefined) await abortable(probe(sameCommand), delivery.signal).catch(() => undefined)
+        await pause(backoffMs(failures, retryBaseMs, retryMaxMs), delivery.signal)
       }
     }
     delivery.leave()
@@ -123,18 +130,18 @@ export class SharedPartition {
   }
 }
 
-function deliveryOf(lease: QueueLease, calls: LeaseCalls, message: QueueMessage, over: AbortSignal, ended: () => void): Delivery {
+function deliveryOf(lease: QueueLease, calls: LeaseCalls, message: QueueMessage, signal: AbortSignal, ended: () => void): Delivery {
   return {
-    over,
+    signal,
     // Here each is acknowledged by itself.
-    isInTheWay: () => false,
+    blocksPartition: () => false,
     end(refusal) {
       if (refusal === undefined) {
         calls.acknowledge([message])
         return ended()
       }
       const { code, message: reason } = refusal
-      detach(calls.insist(() => lease.bury(message, { code, message: reason, attempts: 1 })).finally(ended))
+      detach(calls.retry(() => lease.bury(message, { code, message: reason, attempts: 1 })).finally(ended))
     },
     leave: ended,
   }

@@ -10,7 +10,7 @@
 /** How long all checks of a command may fail, in milliseconds; past it no message waits for them. */
 const failingMsMax = 60_000
 
-interface Checks {
+interface CommandValidations {
   /** How many went through since one failed. */
   passed: number
   /** Since when none has gone through, on the monotonic clock; null when the last one did. */
@@ -19,43 +19,43 @@ interface Checks {
   failedAt: number
 }
 
-export class FailedChecks {
+export class ValidationFailures {
   /** By the name of the command; of those of which one has failed. */
-  readonly #checks = new Map<string, Checks>()
+  readonly #byCommand = new Map<string, CommandValidations>()
   /** By the id of the message. */
-  readonly #failed = new Map<string, { readonly tries: number; readonly passed: number }>()
+  readonly #byMessage = new Map<string, { readonly attempts: number; readonly passed: number }>()
 
-  get areFailing(): boolean {
-    return this.#failed.size > 0
+  get hasFailures(): boolean {
+    return this.#byMessage.size > 0
   }
 
-  passed(command: string, message: string): void {
-    if (this.#checks.size === 0) return
-    this.#failed.delete(message)
-    const checks = this.#checks.get(command)
-    if (checks === undefined) return
-    checks.passed += 1
-    checks.failingSince = null
+  recordSuccess(command: string, messageId: string): void {
+    if (this.#byCommand.size === 0) return
+    this.#byMessage.delete(messageId)
+    const validations = this.#byCommand.get(command)
+    if (validations === undefined) return
+    validations.passed += 1
+    validations.failingSince = null
   }
 
   /** How often a message has failed where others passed, this time included; without end when nothing passes for too long. */
-  failed(command: string, message: string, now: number): number {
-    const checks = this.#checks.get(command) ?? { passed: 0, failingSince: null, failedAt: now }
-    this.#checks.set(command, checks)
-    const before = this.#failed.get(message)
+  recordFailure(command: string, messageId: string, now: number): number {
+    const validations = this.#byCommand.get(command) ?? { passed: 0, failingSince: null, failedAt: now }
+    this.#byCommand.set(command, validations)
+    const previous = this.#byMessage.get(messageId)
     // Nothing was checked for long: this is another outage.
-    if (before === undefined && now - checks.failedAt > failingMsMax) checks.failingSince = null
-    checks.failedAt = now
-    checks.failingSince ??= now
-    if (now - checks.failingSince > failingMsMax) return Number.POSITIVE_INFINITY
-    const { passed } = checks
-    const tries = before === undefined ? 0 : before.tries + (passed > before.passed ? 1 : 0)
-    this.#failed.set(message, { tries, passed })
-    return tries
+    if (previous === undefined && now - validations.failedAt > failingMsMax) validations.failingSince = null
+    validations.failedAt = now
+    validations.failingSince ??= now
+    if (now - validations.failingSince > failingMsMax) return Number.POSITIVE_INFINITY
+    const { passed } = validations
+    const attempts = previous === undefined ? 0 : previous.attempts + (passed > previous.passed ? 1 : 0)
+    this.#byMessage.set(messageId, { attempts, passed })
+    return attempts
   }
 
   /** The message is given up. */
-  forget(message: string): void {
-    this.#failed.delete(message)
+  remove(messageId: string): void {
+    this.#byMessage.delete(messageId)
   }
 }

@@ -1,8 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, test } from 'vitest'
 import { z } from 'zod'
-import { heard, started, temporaryFolder } from '../../../test/support/apps.ts'
-import { because } from '../../../test/crash/disk.ts'
+import { collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
+import { skipSuffix } from '../../../test/crash/disk.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { accept, command, defineApp, table } from '../../index.ts'
 import { serverMissing } from '../../dev-servers/binaries.ts'
@@ -17,7 +17,7 @@ const common = { input: z.object({ id: z.int() }), key: ({ id }: { id: number })
 
 /** Returns a function that lists the costs of a command name, one entry for each attempt from now on. */
 function listenToCosts() {
-  const events = heard('headrace:costs')
+  const events = collectEvents('headrace:costs')
   const of = (name: string) => events.flatMap(({ costs }) => costs.filter(({ command }) => command === name))
   const sum = (name: string, field: 'attempts' | 'ms' | 'outsideMs' | 'roundTrips'): number =>
     of(name).reduce((total, cost) => total + cost[field], 0)
@@ -26,7 +26,7 @@ function listenToCosts() {
 
 const noPostgres = serverMissing('postgres')
 
-test.skipIf(noPostgres !== null)(`charges the round trips of each form to its own command name${because(noPostgres)}`, async () => {
+test.skipIf(noPostgres !== null)(`charges the round trips of each form to its own command name${skipSuffix(noPostgres)}`, async () => {
   const { handle: shop } = await openDatabase('postgres', schema)
   const tables = { stock: table<Stock>(shop, 'stock').key('id') }
   const commands = [
@@ -55,7 +55,7 @@ test.skipIf(noPostgres !== null)(`charges the round trips of each form to its ow
       },
     }),
   ] as const
-  const app = await started(defineApp({ name: 'costs', dataDir: temporaryFolder(), commands, handlerTimeoutMs: 30_000 }))
+  const app = await startForTest(defineApp({ name: 'costs', dataDir: temporaryFolder(), commands, handlerTimeoutMs: 30_000 }))
   const submitAll = () =>
     Promise.all(commands.flatMap((each, place) => [0, 1, 2, 3].map((id) => app.submit(each as never, { id: place * 4 + id } as never))))
   await submitAll()
@@ -82,7 +82,9 @@ describe('a slow table command in a segment of fast ones', () => {
     const tables = { stock: table<Stock>(handle, 'stock').key('id') }
     const fast = command('fast', { ...common, tables, run: async ({ tables }) => accept(await tables.stock.get(1)) })
     const slow = command('slow', { ...common, tables, run: async ({ tables }) => accept(void (await step(tables, null))) })
-    const app = await started(defineApp({ name: 'costs', dataDir: temporaryFolder(), commands: [fast, slow], handlerTimeoutMs: 30_000 }))
+    const app = await startForTest(
+      defineApp({ name: 'costs', dataDir: temporaryFolder(), commands: [fast, slow], handlerTimeoutMs: 30_000 }),
+    )
     const { of, sum } = listenToCosts()
     await Promise.all(Array.from({ length: 50 }, (_, id) => app.submit(id === 25 ? (slow as never) : fast, { id })))
     expect(of('fast')).toMatchObject([{ attempts: 49, outsideMs: 0 }])
@@ -93,7 +95,7 @@ describe('a slow table command in a segment of fast ones', () => {
 
 test('counts the time of an attempt that times out', async () => {
   const hang = command('hang', { ...common, timeoutMs: 100, run: () => new Promise<never>(() => {}) })
-  const app = await started(defineApp({ name: 'costs', dataDir: temporaryFolder(), commands: [hang] }))
+  const app = await startForTest(defineApp({ name: 'costs', dataDir: temporaryFolder(), commands: [hang] }))
   const { sum } = listenToCosts()
   expect(await app.submit(hang, { id: 1 })).toMatchObject({ status: 'failed' })
   expect(sum('hang', 'ms')).toBeGreaterThan(90)

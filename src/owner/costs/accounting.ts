@@ -42,9 +42,9 @@ export interface RecentCosts {
   readonly commands: readonly CommandCost[]
 }
 
-type Named = Pick<Command, 'entry'>
+type NamedCommand = Pick<Command, 'entry'>
 
-export class Costs {
+export class CostAccounting {
   readonly #report: (costs: readonly CommandCost[]) => void
   readonly #costs = new Map<string, CommandCost>()
   #batch: Pick<Batch, 'roundTrips'> = {}
@@ -57,7 +57,7 @@ export class Costs {
   }
 
   /** Starts the clock, before the first handler of an attempt. */
-  start(batch: Pick<Batch, 'roundTrips'>, segments: readonly (readonly Named[])[]): void {
+  start(batch: Pick<Batch, 'roundTrips'>, segments: readonly (readonly NamedCommand[])[]): void {
     this.#batch = batch
     this.#chargedUntil = performance.now()
     this.#chargedTrips = batch.roundTrips ?? 0
@@ -65,7 +65,7 @@ export class Costs {
   }
 
   /** Divides the time and the round trips since the last call evenly among these commands. Returns the time of this call. */
-  charge(commands: readonly Named[], hasWaitedOutside = false): number {
+  charge(commands: readonly NamedCommand[], hasWaitedOutside = false): number {
     const now = performance.now()
     if (commands.length === 0) return now
     const trips = this.#batch.roundTrips ?? 0
@@ -82,7 +82,7 @@ export class Costs {
     return now
   }
 
-  fellBack({ entry }: Named, fallback: Fallback): void {
+  recordFallback({ entry }: NamedCommand, fallback: Fallback): void {
     addFallback(costOf(this.#costs, entry.command), fallback, 1)
   }
 

@@ -19,15 +19,15 @@ export interface Advice {
 }
 
 const guide = 'docs/start/commands.md#tables'
-const moveOut = 'Call outside services before you submit the command, or emit an event and call them from its consumer.'
+const moveOutRemedy = 'Call outside services before you submit the command, or emit an event and call them from its consumer.'
 
 /** Returns nothing while no command has run. */
 export function costFindings(recent: RecentCosts, definitions: ReadonlyMap<string, AnyCommand>): Finding[] {
   const { overMs, commands } = recent
-  const named = commands.slice(0, namedMax)
-  if (named.length === 0) return []
+  const costliest = commands.slice(0, namedMax)
+  if (costliest.length === 0) return []
   const level = commands.reduce((total, { ms }) => total + ms, 0) >= overMs * busyShareMin ? 'warn' : 'info'
-  const shares = named.map((cost) => `'${cost.command}' ${percent(cost.ms / overMs)} (${each(cost)})`)
+  const shares = costliest.map((cost) => `'${cost.command}' ${percent(cost.ms / overMs)} (${perAttemptText(cost)})`)
   const summary = `Share of the owner's time in the last ${formatElapsed(overMs)}: ${shares.join(', ')}.`
   const advise = (cost: CommandCost): Finding[] =>
     adviceFor(cost, definitions.get(cost.command)).map(({ explanation, remedy }) =>
@@ -36,7 +36,10 @@ export function costFindings(recent: RecentCosts, definitions: ReadonlyMap<strin
         overMs,
       }),
     )
-  return [finding('commands', 'info', summary, undefined, { ...recent }), ...named.filter(({ ms }) => ms >= adviceMsMin).flatMap(advise)]
+  return [
+    finding('commands', 'info', summary, undefined, { ...recent }),
+    ...costliest.filter(({ ms }) => ms >= adviceMsMin).flatMap(advise),
+  ]
 }
 
 function adviceFor({ attempts, ms, outsideMs, roundTrips, fallbacks }: CommandCost, definition: AnyCommand | undefined): Advice[] {
@@ -45,14 +48,15 @@ function adviceFor({ attempts, ms, outsideMs, roundTrips, fallbacks }: CommandCo
   if (tables !== undefined) {
     const frequent = fallbacks.filter(({ count }) => count >= attempts * fallbackShareMin).map(explainFallback)
     const explanation = 'Its handler mostly waits for something other than its tables, and the whole batch waits with it.'
-    return outsideMs >= ms / 2 ? [{ explanation, remedy: moveOut }] : frequent
+    return outsideMs >= ms / 2 ? [{ explanation, remedy: moveOutRemedy }] : frequent
   }
-  const alone = 'Its handler runs for one command at a time, while all other commands wait.'
-  if (Object.keys(databases).length === 0) return [{ explanation: alone, remedy: `Keep long computations out of the handler. ${moveOut}` }]
+  const runsAloneText = 'Its handler runs for one command at a time, while all other commands wait.'
+  if (Object.keys(databases).length === 0)
+    return [{ explanation: runsAloneText, remedy: `Keep long computations out of the handler. ${moveOutRemedy}` }]
   const gain = roundTrips > 0 ? 'the commands of a batch share their round trips' : 'the commands of a batch share their statements'
   return [
     {
-      explanation: alone,
+      explanation: runsAloneText,
       remedy: `Declare \`tables\` instead of \`databases\`, so that ${gain} (${guide}). Do not call outside services in a handler.`,
     },
   ]
@@ -113,7 +117,7 @@ export function explainFallback({ reason, table, detail }: Fallback): Advice {
 const percent = (share: number): string => (share < 0.01 ? '<1%' : `${Math.min(100, Math.round(share * 100))}%`)
 const rounded = (value: number): number => Number(value.toPrecision(2))
 
-function each({ attempts, ms, roundTrips }: CommandCost): string {
+function perAttemptText({ attempts, ms, roundTrips }: CommandCost): string {
   const trips = roundTrips === 0 ? '' : ` and ${pluralize(rounded(roundTrips / attempts), 'round trip')}`
   return `${rounded(ms / attempts).toLocaleString('en-US')} ms${trips} each`
 }

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { z } from 'zod'
-import { heard } from '../../../test/support/apps.ts'
+import { collectEvents } from '../../../test/support/apps.ts'
 import type { AnyCommand } from '../../app/command.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { accept, command, table } from '../../index.ts'
@@ -38,7 +38,7 @@ test('adds up the last minute, with the slowest command first', () => {
 })
 
 test('logs a fallback that comes from the schema once for each command and reason', () => {
-  const notices = heard('headrace:notice')
+  const notices = collectEvents('headrace:notice')
   const history = new CostHistory('shop')
   for (let count = 0; count < 3; count++) {
     history.add([cost('a', 1, fellBack('side-effects', 'has triggers')), cost('b', 1, fellBack('side-effects', 'has triggers'))])

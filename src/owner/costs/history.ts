@@ -1,5 +1,5 @@
 /** Keeps the costs of the last minute for the doctor, and passes each attempt's costs on to the metrics and the log. */
-import { tell } from '../../std/diagnostics.ts'
+import { publish } from '../../std/diagnostics.ts'
 import { explainFallback } from './findings.ts'
 import { addCost, type CommandCost, type Fallback, type RecentCosts } from './accounting.ts'
 
@@ -34,7 +34,7 @@ export class CostHistory {
       addCost(period, cost)
       for (const fallback of cost.fallbacks) this.#logOnce(cost.command, fallback)
     }
-    tell('headrace:costs', () => ({ app: this.#app, costs }))
+    publish('headrace:costs', () => ({ app: this.#app, costs }))
   }
 
   read(): RecentCosts {
@@ -59,6 +59,6 @@ export class CostHistory {
     this.#logged.add(`${reason} ${command}`)
     const { explanation, remedy } = explainFallback(fallback)
     const message = `Command '${command}' is not fully batched. ${explanation} ${remedy}`
-    tell('headrace:notice', () => ({ app: this.#app, level: 'info', message, details: { command, reason, table } }))
+    publish('headrace:notice', () => ({ app: this.#app, level: 'info', message, details: { command, reason, table } }))
   }
 }

@@ -5,13 +5,13 @@ import mysql2 from 'mysql2/promise'
 import pg from 'pg'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { afterTest, codeOf, heard, started, temporaryFolder } from '../../../test/support/apps.ts'
+import { afterTest, codeOf, collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { type AppOptions, accept, command, defineApp } from '../../index.ts'
-import { template } from '../../queue/outbox/inbox.ts'
-import { meddled } from '../../queue/test-support/protocol-proxy.ts'
+import { sqlTemplate } from '../../queue/outbox/inbox.ts'
+import { interceptedUrl } from '../../queue/test-support/protocol-proxy.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { mysqld, onlyOn, type Server, serverMissing, startMariadb, startPostgres } from '../../dev-servers/test-support/servers.ts'
 
@@ -34,7 +34,7 @@ async function shop(stock: Handle, withFile: boolean, limits: AppOptions = {}) {
     databases: { stock },
     timeoutMs: 20_000,
     async run({ id, input: { text }, databases }) {
-      if (text !== undefined) await databases.stock.sql(template(text))
+      if (text !== undefined) await databases.stock.sql(sqlTemplate(text))
       await databases.stock.insertMany('item', [{ id }])
       return accept()
     },
@@ -47,7 +47,9 @@ async function shop(stock: Handle, withFile: boolean, limits: AppOptions = {}) {
     run: async ({ id, databases }) => accept(await databases.stock.insertMany('item', [{ id }])),
   })
   const commands = withFile ? [write, hasty, local] : [write, hasty]
-  const app = await started(defineApp({ name: 'shop', commands, dataDir: temporaryFolder(), retryBaseMs: 2, retryMaxMs: 50, ...limits }))
+  const app = await startForTest(
+    defineApp({ name: 'shop', commands, dataDir: temporaryFolder(), retryBaseMs: 2, retryMaxMs: 50, ...limits }),
+  )
   return {
     app,
     write,
@@ -58,16 +60,16 @@ async function shop(stock: Handle, withFile: boolean, limits: AppOptions = {}) {
     },
     async expectToWait(begin: () => unknown, end: () => unknown): Promise<void> {
       await app.submit(write, { key: 'a' })
-      const retries = heard('headrace:retry')
+      const retries = collectEvents('headrace:retry')
       await begin()
-      const kept = await app.enqueue(write, { key: 'a' })
+      const receipt = await app.enqueue(write, { key: 'a' })
       try {
         // More tries than it takes to blame a command.
         await expect.poll(async () => retries.length > 8 || (await app.deadLetters.list()).length > 0, { timeout: 20_000 }).toBe(true)
       } finally {
         await end()
       }
-      expect(await kept.outcome()).toMatchObject({ status: 'committed' })
+      expect(await receipt.outcome()).toMatchObject({ status: 'committed' })
     },
   }
 }
@@ -140,7 +142,7 @@ describe.skipIf(noPostgres !== null).each(roles)(`PostgreSQL %s${because(noPostg
 
   it('a command is not blamed for the time that it takes to get a transaction, as after a slow login', async () => {
     let slowUntil = 0
-    const through = await meddled(url, (piece) =>
+    const through = await interceptedUrl(url, (piece) =>
       piece.includes('begin isolation level') ? pause(Math.max(0, slowUntil - performance.now())).then(() => piece) : piece,
     )
     const { app, hasty } = await open(through)
@@ -152,8 +154,8 @@ describe.skipIf(noPostgres !== null).each(roles)(`PostgreSQL %s${because(noPostg
     const fields = Buffer.from('SFATAL\0CXX000\0Mconnection to database closed\0\0')
     const fatal = Buffer.concat([Buffer.from([0x45, 0, 0, 0, fields.length + 4]), fields])
     const lost: string[] = []
-    const through = await meddled(url, (piece, way) => {
-      if (way === 'up' || lost.length === 0 || !piece.includes(`${lost[0]}\0`)) return piece
+    const through = await interceptedUrl(url, (piece, direction) => {
+      if (direction === 'up' || lost.length === 0 || !piece.includes(`${lost[0]}\0`)) return piece
       lost.shift()
       return fatal
     })
@@ -230,13 +232,15 @@ describe.skipIf(noMariadb !== null)(`MariaDB is beside home${because(noMariadb)}
 
   it('commands wait while ProxySQL reaches no server', async () => {
     const error = Buffer.from('\xff\x29\x23#HY000Max connect timeout reached while reaching hostgroup 0', 'latin1')
-    const answer = Buffer.concat([Buffer.from([error.length, 0, 0, 1]), error])
-    let isAway = false
+    const response = Buffer.concat([Buffer.from([error.length, 0, 0, 1]), error])
+    let isUnavailable = false
     // The answer to a statement has the sequence number 1, which no packet of the server has during a login.
-    const through = await meddled(url, (piece, way) => (isAway && way === 'down' && piece[3] === 1 ? answer : piece))
+    const through = await interceptedUrl(url, (piece, direction) =>
+      isUnavailable && direction === 'down' && piece[3] === 1 ? response : piece,
+    )
     await (await open(through)).expectToWait(
-      () => (isAway = true),
-      () => (isAway = false),
+      () => (isUnavailable = true),
+      () => (isUnavailable = false),
     )
   })
 

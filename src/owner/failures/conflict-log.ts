@@ -1,51 +1,57 @@
 /** Tells of conflicts with other transactions: each one to the metrics, and to the log once a minute at most, with tables and commands. */
-import { isOfSnapshot } from '../../databases/failure-contract.ts'
-import { tell } from '../../std/diagnostics.ts'
+import { isSnapshotConflict } from '../../databases/failure-contract.ts'
+import { publish } from '../../std/diagnostics.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
 
 /** Between two lines, in milliseconds; and the conflicts within that time that are worth one. */
-const lineEveryMs = 60_000
+const logEveryMs = 60_000
 const conflictsMin = 5
 /** Tables, and commands, that one line names. */
 const namesMax = 10
 
-const nothing = (since: number) => ({ since, conflicts: 0, tables: new Set<string>(), commands: new Set<string>(), ofSnapshot: false })
+const emptySummary = (since: number) => ({
+  since,
+  conflicts: 0,
+  tables: new Set<string>(),
+  commands: new Set<string>(),
+  hasSnapshotConflict: false,
+})
 
 export class ConflictLog {
   readonly #app: string
-  #seen = nothing(0)
-  #notedAt = Number.NEGATIVE_INFINITY
-  #toldAt = Number.NEGATIVE_INFINITY
+  #summary = emptySummary(0)
+  #lastConflictAt = Number.NEGATIVE_INFINITY
+  #loggedAt = Number.NEGATIVE_INFINITY
 
   constructor(app: string) {
     this.#app = app
   }
 
   /** `table`: that of the statement. The server knows better, where it says which one it waited for. */
-  note(conflict: HeadraceError, table: string | null, commands: readonly Command[]): void {
+  record(conflict: HeadraceError, table: string | null, commands: readonly Command[]): void {
     const app = this.#app
     const now = performance.now()
-    if (now - this.#notedAt > lineEveryMs) this.#seen = nothing(now)
-    this.#notedAt = now
-    const seen = this.#seen
+    if (now - this.#lastConflictAt > logEveryMs) this.#summary = emptySummary(now)
+    this.#lastConflictAt = now
+    const summary = this.#summary
     const { database, lockedTable = table } = conflict.details ?? {}
-    seen.conflicts += 1
-    seen.ofSnapshot ||= isOfSnapshot(conflict)
-    if (lockedTable !== null && seen.tables.size < namesMax) seen.tables.add(`'${String(lockedTable)}' of '${String(database)}'`)
+    summary.conflicts += 1
+    summary.hasSnapshotConflict ||= isSnapshotConflict(conflict)
+    if (lockedTable !== null && summary.tables.size < namesMax) summary.tables.add(`'${String(lockedTable)}' of '${String(database)}'`)
     for (const command of new Set(commands.map(({ entry }) => entry.command))) {
-      if (seen.commands.size < namesMax) seen.commands.add(command)
-      tell('headrace:conflict', () => ({ app, command }))
+      if (summary.commands.size < namesMax) summary.commands.add(command)
+      publish('headrace:conflict', () => ({ app, command }))
     }
-    if (seen.conflicts < conflictsMin || now - this.#toldAt < lineEveryMs) return
-    this.#toldAt = now
-    this.#seen = nothing(now)
-    const details = { conflicts: seen.conflicts, tables: [...seen.tables], commands: [...seen.commands] }
+    if (summary.conflicts < conflictsMin || now - this.#loggedAt < logEveryMs) return
+    this.#loggedAt = now
+    this.#summary = emptySummary(now)
+    const details = { conflicts: summary.conflicts, tables: [...summary.tables], commands: [...summary.commands] }
     const where = details.tables.length === 0 ? '' : `, on the tables ${details.tables.join(', ')}`
-    const remedy = seen.ofSnapshot
+    const remedy = summary.hasSnapshotConflict
       ? "Under 'repeatable read' and 'serializable' a batch cannot wait for a row that other transactions change. Use the isolation level 'read committed'."
       : "Lock tables in the same order as the rest of the app, and keep the app's transactions short."
-    const message = `Other transactions hold rows that commands need: ${details.commands.join(', ')} backed off ${seen.conflicts} times in ${Math.ceil((now - seen.since) / 1_000)} s${where}. These commands, and later commands of their keys, wait until the rows are free. ${remedy}`
-    tell('headrace:notice', () => ({ app, level: 'warn', message, details }))
+    const message = `Other transactions hold rows that commands need: ${details.commands.join(', ')} backed off ${summary.conflicts} times in ${Math.ceil((now - summary.since) / 1_000)} s${where}. These commands, and later commands of their keys, wait until the rows are free. ${remedy}`
+    publish('headrace:notice', () => ({ app, level: 'warn', message, details }))
   }
 }

@@ -2,10 +2,10 @@
 import { randomBytes } from 'node:crypto'
 import pg from 'pg'
 import { describe, expect, it } from 'vitest'
-import { because } from '../../../test/crash/disk.ts'
+import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest } from '../../../test/support/apps.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
-import { forms, hiding, item, itemSchema, openShop, violationsOn } from '../../../test/support/violations.ts'
+import { forms, errorHidingWrites, item, itemSchema, openShop, defineViolationTests } from '../../../test/support/violations.ts'
 import { postgresError } from '../../connections/postgres/errors.ts'
 import { violationOf } from '../../databases/failure-contract.ts'
 import type { ParticipantHandle } from '../../databases/participant-contract.ts'
@@ -20,13 +20,13 @@ async function migrated(handle: ParticipantHandle): Promise<ParticipantHandle> {
   return handle
 }
 
-const unfit = [{ n: 'many' }, { n: 2 ** 40 }, { file: 'x'.repeat(21) }, { file: '\ud800' }]
+const invalidRows = [{ n: 'many' }, { n: 2 ** 40 }, { file: 'x'.repeat(21) }, { file: '\ud800' }]
 const noPostgres = serverMissing('postgres')
 const noMariadb = serverMissing('mariadb')
 
-describe.skipIf(noPostgres !== null)(`on PostgreSQL${because(noPostgres)}`, { timeout: 60_000 }, () => {
+describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, { timeout: 60_000 }, () => {
   const open = async (more = '') => migrated(postgres('shop', { url: await newDatabase('postgres'), schema: `${itemSchema}; ${more}` }))
-  violationsOn({ open, primary: 'item_pkey', foreign: 'item_parent_fkey', unfit })
+  defineViolationTests({ open, primary: 'item_pkey', foreign: 'item_parent_fkey', invalidRows })
 
   it.each([false, true])('knows deferred constraints, exclusions, triggers and partitions (home is a file: %s)', async (withFile) => {
     const handle = await open(`
@@ -86,12 +86,12 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${because(noPostgres)}`, { ti
   })
 })
 
-describe.skipIf(noMariadb !== null)(`on MariaDB${because(noMariadb)}`, { timeout: 60_000 }, () => {
+describe.skipIf(noMariadb !== null)(`on MariaDB${skipSuffix(noMariadb)}`, { timeout: 60_000 }, () => {
   const open = async () => migrated(mysql('shop', { url: await newDatabase('mariadb'), schema: itemSchema }))
   const primary = process.env['HEADRACE_MYSQLD'] === undefined ? 'PRIMARY' : 'item.PRIMARY'
-  violationsOn({ open, withFile: true, primary, foreign: 'item_parent_fkey', unfit })
+  defineViolationTests({ open, withFile: true, primary, foreign: 'item_parent_fkey', invalidRows })
 
-  it.each(Object.entries(hiding))('knows the key when a handler %s the error, whatever the value says', async (_, write) => {
+  it.each(Object.entries(errorHidingWrites))('knows the key when a handler %s the error, whatever the value says', async (_, write) => {
     const { add } = await openShop(await open(), { constraints: { item_file_key: 'file-taken' }, write })
     const rows = (form: string) => [1, 2].map((n) => item(`${form}${n}`, { file: `${form}\n' for key 'x'` }))
     expect(await Promise.all(forms.map((form) => add(form, rows(form))))).toEqual([

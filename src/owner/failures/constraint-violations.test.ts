@@ -1,28 +1,28 @@
 /** Commands whose data is refused, on SQLite and in memory. `constraint-violations.long.test.ts` has the servers. */
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { next, rowsOf, temporaryFolder } from '../../../test/support/apps.ts'
+import { nextEvent, rowsOf, temporaryFolder } from '../../../test/support/apps.ts'
 import { commandFor } from '../../../test/support/commands.ts'
-import { forms, hiding, item, itemSchema, openShop, violationsOn } from '../../../test/support/violations.ts'
+import { forms, errorHidingWrites, item, itemSchema, openShop, defineViolationTests } from '../../../test/support/violations.ts'
 import { memory } from '../../entries/memory.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { sqliteQueue } from '../../queue/sqlite/engine.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { partsOf } from './constraint-violations.ts'
+import { splitAtViolation } from './constraint-violations.ts'
 
 const shop = (more = '') => sqlite('shop', { schema: `${itemSchema}; ${more}` })
 const constraints = { 'item.file': 'file-taken' }
 const twice = (name: string) => [item(`${name}1`), item(`${name}2`, { file: `file-${name}1` }), item(`${name}3`)]
 
 describe('on SQLite', () => {
-  violationsOn({
+  defineViolationTests({
     open: async () => sqlite('shop', { schema: `${itemSchema.replaceAll('varchar(20)', 'text')} strict` }),
     primary: 'item.id',
     foreign: 'FOREIGN KEY',
-    unfit: [{ n: 'many' }],
+    invalidRows: [{ n: 'many' }],
   })
 
-  it.each(Object.entries(hiding))('knows the constraint when a handler %s the error', async (_, write) => {
+  it.each(Object.entries(errorHidingWrites))('knows the constraint when a handler %s the error', async (_, write) => {
     const { add } = await openShop(shop(), { constraints, write })
     // In one batch: a savepoint of the second form must not undo the failure of the first.
     expect(await Promise.all(forms.map((form) => add(form, twice(form))))).toEqual([
@@ -116,7 +116,7 @@ describe('on SQLite', () => {
         return shop.insertMany(table, rows)
       },
     })
-    const died = next('headrace:dead-letter')
+    const died = nextEvent('headrace:dead-letter')
     const added = add('fast', [item('a'), item('b', { n: 0 }), ...twice('c')])
     const { position } = await died
     expect(rowsOf(join(dataDir, 'shop.sqlite'), 'select id from item')).toEqual([{ id: 'a' }])
@@ -139,7 +139,7 @@ it('names the primary key of a database in memory', async () => {
 it('cuts commands around the one that has the refused value, and else in half', () => {
   const commands = Array.from({ length: 70 }, (_, n) => commandFor(n, { input: JSON.stringify({ shop: 'one', file: `f${n}`, n }) }))
   const sizes = (count: number, value: string | null) =>
-    partsOf(commands.slice(0, count), { error: new HeadraceError('sql-failed'), names: [], value, mayBeRace: true }).map(
+    splitAtViolation(commands.slice(0, count), { error: new HeadraceError('sql-failed'), names: [], value, mayBeRace: true }).map(
       ({ length }) => length,
     )
   expect([sizes(20, 'f3'), sizes(20, 'one, 12'), sizes(20, 'f0')]).toEqual([

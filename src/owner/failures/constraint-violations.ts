@@ -16,7 +16,7 @@ import { databasesIn } from '../../app/table.ts'
 import type { Violation } from '../../databases/failure-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
-import { deadLettered, type Judged } from './retry-policy.ts'
+import { toDeadLetter, type RetryDecision } from './retry-policy.ts'
 import { outcomeOf } from '../outcome.ts'
 
 /** How long a command stays guarded. So many savepoints cost about as much as the batch that is repeated without one. */
@@ -26,17 +26,17 @@ const searchedCommandsMax = 64
 /** How often a table command runs again for a different refused value. On MySQL, another program may take each id that `nextId` returns. */
 const idRacesMax = 16
 
-export class Violations {
+export class ConstraintViolations {
   /** Batches that are left, by the name of the command. */
   readonly #guarded = new Map<string, number>()
   /** The values that were refused in this batch, where the error tells them. */
-  readonly #seen = new Set<string>()
+  readonly #refusedValues = new Set<string>()
   /** How often each command was refused in this batch while it ran alone. */
   readonly #refusals = new Map<Command, number>()
 
   /** Once for a batch, however often it is tried. */
-  batchBegins(): void {
-    if (this.#seen.size > 0) this.#seen.clear()
+  beginBatch(): void {
+    if (this.#refusedValues.size > 0) this.#refusedValues.clear()
     if (this.#refusals.size > 0) this.#refusals.clear()
     if (this.#guarded.size === 0) return
     for (const [name, left] of this.#guarded) {
@@ -59,25 +59,25 @@ export class Violations {
     const before = this.#guarded.size
     for (const { entry } of commands) this.#guarded.set(entry.command, guardedBatches)
     const value = violation === null ? null : valueKey(violation)
-    if (value !== null) this.#seen.add(value)
+    if (value !== null) this.#refusedValues.add(value)
     return this.#guarded.size > before
   }
 
   /** Of a command that ran alone. Null: it has to run once more. */
-  judge(command: Command, violation: Violation): Judged | null {
+  decideRetry(command: Command, violation: Violation): RetryDecision | null {
     const value = valueKey(violation)
     const refusals = this.#refusals.get(command) ?? 0
     const racesMax = value !== null && command.definition?.options.tables !== undefined ? idRacesMax : 1
     // A value that was refused before was there when this command read.
-    const isFinal = !violation.mayBeRace || refusals >= racesMax || (value !== null && this.#seen.has(value))
+    const isFinal = !violation.mayBeRace || refusals >= racesMax || (value !== null && this.#refusedValues.has(value))
     this.#refusals.set(command, refusals + 1)
     this.guard([command], violation)
     if (!isFinal) return null
     const { entry, definition } = command
     const code = codeOf(definition, violation.names)
-    if (code === undefined) return deadLettered(command, { ...entry, attempts: entry.attempts + 1 }, withRemedy(command, violation))
+    if (code === undefined) return toDeadLetter(command, { ...entry, attempts: entry.attempts + 1 }, withRemedy(command, violation))
     const outcome = outcomeOf(entry, reject(code), Number.POSITIVE_INFINITY)
-    return { command, entry, blocks: false, retryAt: null, outcome, letter: null }
+    return { command, entry, blocks: false, retryAt: null, outcome, deadLetter: null }
   }
 }
 
@@ -87,8 +87,8 @@ export function readsSnapshot({ definition }: Command): boolean {
 }
 
 /** Cuts commands that were refused together, in their order: around the first whose input has the refused value, or else in half. */
-export function partsOf(commands: readonly Command[], { value }: Violation): (readonly Command[])[] {
-  const at = value === null || commands.length > searchedCommandsMax ? -1 : placeOf(value, commands)
+export function splitAtViolation(commands: readonly Command[], { value }: Violation): (readonly Command[])[] {
+  const at = value === null || commands.length > searchedCommandsMax ? -1 : indexOfValue(value, commands)
   if (at >= 0) return [commands.slice(0, at), commands.slice(at, at + 1), commands.slice(at + 1)].filter(({ length }) => length > 0)
   return halvesOf(commands)
 }
@@ -99,12 +99,12 @@ export function halvesOf(commands: readonly Command[]): (readonly Command[])[] {
 }
 
 /** A guess, or -1. Of a key of several columns, an input may have some only: the one that is found last tells most. */
-function placeOf(value: string, commands: readonly Command[]): number {
-  const places = value.split(', ').map((column) => {
+function indexOfValue(value: string, commands: readonly Command[]): number {
+  const indexes = value.split(', ').map((column) => {
     const texts = [JSON.stringify(column), `:${column},`, `:${column}}`]
     return commands.findIndex(({ entry }) => texts.some((text) => entry.input.includes(text)))
   })
-  return Math.max(...places)
+  return Math.max(...indexes)
 }
 
 const valueKey = ({ names, value }: Violation): string | null => (value === null ? null : `${names[0]} ${value}`)
@@ -114,10 +114,10 @@ function codeOf(definition: AnyCommand | null, names: readonly string[]): string
   const constraints = definition?.options.constraints ?? {}
   const exact = names.find((name) => Object.hasOwn(constraints, name))
   if (exact !== undefined) return constraints[exact]
-  return Object.entries(constraints).find(([pattern]) => names.some((name) => fits(pattern, name)))?.[1]
+  return Object.entries(constraints).find(([pattern]) => names.some((name) => matchesPattern(pattern, name)))?.[1]
 }
 
-function fits(pattern: string, name: string): boolean {
+function matchesPattern(pattern: string, name: string): boolean {
   const star = pattern.indexOf('*')
   return star >= 0 && name.startsWith(pattern.slice(0, star)) && name.slice(star).endsWith(pattern.slice(star + 1))
 }

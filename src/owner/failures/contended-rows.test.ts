@@ -3,12 +3,12 @@ import { expect, it } from 'vitest'
 import type { Database } from '../../databases/contract.ts'
 import { failedCalls } from '../../databases/failure-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { accessTo, type Rows, wantedBy } from './contended-rows.ts'
+import { createRowAccesses, type RowSelector, contendedRowsOf } from './contended-rows.ts'
 
-function wanted(...given: [TemplateStringsArray, ...unknown[]]) {
+function wanted(...args: [TemplateStringsArray, ...unknown[]]) {
   const error = new HeadraceError('row-locked')
-  failedCalls.set(error, { method: 'sql', given })
-  const { table, rows } = wantedBy(error)
+  failedCalls.set(error, { method: 'sql', args })
+  const { table, rows } = contendedRowsOf(error)
   return rows !== null && 'parts' in rows ? [table, rows.parts.join('?'), ...rows.values] : [table]
 }
 
@@ -55,8 +55,8 @@ it.each([
   ['mysql', 'update a set n = 1 where id = 1', 'for update'],
 ])('on %s the rows of "%s" are locked %s', async (engine, text, lock) => {
   const error = new HeadraceError('row-locked')
-  failedCalls.set(error, { method: 'sql', given: [[text]] })
+  failedCalls.set(error, { method: 'sql', args: [[text]] })
   const database = { sql: async (parts: readonly string[]) => parts.join() } as unknown as Database
-  const [access] = accessTo(database, engine, 'a', [wantedBy(error).rows as Rows])
+  const [access] = createRowAccesses(database, engine, 'a', [contendedRowsOf(error).rows as RowSelector])
   expect(await access?.lock()).toBe(`select * from a where id = 1 ${lock}`)
 })

@@ -4,19 +4,19 @@ import {
   codeOf,
   errorOf,
   hangsInSave,
-  heard,
-  next,
+  collectEvents,
+  nextEvent,
   type NoteContext,
-  notes,
+  createNotesApp,
   type Notes,
-  started,
+  startForTest,
   stateOf,
-  take,
+  sendCommand,
   temporaryFolder,
   type TestReceipt,
 } from '../../../test/support/apps.ts'
 import { useSteppedClock } from '../../../test/support/stepped-clock.ts'
-import { rounds } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/sample.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { accept, command, defineApp } from '../../index.ts'
 import { listen } from '../../std/diagnostics.ts'
@@ -44,10 +44,10 @@ const valuesOf = (n: Notes, key?: string): number[] =>
 for (const form of ['batch', 'run'] as const) {
   describe(`a poisoned command in the ${form} form`, () => {
     it('is found in its batch, and all others commit, each once', async () => {
-      const n = notes({ ...fast, retries: 0, does: ({ value }) => (value === 37 ? 'throw' : 'accept') })
-      await started(n.app)
+      const n = createNotesApp({ ...fast, retries: 0, does: ({ value }) => (value === 37 ? 'throw' : 'accept') })
+      await startForTest(n.app)
       const release = await n.hold()
-      const batches = heard('headrace:batch')
+      const batches = collectEvents('headrace:batch')
       const outcomes = Array.from({ length: 64 }, (_, value) => n.app.submit(n[form], { key: `k${value % 8}`, value }))
       await release()
       const statuses = (await Promise.all(outcomes)).map(({ status }) => status)
@@ -59,18 +59,18 @@ for (const form of ['batch', 'run'] as const) {
     })
 
     it('is tried again as often as the command says, then dead-lettered with its error', async () => {
-      let tries = 0
-      const n = notes({
+      let attempts = 0
+      const n = createNotesApp({
         ...fast,
         retries: 2,
         does: ({ value }) => {
           if (value !== 13) return 'accept'
-          tries += 1
+          attempts += 1
           return 'throw'
         },
       })
-      await started(n.app)
-      const dead = heard('headrace:dead-letter')
+      await startForTest(n.app)
+      const dead = collectEvents('headrace:dead-letter')
       const outcome = await n.app.submit(n[form], { key: 'a', value: 13 }, { id: 'bad' })
       expect(outcome).toEqual({
         id: 'bad',
@@ -80,7 +80,7 @@ for (const form of ['batch', 'run'] as const) {
         code: 'handler-failed',
         detail: expect.not.stringContaining('13 is poisoned'),
       })
-      expect(tries).toBe(3)
+      expect(attempts).toBe(3)
       expect(await n.app.deadLetters.list()).toEqual([
         {
           position: outcome.position,
@@ -105,8 +105,8 @@ for (const form of ['batch', 'run'] as const) {
     })
 
     it('that fails for a while takes effect once, before the followers of its key, and holds up no other key', async () => {
-      const n = notes({ ...fast, retries: 3, does: failing({ 1: 2 }) })
-      await started(n.app)
+      const n = createNotesApp({ ...fast, retries: 3, does: failing({ 1: 2 }) })
+      await startForTest(n.app)
       const release = await n.hold()
       const followers = Array.from({ length: 40 }, (_, index) =>
         n.app.submit(n[index % 3 === 0 ? 'run' : form], { key: index % 2 === 0 ? 'slow' : 'other', value: index + 100 }),
@@ -134,10 +134,10 @@ describe.each([
 ])('a command whose save $how', ({ bad, splits }) => {
   it('is found by halving the batch, though nobody names it, and the others commit once', async () => {
     useSteppedClock(20)
-    const n = notes({ ...fast, retries: 0 })
-    await started(n.app)
+    const n = createNotesApp({ ...fast, retries: 0 })
+    await startForTest(n.app)
     const release = await n.hold()
-    const retries = heard('headrace:retry')
+    const retries = collectEvents('headrace:retry')
     const outcomes = Array.from({ length: 32 }, (_, value) =>
       n.app.submit(n.batch, { key: `k${value}`, value: value === 21 ? bad : value }),
     )
@@ -154,11 +154,11 @@ describe.each([
     { first: 1, applied: [], dead: 1 },
   ])('lets no later failure of a key pass what came before it ($first)', async ({ first, applied, dead }) => {
     useSteppedClock(20)
-    const retries = heard('headrace:retry')
+    const retries = collectEvents('headrace:retry')
     const isLate = (): boolean => retries.some(({ way }) => way === (bad === hangsInSave ? 'split' : 'alone'))
     const does = ({ value }: NoteContext) => (value === 9 || (value === 1 && isLate()) ? 'throw' : 'accept')
-    const n = notes({ ...fast, retries: 0, onDeadLetter: 'block', does })
-    await started(n.app)
+    const n = createNotesApp({ ...fast, retries: 0, onDeadLetter: 'block', does })
+    await startForTest(n.app)
     const release = await n.hold()
     const send = (key: string, value: number) => n.app.enqueue(n.batch, { key, value })
     const sent = [send('x', bad), send('k', first), send('y', 2), send('k', 4), send('k', 9)]
@@ -172,8 +172,8 @@ describe.each([
 
 describe('a dead letter', () => {
   it('lets the followers of its key go on when the command says skip', async () => {
-    const n = notes({ ...fast, retries: 0, onDeadLetter: 'skip', does: ({ value }) => (value === 1 ? 'throw' : 'accept') })
-    await started(n.app)
+    const n = createNotesApp({ ...fast, retries: 0, onDeadLetter: 'skip', does: ({ value }) => (value === 1 ? 'throw' : 'accept') })
+    await startForTest(n.app)
     const release = await n.hold()
     const outcomes = [1, 2, 3].map((value) => n.app.submit(n.run, { key: 'a', value }))
     await release()
@@ -183,8 +183,8 @@ describe('a dead letter', () => {
   })
 
   it('holds the followers of its key when the command says block, and nobody else', async () => {
-    const n = notes({ ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value === 1 ? 'throw' : 'accept') })
-    await started(n.app)
+    const n = createNotesApp({ ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value === 1 ? 'throw' : 'accept') })
+    await startForTest(n.app)
     const release = await n.hold()
     const first = n.app.submit(n.run, { key: 'a', value: 1 })
     const held = [2, 3].map((value) => n.app.enqueue(n.run, { key: 'a', value }))
@@ -201,15 +201,20 @@ describe('a dead letter', () => {
   for (const form of ['batch', 'run'] as const) {
     it(`takes effect before those it held when it is redriven, in the ${form} form`, async () => {
       let poisoned = true
-      const n = notes({ ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value === 1 && poisoned ? 'throw' : 'accept') })
-      await started(n.app)
+      const n = createNotesApp({
+        ...fast,
+        retries: 0,
+        onDeadLetter: 'block',
+        does: ({ value }) => (value === 1 && poisoned ? 'throw' : 'accept'),
+      })
+      await startForTest(n.app)
       const release = await n.hold()
       const first = n.app.submit(n[form], { key: 'a', value: 1 }, { id: 'first' })
       const held = Array.from({ length: 20 }, (_, index) => n.app.submit(n[form], { key: 'a', value: index + 2 }))
       await release()
       const { position } = await first
       // Redriven while it is still poisoned, it dies again and goes on holding.
-      const diedAgain = next('headrace:dead-letter')
+      const diedAgain = nextEvent('headrace:dead-letter')
       await n.app.deadLetters.redrive(position)
       await diedAgain
       expect(valuesOf(n)).toEqual([])
@@ -225,8 +230,8 @@ describe('a dead letter', () => {
   }
 
   it('lets its key go on when it is dropped, and its outcome stays failed', async () => {
-    const n = notes({ ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value === 1 ? 'throw' : 'accept') })
-    await started(n.app)
+    const n = createNotesApp({ ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value === 1 ? 'throw' : 'accept') })
+    await startForTest(n.app)
     const release = await n.hold()
     const first = n.app.submit(n.run, { key: 'a', value: 1 }, { id: 'first' })
     const held = [2, 3, 4].map((value) => n.app.submit(n.run, { key: 'a', value }))
@@ -241,12 +246,12 @@ describe('a dead letter', () => {
 
   it('that is redriven waits while another one blocks its key', async () => {
     const dataDir = temporaryFolder()
-    const before = notes({ dataDir, retries: 0, does: () => 'throw' })
-    await started(before.app)
+    const before = createNotesApp({ dataDir, retries: 0, does: () => 'throw' })
+    await startForTest(before.app)
     const old = await before.app.submit(before.run, { key: 'a', value: 1 })
     await before.app.stop()
-    const n = notes({ dataDir, retries: 0, onDeadLetter: 'block', does: failing({ 2: 1 }) })
-    await started(n.app)
+    const n = createNotesApp({ dataDir, retries: 0, onDeadLetter: 'block', does: failing({ 2: 1 }) })
+    await startForTest(n.app)
     const blocking = await n.app.submit(n.run, { key: 'a', value: 2 })
     const behind = n.app.submit(n.run, { key: 'a', value: 3 })
     await n.app.deadLetters.redrive(old.position)
@@ -258,21 +263,21 @@ describe('a dead letter', () => {
   })
 
   it('that is not there is refused by name', async () => {
-    const n = notes()
-    await started(n.app)
-    for (const ask of [n.app.deadLetters.get(7), n.app.deadLetters.redrive(7), n.app.deadLetters.drop(7)])
-      expect(await codeOf(ask)).toBe('dead-letter-unknown')
+    const n = createNotesApp()
+    await startForTest(n.app)
+    for (const request of [n.app.deadLetters.get(7), n.app.deadLetters.redrive(7), n.app.deadLetters.drop(7)])
+      expect(await codeOf(request)).toBe('dead-letter-unknown')
   })
 
   it('of a blocked key bounds how many may wait behind it, and tells the rest at once', async () => {
-    const n = notes({
+    const n = createNotesApp({
       ...fast,
       retries: 0,
       onDeadLetter: 'block',
       keyParkedMax: 5,
       does: ({ value }) => (value === 1 ? 'throw' : 'accept'),
     })
-    await started(n.app)
+    await startForTest(n.app)
     await n.app.submit(n.run, { key: 'a', value: 1 })
     for (let value = 2; value <= 6; value++) {
       await n.app.enqueue(n.run, { key: 'a', value })
@@ -284,35 +289,35 @@ describe('a dead letter', () => {
     expect(refused.retryAfterMs).toBeGreaterThan(0)
     expect(await stateOf(n.app, 'note.run', 'seventh')).toEqual({ state: 'unknown' })
     expect(await n.app.submit(n.run, { key: 'b', value: 100 })).toMatchObject({ status: 'committed' })
-    const [letter] = await n.app.deadLetters.list()
-    await n.app.deadLetters.drop(letter?.position ?? 0)
+    const [deadLetter] = await n.app.deadLetters.list()
+    await n.app.deadLetters.drop(deadLetter?.position ?? 0)
     expect(await n.app.submit(n.run, { key: 'b', value: 101 })).toMatchObject({ status: 'committed' })
   })
 })
 
 describe('a command that fails for good', () => {
   it('is not tried again when no try can end otherwise', async () => {
-    let tries = 0
+    let attempts = 0
     const bad = command('bad.statement', {
       input: z.object({}),
       key: () => 'k',
       databases: { db: sqlite('db', { schema: 'create table if not exists t (id text primary key not null)' }) },
       async run({ databases }) {
-        tries += 1
+        attempts += 1
         await databases.db.sql`drop table t`
         return accept()
       },
     })
-    const app = await started(defineApp({ name: 'refusing', commands: [bad], dataDir: temporaryFolder(), ...fast }))
+    const app = await startForTest(defineApp({ name: 'refusing', commands: [bad], dataDir: temporaryFolder(), ...fast }))
     expect(await app.submit(bad, {})).toMatchObject({ status: 'failed', code: 'statement-refused' })
-    expect(tries).toBe(1)
+    expect(attempts).toBe(1)
   })
 })
 
 it('a command whose save fails waits longer before each try, whoever stands behind it', async () => {
   useSteppedClock(10)
-  const n = notes({ retries: 3, retryBaseMs: 200, retryMaxMs: 5_000 })
-  await started(n.app)
+  const n = createNotesApp({ retries: 3, retryBaseMs: 200, retryMaxMs: 5_000 })
+  await startForTest(n.app)
   const startedAt = performance.now()
   const outcomes = await Promise.all([0.5, 2, 3].map((value) => n.app.submit(n.batch, { key: 'a', value })))
   expect(outcomes.map(({ status }) => status)).toEqual(['failed', 'committed', 'committed'])
@@ -322,41 +327,44 @@ it('a command whose save fails waits longer before each try, whoever stands behi
 
 describe('a suspect, whose owner died with it,', () => {
   it('that fails is tried as often as any other command, and then is a dead letter', async () => {
-    const tries: number[] = []
+    const attempts: number[] = []
     const does = ({ value }: NoteContext): 'throw' | 'accept' => {
-      tries.push(value)
+      attempts.push(value)
       return value === 1 ? 'throw' : 'accept'
     }
-    const n = notes({ ...fast, retries: 2, does })
-    await started(n.app)
-    const bad = take(n.app, 'note.run', { key: 'a', value: 1 }, { suspect: true })
-    const behind = take(n.app, 'note.run', { key: 'a', value: 2 })
+    const n = createNotesApp({ ...fast, retries: 2, does })
+    await startForTest(n.app)
+    const bad = sendCommand(n.app, 'note.run', { key: 'a', value: 1 }, { suspect: true })
+    const behind = sendCommand(n.app, 'note.run', { key: 'a', value: 2 })
     expect((await bad.outcome).status).toBe('failed')
     expect((await behind.outcome).status).toBe('committed')
-    expect(tries).toEqual([1, 1, 1, 2])
+    expect(attempts).toEqual([1, 1, 1, 2])
     expect(await n.app.deadLetters.list()).toMatchObject([{ id: `note.run/default/${bad.id}`, attempts: 3 }])
   })
 
   it('is not overtaken by what comes behind it, whenever it comes', async () => {
-    const n = notes(fast)
-    await started(n.app)
+    const n = createNotesApp(fast)
+    await startForTest(n.app)
     const pair: TestReceipt[] = []
     // Home keeps another suspect at this moment, and a batch is next.
     const stop = listen('headrace:append', () => {
       stop()
-      pair.push(take(n.app, 'note.run', { key: 'a', value: 1 }, { suspect: true }), take(n.app, 'note.run', { key: 'a', value: 2 }))
+      pair.push(
+        sendCommand(n.app, 'note.run', { key: 'a', value: 1 }, { suspect: true }),
+        sendCommand(n.app, 'note.run', { key: 'a', value: 2 }),
+      )
     })
-    await take(n.app, 'note.run', { key: 'b', value: 3 }, { suspect: true }).outcome
+    await sendCommand(n.app, 'note.run', { key: 'b', value: 3 }, { suspect: true }).outcome
     for (const { outcome } of pair) await outcome
     expect(valuesOf(n, 'a')).toEqual([1, 2])
   })
 
   it('is not overtaken when a client repeats it and the next suspect of its key', async () => {
-    const n = notes(fast)
-    await started(n.app)
-    const send = (value: number, suspect: boolean) => take(n.app, 'note.run', { key: 'a', value }, { id: `id-${value}`, suspect })
+    const n = createNotesApp(fast)
+    await startForTest(n.app)
+    const send = (value: number, suspect: boolean) => sendCommand(n.app, 'note.run', { key: 'a', value }, { id: `id-${value}`, suspect })
     const suspects = [send(1, true), send(2, true)]
-    await Promise.all([send(1, false).kept(), send(2, false).kept(), ...suspects.map(({ outcome }) => outcome)])
+    await Promise.all([send(1, false).persisted(), send(2, false).persisted(), ...suspects.map(({ outcome }) => outcome)])
     expect(valuesOf(n, 'a')).toEqual([1, 2])
   })
 
@@ -364,34 +372,34 @@ describe('a suspect, whose owner died with it,', () => {
     ['in memory', 8],
     ['in home', 40],
   ])('does not overtake the repeat of an earlier suspect that waits behind other keys %s', async (_, others) => {
-    const n = notes({ ...fast, batchCommandsMax: 2, memoryCommandsMax: 16 })
-    await started(n.app)
-    const send = (value: number, suspect: boolean) => take(n.app, 'note.run', { key: 'a', value }, { id: `id-${value}`, suspect })
-    const backlog = Array.from({ length: others }, (_, value) => take(n.app, 'note.run', { key: 'b', value }))
-    await send(1, false).kept()
+    const n = createNotesApp({ ...fast, batchCommandsMax: 2, memoryCommandsMax: 16 })
+    await startForTest(n.app)
+    const send = (value: number, suspect: boolean) => sendCommand(n.app, 'note.run', { key: 'a', value }, { id: `id-${value}`, suspect })
+    const backlog = Array.from({ length: others }, (_, value) => sendCommand(n.app, 'note.run', { key: 'b', value }))
+    await send(1, false).persisted()
     await Promise.all([send(1, true), send(2, true), ...backlog].map(({ outcome }) => outcome))
     expect(valuesOf(n, 'a')).toEqual([1, 2])
   })
 
   it('keeps its place when its repeat and a later command of its key arrive before it', async () => {
-    const n = notes(fast)
-    await started(n.app)
-    const send = (value: number, suspect: boolean) => take(n.app, 'note.run', { key: 'a', value }, { id: `id-${value}`, suspect })
+    const n = createNotesApp(fast)
+    await startForTest(n.app)
+    const send = (value: number, suspect: boolean) => sendCommand(n.app, 'note.run', { key: 'a', value }, { id: `id-${value}`, suspect })
     await Promise.all([send(1, false), send(2, false), send(1, true)].map(({ outcome }) => outcome))
     expect(valuesOf(n, 'a')).toEqual([1, 2])
   })
 
   it('waits behind the dead letter of its key, as all do', async () => {
-    const n = notes({ ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value === 1 ? 'throw' : 'accept') })
-    await started(n.app)
+    const n = createNotesApp({ ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value === 1 ? 'throw' : 'accept') })
+    await startForTest(n.app)
     await n.app.submit(n.run, { key: 'a', value: 1 })
-    const behind = take(n.app, 'note.run', { key: 'a', value: 2 }, { suspect: true })
-    await behind.kept()
+    const behind = sendCommand(n.app, 'note.run', { key: 'a', value: 2 }, { suspect: true })
+    await behind.persisted()
     // A suspect is applied when nothing else is left: once another one is through, this one had its chance.
-    await take(n.app, 'note.run', { key: 'b', value: 3 }, { suspect: true }).outcome
+    await sendCommand(n.app, 'note.run', { key: 'b', value: 3 }, { suspect: true }).outcome
     expect(valuesOf(n)).toEqual([3])
-    const [letter] = await n.app.deadLetters.list()
-    await n.app.deadLetters.drop(letter?.position ?? 0)
+    const [deadLetter] = await n.app.deadLetters.list()
+    await n.app.deadLetters.drop(deadLetter?.position ?? 0)
     expect((await behind.outcome).status).toBe('committed')
   })
 })
@@ -401,9 +409,9 @@ describe('a retry never overtakes', () => {
   it.each(seeds)('with seed %i: whatever fails how often, each key takes effect in the order it was sent', async (seed) => {
     const random = createRandom(seed)
     const times: Record<number, number> = {}
-    const total = rounds({ some: 100, all: 300 })
+    const total = repeatCount({ some: 100, all: 300 })
     for (let value = 0; value < total; value++) if (random.chance(0.08)) times[value] = random.between(1, 3)
-    const n = notes({
+    const n = createNotesApp({
       retryBaseMs: 1,
       retryMaxMs: 2,
       retries: 3,
@@ -411,7 +419,7 @@ describe('a retry never overtakes', () => {
       memoryCommandsMax: 512,
       does: failing(times),
     })
-    await started(n.app)
+    await startForTest(n.app)
     const sent = new Map<string, number[]>()
     const outcomes: Promise<{ readonly status: string }>[] = []
     for (let value = 0; value < total; value++) {

@@ -4,8 +4,8 @@ import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { because } from '../../../test/crash/disk.ts'
-import { afterTest, heard, next, started, temporaryFolder } from '../../../test/support/apps.ts'
+import { skipSuffix } from '../../../test/crash/disk.ts'
+import { afterTest, collectEvents, nextEvent, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { mysql } from '../../entries/mysql.ts'
 import { type PostgresOptions, postgres } from '../../entries/postgres.ts'
@@ -53,9 +53,9 @@ async function shopOn(
   const participant = await shop.connect()
   await participant.migrate()
   await participant.close()
-  const ask = await connect(engine, url)
-  await ask('insert into product values (1, 0)')
-  await ask(`insert into customer values ${Array.from({ length: customers }, (_, id) => `(${id}, 0)`).join()}`)
+  const runSql = await connect(engine, url)
+  await runSql('insert into product values (1, 0)')
+  await runSql(`insert into customer values ${Array.from({ length: customers }, (_, id) => `(${id}, 0)`).join()}`)
   const common = { input, key: ({ customer }: z.infer<typeof input>) => String(customer), databases: { shop }, retries: 0 }
   const plain = command('plain', {
     ...common,
@@ -102,26 +102,26 @@ async function shopOn(
   const file = sqlite('file', { schema: 'create table if not exists unused (id text primary key not null)' })
   const touch = command('touch', { input, key: () => 'file', databases: { file }, run: () => accept() })
   const commands = [plain, fast, opaque, hasty, child, ...(withFile ? [touch] : [])]
-  const app = await started(defineApp({ name: 'shop', commands, dataDir: temporaryFolder(), handlerTimeoutMs: 10_000, ...limits }))
-  return { app, plain, fast, opaque, hasty, child, ask, another: () => connect(engine, url) }
+  const app = await startForTest(defineApp({ name: 'shop', commands, dataDir: temporaryFolder(), handlerTimeoutMs: 10_000, ...limits }))
+  return { app, plain, fast, opaque, hasty, child, runSql, another: () => connect(engine, url) }
 }
 
 /** The old endpoint: somebody always has the product, and then locks a customer. Resolves once they stand in line. */
 async function oldEndpoint(shop: Awaited<ReturnType<typeof shopOn>>, holdMs = 10, lock = '') {
   const done = { commits: 0, victims: 0 }
   let isOver = false
-  const lanes = (await Promise.all([1, 2, 3, 4].map(shop.another))).map(async (ask, lane) => {
+  const lanes = (await Promise.all([1, 2, 3, 4].map(shop.another))).map(async (runSql, lane) => {
     for (let round = lane; !isOver; round++) {
       try {
-        await ask(`begin${lock}`)
-        await ask('update product set sold = sold + 1 where id = 1')
+        await runSql(`begin${lock}`)
+        await runSql('update product set sold = sold + 1 where id = 1')
         await sleep(holdMs)
-        await ask(`update customer set bought = bought + 1 where id = ${round % customers}`)
-        await ask('commit')
+        await runSql(`update customer set bought = bought + 1 where id = ${round % customers}`)
+        await runSql('commit')
         done.commits += 1
       } catch {
         done.victims += 1
-        await ask('rollback')
+        await runSql('rollback')
       }
     }
   })
@@ -137,18 +137,18 @@ async function oldEndpoint(shop: Awaited<ReturnType<typeof shopOn>>, holdMs = 10
 
 for (const engine of ['postgres', 'mariadb'] as const) {
   const missing = serverMissing(engine)
-  describe.skipIf(missing !== null)(`beside an old endpoint on ${engine}${because(missing)}`, { timeout: 60_000 }, () => {
+  describe.skipIf(missing !== null)(`beside an old endpoint on ${engine}${skipSuffix(missing)}`, { timeout: 60_000 }, () => {
     it.each(['fast', 'plain', 'opaque'] as const)('commands get their turn, in order, and nobody is a victim (%s)', async (form) => {
       const shop = await shopOn(engine)
       const stop = await oldEndpoint(shop)
-      const [retries, batches] = [heard('headrace:retry'), heard('headrace:batch')]
+      const [retries, batches] = [collectEvents('headrace:retry'), collectEvents('headrace:batch')]
       const orders = Array.from({ length: 2 * customers }, (_, place) => shop.app.submit(shop[form], { customer: place % customers }))
       expect(new Set((await Promise.all(orders)).map(({ status }) => status))).toEqual(new Set(['committed']))
       const { commits, victims } = await stop()
       expect(retries).toEqual([])
       // MySQL itself cannot wait less than a second, so there a batch does not give way before the server sees a deadlock.
       if (engine === 'postgres' || mysqld() === null) expect(victims).toBe(0)
-      expect(await shop.ask('select sold from product')).toEqual([{ sold: commits + orders.length }])
+      expect(await shop.runSql('select sold from product')).toEqual([{ sold: commits + orders.length }])
       const applied = batches.flatMap(({ outcomes }) => [...outcomes.keys()].map(({ entry }) => entry))
       const positions = applied.filter(({ key }) => key === '0').map(({ position }) => position)
       expect(positions).toEqual([...positions].sort((a, b) => a - b))
@@ -161,13 +161,13 @@ for (const engine of ['postgres', 'mariadb'] as const) {
     })
 
     it('the log names tables and commands, once', async () => {
-      const { app, fast, ask } = await shopOn(engine, { retryMaxMs: 50 })
-      const [notices, conflicts] = [heard('headrace:notice'), heard('headrace:conflict')]
-      await ask('begin')
-      await ask('select * from product for update')
+      const { app, fast, runSql } = await shopOn(engine, { retryMaxMs: 50 })
+      const [notices, conflicts] = [collectEvents('headrace:notice'), collectEvents('headrace:conflict')]
+      await runSql('begin')
+      await runSql('select * from product for update')
       const order = app.submit(fast, { customer: 1 })
-      while (conflicts.length < 11) await next('headrace:conflict')
-      await ask('commit')
+      while (conflicts.length < 11) await nextEvent('headrace:conflict')
+      await runSql('commit')
       expect(await order).toMatchObject({ status: 'committed' })
       expect(notices).toMatchObject([{ level: 'warn', details: { tables: ["'product' of 'shop'"], commands: ['fast'] } }])
     })
@@ -175,37 +175,37 @@ for (const engine of ['postgres', 'mariadb'] as const) {
 }
 
 const missing = serverMissing('postgres')
-describe.skipIf(missing !== null)(`on PostgreSQL${because(missing)}`, { timeout: 60_000 }, () => {
+describe.skipIf(missing !== null)(`on PostgreSQL${skipSuffix(missing)}`, { timeout: 60_000 }, () => {
   it.each([false, true])('a handler whose time runs out in line for a row loses no try (beside a file: %s)', async (withFile) => {
-    const { app, hasty, ask } = await shopOn('postgres', { withFile })
-    await ask('begin')
-    await ask('select * from product for update')
-    const gaveWay = next('headrace:conflict')
+    const { app, hasty, runSql } = await shopOn('postgres', { withFile })
+    await runSql('begin')
+    await runSql('select * from product for update')
+    const backedOff = nextEvent('headrace:conflict')
     const order = app.submit(hasty, { customer: 1 })
-    expect(await Promise.any([gaveWay, order])).toMatchObject({ command: 'hasty' })
-    await ask('commit')
+    expect(await Promise.any([backedOff, order])).toMatchObject({ command: 'hasty' })
+    await runSql('commit')
     expect(await order).toMatchObject({ status: 'committed' })
   })
 
   it('a turn does not wait for those who only refer to the row', async () => {
     const shop = await shopOn('postgres')
-    await shop.ask('begin; select * from product for key share')
+    await shop.runSql('begin; select * from product for key share')
     await oldEndpoint(shop, 30)
     expect(await shop.app.submit(shop.fast, { customer: 1 })).toMatchObject({ status: 'committed' })
   })
 
   it.each([false, true])('a deferred foreign key gives way, and has its turn at the commit (beside a file: %s)', async (withFile) => {
     const shop = await shopOn('postgres', { withFile })
-    await shop.ask('create table line (product int references product deferrable initially deferred)')
+    await shop.runSql('create table line (product int references product deferrable initially deferred)')
     await oldEndpoint(shop, 60, '; select * from product for update')
-    const [retries, conflicts] = [heard('headrace:retry'), heard('headrace:conflict')]
+    const [retries, conflicts] = [collectEvents('headrace:retry'), collectEvents('headrace:conflict')]
     expect(await shop.app.submit(shop.child, { customer: 1 })).toMatchObject({ status: 'committed' })
     expect(retries).toEqual([])
     expect(conflicts.length).toBeLessThan(20)
   })
 
   const noPooler = serverMissing('pgbouncer')
-  it.skipIf(noPooler !== null)(`a command gets its turn behind PgBouncer${because(noPooler)}`, async () => {
+  it.skipIf(noPooler !== null)(`a command gets its turn behind PgBouncer${skipSuffix(noPooler)}`, async () => {
     const shop = await shopOn('postgres', { isPooled: true })
     await oldEndpoint(shop, 60)
     expect(await shop.app.submit(shop.fast, { customer: 1 })).toMatchObject({ status: 'committed' })
@@ -214,9 +214,9 @@ describe.skipIf(missing !== null)(`on PostgreSQL${because(missing)}`, { timeout:
   it('a command that meets serialization failures is never refused', async () => {
     const shop = await shopOn('postgres', { isolation: 'repeatable read', batchRetriesMax: 0 })
     const stop = await oldEndpoint(shop)
-    const told = next('headrace:notice')
+    const notice = nextEvent('headrace:notice')
     const order = shop.app.submit(shop.fast, { customer: 1 })
-    await Promise.any([told, order])
+    await Promise.any([notice, order])
     await stop()
     expect(await order).toMatchObject({ status: 'committed' })
   })

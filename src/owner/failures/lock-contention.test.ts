@@ -4,7 +4,7 @@ import { failedCalls } from '../../databases/failure-contract.ts'
 import type { Batch } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
-import { Neighbours } from './lock-contention.ts'
+import { LockContention } from './lock-contention.ts'
 import { Stalls } from '../health/stalls.ts'
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ['Date', 'performance'] }))
@@ -16,8 +16,8 @@ const commandOf = (key: string) => ({ entry: { key, command: 'add', acceptedAt: 
 const pauseOf = ({ entry }: Command) => Math.max(50, Math.round((Date.now() - entry.acceptedAt) / 10))
 
 /** Commands of one key need a row that another program holds `holdMs` at a time, and changes each time. Gives the waits for turns. */
-function beside(holdMs: number) {
-  const neighbours = new Neighbours('shop', 500, new Stalls(5_000))
+function withContendedRow(holdMs: number) {
+  const contention = new LockContention('shop', 500, new Stalls(5_000))
   let written = 0
   return async (forMs: number, { isAlone = false } = {}) => {
     const turns: number[] = []
@@ -25,7 +25,7 @@ function beside(holdMs: number) {
     let waitMs = 0
     const locked = () => {
       const error = new HeadraceError('row-locked', 'locked', { details: { database: 'shop' } })
-      failedCalls.set(error, { method: 'addMany', given: ['product', 'id', [{ id: 1 }]] })
+      failedCalls.set(error, { method: 'addMany', args: ['product', 'id', [{ id: 1 }]] })
       return error
     }
     const selectIn = async (...[, , , { lock }]: [string, string, unknown, { lock?: boolean }]) => {
@@ -42,16 +42,16 @@ function beside(holdMs: number) {
     }
     const batch = { waitForRows, database: () => ({ selectIn }) } as unknown as Batch
     for (let held = commandOf('held'); performance.now() - start < forMs; vi.advanceTimersByTime(pauseOf(held))) {
-      if (!isAlone) await neighbours.begin(batch, [commandOf('free')])
+      if (!isAlone) await contention.beforeHandlers(batch, [commandOf('free')])
       const before = turns.length
       try {
-        await neighbours.begin(batch, [held])
+        await contention.beforeHandlers(batch, [held])
         if (turns.length === before) throw locked()
-        neighbours.committed()
+        contention.afterCommit()
         written += 1
         held = commandOf('held')
       } catch (error) {
-        if (!neighbours.met(error, [held])) throw error
+        if (!contention.recordIfConflict(error, [held])) throw error
       }
     }
     // The row is free, and a batch writes it.
@@ -61,17 +61,17 @@ function beside(holdMs: number) {
 }
 
 it.each([110, 1_000, 1_900, 3_000])('turns at a row that is held %i ms at a time leave other keys most of the time', async (holdMs) => {
-  const { share } = await beside(holdMs)(holdMs * 20)
+  const { share } = await withContendedRow(holdMs)(holdMs * 20)
   expect(share).toBeGreaterThan(0)
   expect(share).toBeLessThan(0.35)
 })
 
 it('a key that is alone takes one turn after the other', async () => {
-  expect((await beside(1_000)(20_000, { isAlone: true })).share).toBeGreaterThan(0.5)
+  expect((await withContendedRow(1_000)(20_000, { isAlone: true })).share).toBeGreaterThan(0.5)
 })
 
 it('a row that is held for long gets few and short turns, also when a batch has written it since the last hold', async () => {
-  const hold = beside(Number.POSITIVE_INFINITY)
+  const hold = withContendedRow(Number.POSITIVE_INFINITY)
   for (const round of [1, 2]) {
     const { share, longestMs } = await hold(60_000)
     expect({ round, longestMs }).toEqual({ round, longestMs: 125 })

@@ -2,8 +2,8 @@
 import pg from 'pg'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { because } from '../../../test/crash/disk.ts'
-import { afterTest, codeOf, heard, next, started, temporaryFolder } from '../../../test/support/apps.ts'
+import { skipSuffix } from '../../../test/crash/disk.ts'
+import { afterTest, codeOf, collectEvents, nextEvent, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { sqlite } from '../../entries/sqlite.ts'
@@ -34,7 +34,8 @@ async function counting(withFile: boolean) {
   })
   const batch = command('add.batch', {
     ...common,
-    load: async (given, databases) => databases.bank.selectIn('account', 'name', [...new Set(given.map(({ input: { name } }) => name))]),
+    load: async (submitted, databases) =>
+      databases.bank.selectIn('account', 'name', [...new Set(submitted.map(({ input: { name } }) => name))]),
     decide: () => accept(),
     save: async (_rows, accepted, databases) => {
       const rows = accepted.map(({ input: { name } }) => ({ name, balance: 1 }))
@@ -43,7 +44,7 @@ async function counting(withFile: boolean) {
   })
   const file = sqlite('file', { schema: 'create table if not exists unused (id text primary key not null)' })
   const touch = command('touch', { input, key: ({ name }) => name, databases: { file }, run: () => accept() })
-  const app = await started(
+  const app = await startForTest(
     defineApp({ name: 'bank', commands: withFile ? [run, batch, touch] : [run, batch], dataDir: temporaryFolder(), retryMaxMs: 100 }),
   )
   const admin = new pg.Pool({ connectionString: url })
@@ -66,7 +67,7 @@ describe.skipIf(missing !== null)(`a row that another program holds${missing ===
         const free = Array.from({ length: 20 }, (_, place) => app.submit(add, { name: `free-${place % 7}` }))
         expect(new Set((await Promise.all(free)).map(({ status }) => status))).toEqual(new Set(['committed']))
         // More often than a command may fail.
-        for (let batches = 0; batches < 2 * (retries + 1); batches++) await next('headrace:batch')
+        for (let batches = 0; batches < 2 * (retries + 1); batches++) await nextEvent('headrace:batch')
         expect(await app.deadLetters.list()).toEqual([])
 
         await other.query('commit')
@@ -79,7 +80,7 @@ describe.skipIf(missing !== null)(`a row that another program holds${missing ===
 })
 
 it.skipIf(missing !== null)(
-  `a server that stands still for longer than a handler may take costs its command no try${because(missing)}`,
+  `a server that stands still for longer than a handler may take costs its command no try${skipSuffix(missing)}`,
   { timeout: 60_000 },
   async () => {
     const url = new URL(await newDatabase('postgres'))
@@ -89,7 +90,7 @@ it.skipIf(missing !== null)(
     const proxy = await TcpProxy.to(Number(url.port))
     afterTest(() => proxy.close())
     url.port = String(proxy.port)
-    let tries = 0
+    let attempts = 0
     const add = command('add', {
       input,
       key: ({ name }) => name,
@@ -97,14 +98,14 @@ it.skipIf(missing !== null)(
       retries: 0,
       timeoutMs: 1_000,
       async run({ input: { name }, databases }) {
-        tries += 1
-        if (tries === 1) proxy.hold('up')
+        attempts += 1
+        if (attempts === 1) proxy.hold('up')
         await databases.bank.insertMany('account', [{ name, balance: 1 }])
         return accept()
       },
     })
-    const app = await started(defineApp({ name: 'bank', commands: [add], dataDir: temporaryFolder() }))
-    const repeated = next('headrace:retry')
+    const app = await startForTest(defineApp({ name: 'bank', commands: [add], dataDir: temporaryFolder() }))
+    const repeated = nextEvent('headrace:retry')
     const outcome = app.submit(add, { name: 'a' })
     expect(await repeated).toMatchObject({ way: 'whole' })
     proxy.heal()
@@ -112,7 +113,7 @@ it.skipIf(missing !== null)(
   },
 )
 
-const outlasting = `a statement that outlasts a stop ends with it, and no app has failed${because(missing)}`
+const outlasting = `a statement that outlasts a stop ends with it, and no app has failed${skipSuffix(missing)}`
 it.skipIf(missing !== null)(outlasting, { timeout: 60_000 }, async () => {
   const bank = postgres('bank', { url: await newDatabase('postgres'), schema })
   const participant = await bank.connect()
@@ -131,11 +132,11 @@ it.skipIf(missing !== null)(outlasting, { timeout: 60_000 }, async () => {
       return accept()
     },
   })
-  const app = await started(defineApp({ name: 'bank', commands: [wait], dataDir: temporaryFolder(), stopTimeoutMs: 50 }))
-  const notices = heard('headrace:notice')
-  const told = codeOf(app.submit(wait, { name: 'a' }))
+  const app = await startForTest(defineApp({ name: 'bank', commands: [wait], dataDir: temporaryFolder(), stopTimeoutMs: 50 }))
+  const notices = collectEvents('headrace:notice')
+  const result = codeOf(app.submit(wait, { name: 'a' }))
   await begun.promise
   await app.stop()
-  expect(await told).toBe('stopping')
+  expect(await result).toBe('stopping')
   expect(notices).toEqual([])
 })

@@ -1,7 +1,7 @@
 /** When many commands throw, the work grows with their number, and they share their transactions. */
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { heard, started, temporaryFolder } from '../../../test/support/apps.ts'
+import { collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { type Engine, openDatabase } from '../../../test/support/tables.ts'
 import { accept, command, defineApp, table } from '../../index.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
@@ -13,7 +13,7 @@ type Form = (typeof forms)[number]
 
 /** Sends the commands as one batch. Each inserts its id, and fails in the place that `form` names. */
 async function send(engine: Engine, form: Form, inputs: readonly Input[], retries: number, fails = (_id: number): boolean => true) {
-  const { handle: shop, other } = await openDatabase(engine, 'create table if not exists item (id integer primary key)')
+  const { handle: shop, runExternal } = await openDatabase(engine, 'create table if not exists item (id integer primary key)')
   const work = { checks: 0, handled: 0 }
   const failIn = (place: Form, { id }: Input): void => {
     if (place === form && fails(id)) throw new Error(`no ${id}`)
@@ -22,19 +22,19 @@ async function send(engine: Engine, form: Form, inputs: readonly Input[], retrie
   const run = command('put', {
     ...common,
     databases: { shop },
-    run({ input: given }) {
+    run({ input: request }) {
       work.handled += 1
-      failIn('run', given)
+      failIn('run', request)
       return accept()
     },
   })
   const tables = command('put', {
     ...common,
     tables: { item: table<{ id: number }>(shop, 'item').key('id') },
-    async run({ input: given, tables: { item } }) {
+    async run({ input: request, tables: { item } }) {
       work.handled += 1
-      await item.get(given.id)
-      failIn('tables', given)
+      await item.get(request.id)
+      failIn('tables', request)
       return accept()
     },
   })
@@ -46,10 +46,10 @@ async function send(engine: Engine, form: Form, inputs: readonly Input[], retrie
       for (const each of commands) failIn('load', each.input)
       return { isSpoiled: false }
     },
-    decide(state, given) {
+    decide(state, request) {
       if (state.isSpoiled) throw new Error('A command that threw has changed this state.')
       state.isSpoiled = true
-      failIn('decide', given)
+      failIn('decide', request)
       state.isSpoiled = false
       return accept()
     },
@@ -64,15 +64,15 @@ async function send(engine: Engine, form: Form, inputs: readonly Input[], retrie
   })
   const put = form === 'run' ? run : form === 'tables' ? tables : batch
   const options = { retryBaseMs: 1, retryMaxMs: 1, handlerTimeoutMs: 10_000 }
-  const app = await started(defineApp({ name: 'failing', commands: [put], dataDir: temporaryFolder(), ...options }))
-  const [commits, repeats] = [heard('headrace:batch'), heard('headrace:retry')]
+  const app = await startForTest(defineApp({ name: 'failing', commands: [put], dataDir: temporaryFolder(), ...options }))
+  const [commits, repeats] = [collectEvents('headrace:batch'), collectEvents('headrace:retry')]
   const outcomes = await Promise.all(inputs.map((each) => app.submit(put as typeof batch, each)))
   return {
     ...work,
     transactions: commits.length + repeats.length,
     statuses: outcomes.map(({ status }) => status),
-    letters: await app.deadLetters.list({ limit: inputs.length }),
-    rows: (await other('select id from item order by id')).map(({ id }) => Number(id)),
+    deadLetters: await app.deadLetters.list({ limit: inputs.length }),
+    rows: (await runExternal('select id from item order by id')).map(({ id }) => Number(id)),
   }
 }
 
@@ -86,8 +86,8 @@ for (const engine of ['sqlite', 'postgres'] as const) {
 
     it.each(some(forms, ['statement']))('commands of different keys that fail in %s share their transactions', async (form) => {
       const inputs = ids.map((id) => ({ key: `k${id}`, id }))
-      const { transactions, handled, checks, letters, rows } = await send(engine, form, inputs, 1)
-      expect(letters.map(({ attempts }) => attempts)).toEqual(ids.map(() => 2))
+      const { transactions, handled, checks, deadLetters, rows } = await send(engine, form, inputs, 1)
+      expect(deadLetters.map(({ attempts }) => attempts)).toEqual(ids.map(() => 2))
       expect(rows).toEqual([])
       expect(transactions).toBeLessThanOrEqual(8)
       expect(checks).toBeLessThanOrEqual(2 * count)
@@ -98,16 +98,16 @@ for (const engine of ['sqlite', 'postgres'] as const) {
     it.each(some(['load', 'decide', 'save', 'statement'], ['decide']))('a failure in %s harms no other command', async (form) => {
       const fails = (id: number): boolean => id % 7 === 3 || (id > 40 && id < 46)
       const inputs = ids.map((id) => ({ key: `k${id % 16}`, id }))
-      const { statuses, letters, rows } = await send(engine, form, inputs, 1, fails)
+      const { statuses, deadLetters, rows } = await send(engine, form, inputs, 1, fails)
       expect(statuses).toEqual(ids.map((id) => (fails(id) ? 'failed' : 'committed')))
       expect(rows).toEqual(ids.filter((id) => !fails(id)))
-      if (form !== 'statement') expect(letters.map(({ message }) => message)).toEqual(ids.filter(fails).map((id) => `no ${id}`))
+      if (form !== 'statement') expect(deadLetters.map(({ message }) => message)).toEqual(ids.filter(fails).map((id) => `no ${id}`))
     })
 
     it.each(some(['run', 'tables', 'decide'], []))('a retry in %s does not read the backlog of its key', async (form) => {
       const inputs = ids.slice(0, 32).map((id) => ({ key: 'one', id }))
-      const { handled, checks, letters } = await send(engine, form, inputs, 1)
-      expect(letters).toHaveLength(inputs.length)
+      const { handled, checks, deadLetters } = await send(engine, form, inputs, 1)
+      expect(deadLetters).toHaveLength(inputs.length)
       expect(Math.max(handled, checks)).toBeLessThanOrEqual(8 * inputs.length)
     })
   })

@@ -3,12 +3,12 @@ import pg from 'pg'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { trackConcurrentTests } from '../../../test/support/concurrent.ts'
-import { afterTest, codeOf, heard, next, started, temporaryFolder } from '../../../test/support/apps.ts'
+import { afterTest, codeOf, collectEvents, nextEvent, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { type AppOptions, accept, command, defineApp } from '../../index.ts'
-import { raisingAsServer } from '../../queue/test-support/protocol-proxy.ts'
+import { urlWithServerErrors } from '../../queue/test-support/protocol-proxy.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
@@ -43,7 +43,7 @@ async function shop(withFile: boolean, limits: AppOptions = {}) {
   url.username = `of_${url.pathname.slice(1)}`
   await admin.query(`create role ${url.username} superuser login`)
   const alterAccount = (change: string) => admin.query(`alter role ${url.username} ${change}`)
-  const proxy = await TcpProxy.to(Number(new URL(await raisingAsServer(url.href)).port))
+  const proxy = await TcpProxy.to(Number(new URL(await urlWithServerErrors(url.href)).port))
   afterTest(() => proxy.close())
   url.port = String(proxy.port)
   const stock = postgres('stock', { url: url.href, schema, connectTimeoutMs: 1_500 })
@@ -72,7 +72,9 @@ async function shop(withFile: boolean, limits: AppOptions = {}) {
     },
   })
   const commands = withFile ? [remote, local] : [remote]
-  const app = await started(defineApp({ name: 'shop', commands, dataDir: temporaryFolder(), retryBaseMs: 2, retryMaxMs: 50, ...limits }))
+  const app = await startForTest(
+    defineApp({ name: 'shop', commands, dataDir: temporaryFolder(), retryBaseMs: 2, retryMaxMs: 50, ...limits }),
+  )
   afterTest(() => proxy.heal())
   return { app, remote, local, proxy, state, order, alterAccount }
 }
@@ -89,8 +91,8 @@ describe.skipIf(missing !== null).each(['PostgreSQL', 'a file'])(`with home in %
     const { app, remote, local, proxy, alterAccount } = await shop(home === 'a file', { batchRetriesMax: 100, retryMaxMs: 200 })
     await alterAccount(change)
     proxy.drop()
-    const kept = home === 'a file' ? await app.enqueue(remote, { key: 'a' }) : null
-    const outcome = kept?.outcome() ?? app.submit(remote, { key: 'a' })
+    const receipt = home === 'a file' ? await app.enqueue(remote, { key: 'a' }) : null
+    const outcome = receipt?.outcome() ?? app.submit(remote, { key: 'a' })
     await pause(500)
     if (home === 'a file') expect(await app.submit(local, { key: 'b' })).toMatchObject(committed)
     await alterAccount(undo)
@@ -113,7 +115,7 @@ describe.skipIf(missing !== null).each(['PostgreSQL', 'a file'])(`with home in %
     const { app, remote, state } = await shop(home === 'a file')
     const [bad, good] = await Promise.all([app.enqueue(remote, { key: 'bad', fault }), app.enqueue(remote, { key: 'good' })])
     expect(await good.outcome()).toMatchObject(committed)
-    for (let batches = 0; batches < 3; batches++) await next('headrace:batch')
+    for (let batches = 0; batches < 3; batches++) await nextEvent('headrace:batch')
     state.isMended = true
     expect(await bad.outcome()).toMatchObject(committed)
     expect(await app.deadLetters.list()).toEqual([])
@@ -124,13 +126,13 @@ describe.skipIf(missing !== null)(`a database beside home that is away${skipped}
   it.concurrent.each(['cut', 'hold'] as const)('holds up its own commands and their keys alone (%s)', async (fault) => {
     const { app, remote, local, proxy, order } = await shop(true, { statementTimeoutMs: 1_000 })
     proxy[fault]()
-    const kept = await app.enqueue(remote, { key: 'a' })
+    const receipt = await app.enqueue(remote, { key: 'a' })
     const behind = app.submit(local, { key: 'a' }, { id: 'behind' })
     const refused = codeOf(app.submit(remote, { key: 'b' }))
     for (const id of ['one', 'two']) expect(await app.submit(local, { key: 'c' }, { id })).toMatchObject(committed)
     expect(await refused).toBe('engine-unavailable')
     proxy.heal()
-    expect([await kept.outcome(), await behind]).toMatchObject([committed, committed])
+    expect([await receipt.outcome(), await behind]).toMatchObject([committed, committed])
     expect(order).toEqual(['one', 'two', 'behind'])
     expect(await app.deadLetters.list()).toEqual([])
   })
@@ -143,7 +145,7 @@ describe.skipIf(missing !== null)(`a database beside home that is away${skipped}
       retryMaxMs: 100,
     })
     proxy.cut()
-    const retries = heard('headrace:retry')
+    const retries = collectEvents('headrace:retry')
     await Promise.all(Array.from({ length: 40 }, (_, key) => app.enqueue(remote, { key: String(key) })))
     expect(await app.submit(local, { key: 'a' })).toMatchObject(committed)
     // Twenty batches, as many of what is set aside, and the tries.
@@ -167,7 +169,7 @@ describe.skipIf(missing !== null)(`the pause before a batch is tried again${skip
     const { app, remote, proxy } = await shop(false, aMinute)
     proxy.cut()
     const outcome = app.submit(remote, { key: 'a' })
-    await next('headrace:retry')
+    await nextEvent('headrace:retry')
     await pause(1_500)
     proxy.heal()
     expect(await outcome).toMatchObject(committed)
@@ -177,7 +179,7 @@ describe.skipIf(missing !== null)(`the pause before a batch is tried again${skip
     const { app, remote, proxy } = await shop(false, { ...aMinute, retryBaseMs: 4_000 })
     proxy.cut()
     const outcome = app.submit(remote, { key: 'a' })
-    for (let tries = 0; tries < 2; tries++) await next('headrace:retry')
+    for (let attempts = 0; attempts < 2; attempts++) await nextEvent('headrace:retry')
     proxy.heal()
     const healedAt = performance.now()
     expect(await outcome).toMatchObject(committed)
@@ -190,9 +192,9 @@ describe.skipIf(missing !== null)(`the pause before a batch is tried again${skip
     await alterAccount('set default_transaction_read_only = on')
     proxy.drop()
     await pause(200)
-    const retries = heard('headrace:retry')
+    const retries = collectEvents('headrace:retry')
     const refused = codeOf(app.submit(remote, { key: 'a' }))
-    await next('headrace:retry')
+    await nextEvent('headrace:retry')
     await pause(1_000)
     expect(retries).toHaveLength(1)
     await app.stop()

@@ -6,25 +6,25 @@ import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { accept, command, type OnDeadLetter } from '../../app/command.ts'
 import {
-  awayDatabase,
+  unavailableDatabase,
   conflictIn,
-  hopelessSuspect,
+  crashLimitError,
   isClosed,
   isFatal,
-  isOfStorage,
-  isForOthers,
+  isStorageError,
+  isForOtherNodes,
   isOutage,
-  judge,
+  decideRetry,
   killsMax,
-  mayBeItsOwn,
-  postponed,
+  mayBeCausedByCommand,
+  postpone,
 } from './retry-policy.ts'
 import { resolveOptions } from '../../app/options.ts'
 import type { Command } from '../command.ts'
 
 /** What becomes of it, in a word. */
 function verdictOf(command: Command, error: unknown): 'retry' | OnDeadLetter {
-  const { outcome, blocks } = judge(command, error, limits)
+  const { outcome, blocks } = decideRetry(command, error, limits)
   return outcome === null ? 'retry' : blocks ? 'block' : 'skip'
 }
 
@@ -41,7 +41,7 @@ afterEach(() => {
 
 function failing(
   position: number,
-  given: {
+  overrides: {
     readonly attempts?: number
     readonly retries?: number
     readonly onDeadLetter?: OnDeadLetter
@@ -49,7 +49,7 @@ function failing(
     readonly kills?: number
   } = {},
 ): Command {
-  const { retries = 3, onDeadLetter = 'skip', ...entry } = given
+  const { retries = 3, onDeadLetter = 'skip', ...entry } = overrides
   return commandFor(
     position,
     entry,
@@ -107,12 +107,12 @@ describe('a command that failed alone', () => {
     { attempts: 5, random: 0.999, waitMs: 1_000 },
   ])('blocks its key for $waitMs ms after $attempts earlier attempts, with the jitter $random', ({ attempts, random, waitMs }) => {
     vi.spyOn(Math, 'random').mockReturnValue(random)
-    expect(judge(failing(1, { attempts, retries: 9 }), new Error('no stock'), limits)).toMatchObject({
+    expect(decideRetry(failing(1, { attempts, retries: 9 }), new Error('no stock'), limits)).toMatchObject({
       entry: { attempts: attempts + 1 },
       blocks: true,
       retryAt: now + waitMs,
       outcome: null,
-      letter: null,
+      deadLetter: null,
       failure: { code: 'handler-failed', message: 'no stock' },
     })
   })
@@ -152,9 +152,9 @@ describe('a command that failed alone', () => {
       [new Error('x'.repeat(5_000)), 'handler-failed', /^x{2000}$/],
     ]
     for (const [error, code, message] of cases) {
-      const judged = judge(failing(1, { retries: 0 }), error, limits)
-      expect(judged.letter).toMatchObject({ code, message: expect.stringMatching(message) })
-      expect(JSON.parse(judged.outcome?.body ?? '')).toMatchObject({ status: 'failed', code })
+      const retryDecision = decideRetry(failing(1, { retries: 0 }), error, limits)
+      expect(retryDecision.deadLetter).toMatchObject({ code, message: expect.stringMatching(message) })
+      expect(JSON.parse(retryDecision.outcome?.body ?? '')).toMatchObject({ status: 'failed', code })
     }
   })
 })
@@ -162,18 +162,21 @@ describe('a command that failed alone', () => {
 describe('a suspect', () => {
   it('is judged by the tries that ended with its process, and those that failed', () => {
     const died = new HeadraceError('handler-died')
-    expect(judge(failing(1, { suspect: true, attempts: 4 }), died, limits)).toMatchObject({ retryAt: null, letter: { attempts: 4 } })
-    expect(judge(failing(1, { suspect: true, attempts: 2 }), new HeadraceError('input-invalid'), limits).entry.attempts).toBe(3)
-    expect(judge(failing(1, { suspect: true, attempts: 2 }), new Error('x'), limits).entry.attempts).toBe(3)
+    expect(decideRetry(failing(1, { suspect: true, attempts: 4 }), died, limits)).toMatchObject({
+      retryAt: null,
+      deadLetter: { attempts: 4 },
+    })
+    expect(decideRetry(failing(1, { suspect: true, attempts: 2 }), new HeadraceError('input-invalid'), limits).entry.attempts).toBe(3)
+    expect(decideRetry(failing(1, { suspect: true, attempts: 2 }), new Error('x'), limits).entry.attempts).toBe(3)
     expect(verdictOf(failing(1, { suspect: true, attempts: 3 }), new Error('x'))).toBe('skip')
   })
 
   it('is hopeless when its process has ended with every try, and not because somebody killed the process a few times', () => {
-    expect(hopelessSuspect(failing(1, { suspect: true, attempts: 3 }))).toBeNull()
-    expect(hopelessSuspect(failing(1, { suspect: true, attempts: 4 }))?.code).toBe('handler-died')
-    expect(hopelessSuspect(failing(1, { suspect: true, kills: killsMax - 1 }))).toBeNull()
-    expect(hopelessSuspect(failing(1, { suspect: true, kills: killsMax }))?.code).toBe('handler-died')
-    expect(hopelessSuspect(failing(1, { attempts: 4 }))).toBeNull()
+    expect(crashLimitError(failing(1, { suspect: true, attempts: 3 }))).toBeNull()
+    expect(crashLimitError(failing(1, { suspect: true, attempts: 4 }))?.code).toBe('handler-died')
+    expect(crashLimitError(failing(1, { suspect: true, kills: killsMax - 1 }))).toBeNull()
+    expect(crashLimitError(failing(1, { suspect: true, kills: killsMax }))?.code).toBe('handler-died')
+    expect(crashLimitError(failing(1, { attempts: 4 }))).toBeNull()
   })
 })
 
@@ -183,8 +186,8 @@ describe('a command that cannot run yet', () => {
     { waitedMs: 5_000, waitMs: 500 },
     { waitedMs: 60_000, waitMs: 1_000 },
   ])('is postponed by $waitMs ms after $waitedMs ms, which does not count as an attempt', ({ waitedMs, waitMs }) => {
-    const judged = postponed(commandFor(1, { acceptedAt: now - waitedMs, attempts: 3 }), limits)
-    expect(judged).toMatchObject({ entry: { attempts: 3 }, blocks: true, retryAt: now + waitMs, outcome: null, letter: null })
+    const retryDecision = postpone(commandFor(1, { acceptedAt: now - waitedMs, attempts: 3 }), limits)
+    expect(retryDecision).toMatchObject({ entry: { attempts: 3 }, blocks: true, retryAt: now + waitMs, outcome: null, deadLetter: null })
   })
 
   it.each([
@@ -194,7 +197,7 @@ describe('a command that cannot run yet', () => {
     { known: true, shared: true, ageMs: 0, expected: false },
   ])('waits for a newer node: $expected (known: $known, shared home: $shared, age: $ageMs ms)', ({ known, shared, ageMs, expected }) => {
     const waiting = commandFor(1, { acceptedAt: now - ageMs }, known ? failing(1).definition : null)
-    expect(isForOthers(waiting, { shared })).toBe(expected)
+    expect(isForOtherNodes(waiting, { shared })).toBe(expected)
   })
 })
 
@@ -224,7 +227,7 @@ describe('an error of the storage', () => {
   ])('with the code %s is classified as %s', (code, kind, details) => {
     const error = errorOf(code, details)
     expect([isOutage(error), isFatal(error)]).toEqual([kind === 'outage', kind === 'fatal'])
-    expect(isOfStorage(error)).toBe(kind !== 'neither')
+    expect(isStorageError(error)).toBe(kind !== 'neither')
   })
 
   it.each<[ErrorCode, (error: unknown) => unknown]>([
@@ -263,7 +266,7 @@ describe('an error of the storage', () => {
     ['a full disk', false, errorOf('disk-full')],
     ['a temporary file that fills the disk', true, new HeadraceError('disk-full', 'could not write to file "base/pgsql_tmp/pgsql_tmp1.0"')],
   ])('that reports %s may be caused by a command: %s', (_, expected, error) => {
-    expect(mayBeItsOwn(error)).toBe(expected)
+    expect(mayBeCausedByCommand(error)).toBe(expected)
   })
 
   it.each<[string, string | null, boolean, HeadraceError]>([
@@ -273,6 +276,6 @@ describe('an error of the storage', () => {
     ['a read-only shared home', null, true, errorOf('engine-unavailable', readOnly)],
     ['a full disk', null, false, errorOf('disk-full', { database: 'wallet' })],
   ])('that reports %s blocks only the commands of this database: %s', (_, expected, shared, error) => {
-    expect(awayDatabase(error, { shared })).toBe(expected)
+    expect(unavailableDatabase(error, { shared })).toBe(expected)
   })
 })

@@ -1,13 +1,13 @@
 /** What becomes of a command that failed alone: it waits and is tried again, or it is a dead letter, and its key is skipped or blocked. */
 import type { Limits } from '../../app/options.ts'
 import {
-  isCrowded,
+  isOutOfConnections,
   isDeadlock,
   isLockedAtCommit,
-  isOfReadOnlyTransaction,
-  isOfSnapshot,
-  isOfTemporaryFile,
-  isShutOut,
+  isReadOnlyTransactionError,
+  isSnapshotConflict,
+  isTemporaryFileError,
+  isConnectionRejected,
   readOnlyDatabase,
 } from '../../databases/failure-contract.ts'
 import type { DeadLetter, Entry, Home, StoredOutcome } from '../../home/contract.ts'
@@ -27,7 +27,7 @@ export const killsMax = 10
 const messageMax = 2_000
 
 /** Errors that the same input meets again however often it is tried. */
-const final: readonly ErrorCode[] = [
+const permanentCodes: readonly ErrorCode[] = [
   'handler-died',
   'input-invalid',
   'caller-unknown',
@@ -49,7 +49,7 @@ const final: readonly ErrorCode[] = [
 ]
 
 /** Errors of the storage that pass by themselves: the batch is repeated whole. */
-const passing: readonly ErrorCode[] = [
+const transientCodes: readonly ErrorCode[] = [
   'sql-busy',
   'disk-full',
   'sql-conflict',
@@ -60,15 +60,15 @@ const passing: readonly ErrorCode[] = [
 ]
 
 /** Errors after which this owner must not go on. */
-const fatal: readonly ErrorCode[] = ['storage-failed', 'fenced', 'epoch-outdated', 'data-corrupt']
+const fatalCodes: readonly ErrorCode[] = ['storage-failed', 'fenced', 'epoch-outdated', 'data-corrupt']
 
 /** These ask only about errors of home and of the databases, never about what a handler threw: that may be any error. */
 export function isOutage(error: unknown): error is HeadraceError {
-  return HeadraceError.is(error) && (passing.includes(error.code) || isShutOut(error))
+  return HeadraceError.is(error) && (transientCodes.includes(error.code) || isConnectionRejected(error))
 }
 
 export function isFatal(error: unknown): error is HeadraceError {
-  return HeadraceError.is(error) && fatal.includes(error.code)
+  return HeadraceError.is(error) && fatalCodes.includes(error.code)
 }
 
 /** Home was closed under a batch that did not end in time. */
@@ -84,7 +84,7 @@ export function isRowLocked(error: unknown): boolean {
 /** The error or its cause, when that says that another transaction was in the way; else null. Not for what a handler threw. */
 export function conflictIn(error: unknown): HeadraceError | null {
   if (!HeadraceError.is(error)) return null
-  if (isRowLocked(error) || isLockedAtCommit(error) || isDeadlock(error) || isOfSnapshot(error)) return error
+  if (isRowLocked(error) || isLockedAtCommit(error) || isDeadlock(error) || isSnapshotConflict(error)) return error
   return error.code === 'transaction-aborted' ? conflictIn(error.cause) : null
 }
 
@@ -93,29 +93,29 @@ export function conflictIn(error: unknown): HeadraceError | null {
  * ended its session, made its transaction read-only, or needs more locks, memory or temporary files than there are.
  * A server that is slow or read-only, or whose tables cannot grow, is like that for everybody.
  */
-export function mayBeItsOwn(error: HeadraceError): boolean {
-  if (error.code !== 'engine-unavailable') return isOfTemporaryFile(error)
-  if (isOfReadOnlyTransaction(error)) return true
+export function mayBeCausedByCommand(error: HeadraceError): boolean {
+  if (error.code !== 'engine-unavailable') return isTemporaryFileError(error)
+  if (isReadOnlyTransactionError(error)) return true
   const { cause } = error
-  if (error.details?.['connecting'] === true || isCrowded(error) || readOnlyDatabase(error) !== null) return false
+  if (error.details?.['connecting'] === true || isOutOfConnections(error) || readOnlyDatabase(error) !== null) return false
   if (!HeadraceError.is(cause)) return true
-  return cause.code === 'transaction-unknown' || mayBeItsOwn(cause)
+  return cause.code === 'transaction-unknown' || mayBeCausedByCommand(cause)
 }
 
 /** The database beside home that takes no batch for now, so that only those who use it need wait; else null. */
-export function awayDatabase(error: HeadraceError, home: Pick<Home, 'shared'>): string | null {
-  const away = error.details?.['away']
-  if (typeof away === 'string') return away
+export function unavailableDatabase(error: HeadraceError, home: Pick<Home, 'shared'>): string | null {
+  const unavailable = error.details?.['away']
+  if (typeof unavailable === 'string') return unavailable
   // A home that is shared is the only database of its app.
   if (home.shared) return null
-  return isShutOut(error) ? String(error.details?.['database']) : readOnlyDatabase(error)
+  return isConnectionRejected(error) ? String(error.details?.['database']) : readOnlyDatabase(error)
 }
 
-export function isOfStorage(error: unknown): boolean {
+export function isStorageError(error: unknown): boolean {
   return isOutage(error) || isFatal(error)
 }
 
-export interface Judged {
+export interface RetryDecision {
   readonly command: Command
   /** The command as home keeps it while it waits for its next try. */
   readonly entry: Entry
@@ -125,22 +125,22 @@ export interface Judged {
   readonly retryAt: number | null
   /** Null while it is tried again. */
   readonly outcome: StoredOutcome | null
-  readonly letter: DeadLetter | null
+  readonly deadLetter: DeadLetter | null
   /** Why it is tried again; undefined when it has not failed, or is a dead letter. */
   readonly failure?: Pick<DeadLetter, 'code' | 'message'>
 }
 
-export function judge(command: Command, error: unknown, limits: Pick<Limits, 'retryBaseMs' | 'retryMaxMs'>): Judged {
+export function decideRetry(command: Command, error: unknown, limits: Pick<Limits, 'retryBaseMs' | 'retryMaxMs'>): RetryDecision {
   const { definition } = command
-  const hopeless = HeadraceError.is(error) && final.includes(error.code)
+  const isPermanent = HeadraceError.is(error) && permanentCodes.includes(error.code)
   // Home has counted the tries that ended with their process.
-  const attempts = command.entry.attempts + (hopeless && error.code === 'handler-died' ? 0 : 1)
+  const attempts = command.entry.attempts + (isPermanent && error.code === 'handler-died' ? 0 : 1)
   const entry = { ...command.entry, attempts }
-  if (!hopeless && attempts <= (definition?.options.retries ?? retriesDefault) && entry.kills < killsMax) {
+  if (!isPermanent && attempts <= (definition?.options.retries ?? retriesDefault) && entry.kills < killsMax) {
     const retryAt = Math.ceil(Date.now() + backoffMs(attempts - 1, limits.retryBaseMs, limits.retryMaxMs))
-    return { command, entry, blocks: true, retryAt, outcome: null, letter: null, failure: failureOf(error) }
+    return { command, entry, blocks: true, retryAt, outcome: null, deadLetter: null, failure: failureOf(error) }
   }
-  return deadLettered(command, entry, error)
+  return toDeadLetter(command, entry, error)
 }
 
 function failureOf(error: unknown): { readonly code: ErrorCode; readonly message: string } {
@@ -148,19 +148,19 @@ function failureOf(error: unknown): { readonly code: ErrorCode; readonly message
 }
 
 /** `entry` has its last try counted. */
-export function deadLettered(command: Command, entry: Entry, error: unknown): Judged {
+export function toDeadLetter(command: Command, entry: Entry, error: unknown): RetryDecision {
   const { code, message } = failureOf(error)
   const blocks = command.definition?.options.onDeadLetter === 'block'
-  const { suspect: _, ...kept } = entry
-  const letter = { ...kept, code, message, diedAt: Date.now(), blocks }
-  return { command, entry, blocks, retryAt: null, outcome: failedOutcome(entry, code), letter }
+  const { suspect: _, ...fields } = entry
+  const deadLetter = { ...fields, code, message, diedAt: Date.now(), blocks }
+  return { command, entry, blocks, retryAt: null, outcome: failedOutcome(entry, code), deadLetter }
 }
 
 /**
  * Whether a node with a newer version of the app may still apply this command. It
  * has accepted it, and left: versions are changed node by node, and may be changed back.
  */
-export function isForOthers({ definition, entry }: Command, home: Pick<Home, 'shared'>): boolean {
+export function isForOtherNodes({ definition, entry }: Command, home: Pick<Home, 'shared'>): boolean {
   return definition === null && home.shared && Date.now() - entry.acceptedAt < unknownMsMax
 }
 
@@ -170,14 +170,14 @@ export function isForOthers({ definition, entry }: Command, home: Pick<Home, 'sh
  * the command has waited so far. That is no failure of the command, however often
  * it happens.
  */
-export function postponed(command: Command, { retryBaseMs, retryMaxMs }: Pick<Limits, 'retryBaseMs' | 'retryMaxMs'>): Judged {
+export function postpone(command: Command, { retryBaseMs, retryMaxMs }: Pick<Limits, 'retryBaseMs' | 'retryMaxMs'>): RetryDecision {
   const waitedMs = Date.now() - command.entry.acceptedAt
   const retryAt = Math.ceil(Date.now() + Math.min(Math.max(waitedMs / 10, retryBaseMs), retryMaxMs))
-  return { command, entry: { ...command.entry }, blocks: true, retryAt, outcome: null, letter: null }
+  return { command, entry: { ...command.entry }, blocks: true, retryAt, outcome: null, deadLetter: null }
 }
 
 /** Why a suspect is not tried again, or null: its process died with it too often. */
-export function hopelessSuspect({ entry, definition }: Command): HeadraceError | null {
+export function crashLimitError({ entry, definition }: Command): HeadraceError | null {
   const { suspect, attempts, kills } = entry
   if (!suspect || (attempts <= (definition?.options.retries ?? retriesDefault) && kills < killsMax)) return null
   return new HeadraceError(

@@ -2,7 +2,17 @@ import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { afterTest, codeOf, errorOf, heard, next, notes, started, stateOf, temporaryFolder } from '../../../test/support/apps.ts'
+import {
+  afterTest,
+  codeOf,
+  errorOf,
+  collectEvents,
+  nextEvent,
+  createNotesApp,
+  startForTest,
+  stateOf,
+  temporaryFolder,
+} from '../../../test/support/apps.ts'
 import { useSteppedClock } from '../../../test/support/stepped-clock.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { accept, command, defineApp } from '../../index.ts'
@@ -29,10 +39,10 @@ const fast = { retryBaseMs: 1, retryMaxMs: 5 }
 
 describe('a database that another program has locked', () => {
   it('delays the commands on it, which then take effect once; nobody is told otherwise', async () => {
-    const n = notes(fast)
-    await started(n.app)
+    const n = createNotesApp(fast)
+    await startForTest(n.app)
     const release = lock(join(n.dataDir, 'book.sqlite'))
-    const retried = next('headrace:retry', ({ way }) => way === 'whole')
+    const retried = nextEvent('headrace:retry', ({ way }) => way === 'whole')
     const outcomes = [1, 2, 3].map((value) => n.app.submit(value === 2 ? n.batch : n.run, { key: 'a', value }))
     await retried
     release()
@@ -41,14 +51,14 @@ describe('a database that another program has locked', () => {
   })
 
   it('for too long gives back what only memory has, and keeps what was promised', async () => {
-    const n = notes({
+    const n = createNotesApp({
       ...fast,
       batchRetriesMax: 1,
       retries: 0,
       onDeadLetter: 'block',
       does: ({ value }) => (value < 0 ? 'throw' : 'accept'),
     })
-    await started(n.app)
+    await startForTest(n.app)
     const { position } = await n.app.submit(n.run, { key: 'a', value: -1 })
     const promised = await n.app.enqueue(n.run, { key: 'a', value: 1 })
     const release = lock(join(n.dataDir, 'sums.sqlite'))
@@ -63,18 +73,18 @@ describe('a database that another program has locked', () => {
   })
 
   it('for a moment while the app stops lets no command pass those before it', async () => {
-    const n = notes({ ...fast, batchCommandsMax: 1 })
-    await started(n.app)
+    const n = createNotesApp({ ...fast, batchCommandsMax: 1 })
+    await startForTest(n.app)
     const leave = await n.hold()
     const refused = [1, 2, 3].map((value) => codeOf(n.app.submit(n.run, { key: 'a', value })))
     const release = lock(join(n.dataDir, 'sums.sqlite'))
-    const given = next('headrace:retry', () => {
+    const retryEvent = nextEvent('headrace:retry', () => {
       release()
       return true
     })
     const stopped = n.app.stop()
     await leave()
-    await given
+    await retryEvent
     await stopped
     expect(await Promise.all(refused)).toEqual(['stopping', 'stopping', 'stopping'])
     expect(n.effects()).toEqual([])
@@ -83,8 +93,8 @@ describe('a database that another program has locked', () => {
 
 describe('a home that another program has locked', () => {
   it('refuses what asks to be kept, with nothing kept, and takes it afterwards', async () => {
-    const n = notes({ ...fast, batchRetriesMax: 1 })
-    await started(n.app)
+    const n = createNotesApp({ ...fast, batchRetriesMax: 1 })
+    await startForTest(n.app)
     const release = lock(join(n.dataDir, 'book.sqlite'))
     expect(await codeOf(n.app.enqueue(n.run, { key: 'a', value: 1 }, { id: 'x' }))).toBe('sql-busy')
     release()
@@ -95,10 +105,10 @@ describe('a home that another program has locked', () => {
   })
 
   it('for a moment only delays what asks to be kept', async () => {
-    const n = notes(fast)
-    await started(n.app)
+    const n = createNotesApp(fast)
+    await startForTest(n.app)
     const release = lock(join(n.dataDir, 'book.sqlite'))
-    const retried = next('headrace:retry', ({ way }) => way === 'whole')
+    const retried = nextEvent('headrace:retry', ({ way }) => way === 'whole')
     const enqueued = n.app.enqueue(n.run, { key: 'a', value: 1 })
     await Promise.race([retried, enqueued])
     release()
@@ -107,15 +117,15 @@ describe('a home that another program has locked', () => {
   })
 
   it('gives a failed command back as well, and is not asked without a pause', async () => {
-    const n = notes({
+    const n = createNotesApp({
       retryBaseMs: 20,
       retryMaxMs: 20,
       batchRetriesMax: 1,
       retries: 0,
       does: ({ value }) => (value < 0 ? 'throw' : 'accept'),
     })
-    await started(n.app)
-    const retries = heard('headrace:retry')
+    await startForTest(n.app)
+    const retries = collectEvents('headrace:retry')
     const release = lock(join(n.dataDir, 'book.sqlite'))
     expect(await codeOf(n.app.submit(n.batch, { key: 'a', value: -1 }))).toBe('sql-busy')
     expect(retries.filter(({ way }) => way === 'whole').length).toBeLessThanOrEqual(2)
@@ -127,17 +137,17 @@ describe('a home that another program has locked', () => {
 
   it('delays the retry of a failed command, and the app goes on', async () => {
     let failures = 1
-    const n = notes({ ...fast, does: ({ value }) => (value === 1 && failures-- > 0 ? 'throw' : 'accept') })
-    await started(n.app)
+    const n = createNotesApp({ ...fast, does: ({ value }) => (value === 1 && failures-- > 0 ? 'throw' : 'accept') })
+    await startForTest(n.app)
     // Parked by the time the batch is told of.
     let release = (): void => undefined
-    const parked = next('headrace:batch').then(() => {
+    const parked = nextEvent('headrace:batch').then(() => {
       release = lock(join(n.dataDir, 'book.sqlite'))
     })
     const first = n.app.submit(n.run, { key: 'a', value: 1 })
     await parked
-    const notices = heard('headrace:notice')
-    await next('headrace:retry')
+    const notices = collectEvents('headrace:notice')
+    await nextEvent('headrace:retry')
     release()
     expect(await first).toMatchObject({ status: 'committed' })
     expect(notices).toEqual([])
@@ -145,11 +155,11 @@ describe('a home that another program has locked', () => {
   })
 
   it('does not keep a stop waiting', async () => {
-    const n = notes({ ...fast, dataDir: temporaryFolder(), stopTimeoutMs: 60_000 })
-    await started(n.app)
+    const n = createNotesApp({ ...fast, dataDir: temporaryFolder(), stopTimeoutMs: 60_000 })
+    await startForTest(n.app)
     const release = lock(join(n.dataDir, 'book.sqlite'))
     const waiting = codeOf(n.app.submit(n.run, { key: 'a', value: 1 }))
-    await next('headrace:retry')
+    await nextEvent('headrace:retry')
     await n.app.stop()
     expect(['sql-busy', 'stopping']).toContain(await waiting)
     release()
@@ -177,7 +187,7 @@ describe('a statement that SQLite refuses with the code of a storage failure', (
       retries: 0,
       run: async ({ input: { sql }, databases }) => accept((await databases.db.run({ sql, params: [] })).length),
     })
-    return { send, app: await started(defineApp({ name: 'send', commands: [send], dataDir: temporaryFolder(), ...fast })) }
+    return { send, app: await startForTest(defineApp({ name: 'send', commands: [send], dataDir: temporaryFolder(), ...fast })) }
   }
 
   it.each([
@@ -206,20 +216,25 @@ describe('a statement that SQLite refuses with the code of a storage failure', (
 describe('several culprits of one key in one batch', () => {
   it('are judged in their order, also when the later one is found first', async () => {
     let healed = false
-    const n = notes({ ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value === 2 && !healed ? 'throw' : 'accept') })
-    await started(n.app)
+    const n = createNotesApp({
+      ...fast,
+      retries: 0,
+      onDeadLetter: 'block',
+      does: ({ value }) => (value === 2 && !healed ? 'throw' : 'accept'),
+    })
+    await startForTest(n.app)
     const leave = await n.hold()
     // decide() of the second names it at once; the first breaks save(), and is found by splitting the batch.
-    const dead = next('headrace:dead-letter')
+    const dead = nextEvent('headrace:dead-letter')
     const enqueued = [0.5, 2, 3].map((value) => n.app.enqueue(n.batch, { key: 'a', value }))
     await leave()
     const [, second, third] = await Promise.all(enqueued)
     await dead
-    const letters = await n.app.deadLetters.list()
-    expect(letters.map(({ input }) => JSON.parse(input).value)).toEqual([0.5])
+    const deadLetters = await n.app.deadLetters.list()
+    expect(deadLetters.map(({ input }) => JSON.parse(input).value)).toEqual([0.5])
     expect(await n.app.deadLetters.blockedKeys()).toMatchObject([{ key: 'a', retryAt: null, parked: 2 }])
     healed = true
-    await n.app.deadLetters.drop(letters[0]?.position ?? 0)
+    await n.app.deadLetters.drop(deadLetters[0]?.position ?? 0)
     await Promise.all([second?.outcome(), third?.outcome()])
     expect(n.effects().map(({ value }) => value)).toEqual([2, 3])
   })
@@ -240,21 +255,21 @@ describe('several culprits of one key in one batch', () => {
     const lenient = picky([], () => {
       throw new Error('not yet')
     })
-    const before = await started(defineApp({ name: 'notes', commands: [lenient], dataDir, retryBaseMs: 60_000, retryMaxMs: 60_000 }))
+    const before = await startForTest(defineApp({ name: 'notes', commands: [lenient], dataDir, retryBaseMs: 60_000, retryMaxMs: 60_000 }))
     void before.submit(lenient, { key: 'a', value: 1 }).catch(() => undefined)
-    await next('headrace:batch')
+    await nextEvent('headrace:batch')
     for (let value = 2; value <= 4; value++) await before.enqueue(lenient, { key: 'a', value })
     await before.stop()
 
     const strict = picky([2, 3])
-    const after = await started(defineApp({ name: 'notes', commands: [strict], dataDir, ...fast }))
-    await next('headrace:dead-letter')
-    const letters = await after.deadLetters.list()
-    expect(letters.map(({ input }) => JSON.parse(input).value)).toEqual([2])
+    const after = await startForTest(defineApp({ name: 'notes', commands: [strict], dataDir, ...fast }))
+    await nextEvent('headrace:dead-letter')
+    const deadLetters = await after.deadLetters.list()
+    expect(deadLetters.map(({ input }) => JSON.parse(input).value)).toEqual([2])
     expect(await after.deadLetters.blockedKeys()).toMatchObject([{ key: 'a', retryAt: null, parked: 2 }])
     // The next one dies when its turn comes, and holds the last one.
-    const second = next('headrace:dead-letter')
-    await after.deadLetters.drop(letters[0]?.position ?? 0)
+    const second = nextEvent('headrace:dead-letter')
+    await after.deadLetters.drop(deadLetters[0]?.position ?? 0)
     await second
     expect((await after.deadLetters.list()).map(({ input }) => JSON.parse(input).value)).toEqual([3])
     expect(await after.deadLetters.blockedKeys()).toMatchObject([{ key: 'a', retryAt: null, parked: 1 }])

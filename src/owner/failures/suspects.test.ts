@@ -1,44 +1,44 @@
 /** Commands that kill their process, when the next owner is told nothing about the last batch. A death is a copy of the data folder. */
 import { cpSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
-import { heard, type Notes, type NotesOptions, notes, started, temporaryFolder } from '../../../test/support/apps.ts'
+import { collectEvents, type Notes, type NotesOptions, createNotesApp, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 
 const killer = 13
 const limits = { retries: 1, retryBaseMs: 1, retryMaxMs: 1, batchCommandsMax: 4, memoryCommandsMax: 16 }
 
 /** Starts an app. `death` is the data folder as it was when the killer first ran. Notes with a negative value throw. */
-async function startLife(options: NotesOptions = {}) {
-  const life = { isFixed: true, death: null as string | null, copy: temporaryFolder() }
-  const n = notes({
+async function startRun(options: NotesOptions = {}) {
+  const state = { isFixed: true, death: null as string | null, copy: temporaryFolder() }
+  const n = createNotesApp({
     ...limits,
     ...options,
     does({ value }) {
-      if (value < 0 || !life.isFixed) return 'throw'
-      if (value === killer && life.death === null) {
-        cpSync(n.dataDir, life.copy, { recursive: true })
-        life.death = life.copy
+      if (value < 0 || !state.isFixed) return 'throw'
+      if (value === killer && state.death === null) {
+        cpSync(n.dataDir, state.copy, { recursive: true })
+        state.death = state.copy
       }
       return 'accept'
     },
   })
-  await started(n.app)
-  return { n, life }
+  await startForTest(n.app)
+  return { n, state }
 }
 
 const drained = (n: Notes) => expect.poll(async () => (await n.app.status()).counts.waiting, { interval: 5 }).toBe(0)
 
 /** Stores the notes while the owner is busy. */
-async function store(n: Notes, given: readonly (readonly [key: string, value: number])[]): Promise<void> {
+async function store(n: Notes, entries: readonly (readonly [key: string, value: number])[]): Promise<void> {
   const release = await n.hold()
-  const stored = given.map(([key, value]) => n.app.enqueue(n.run, { key, value }))
+  const stored = entries.map(([key, value]) => n.app.enqueue(n.run, { key, value }))
   await release()
   await Promise.all(stored)
 }
 
-type Life = Awaited<ReturnType<typeof startLife>>
+type AppRun = Awaited<ReturnType<typeof startRun>>
 
 const many = Array.from({ length: 20 }, (_, index) => 100 + index)
-const ways: Record<string, { readonly innocent: readonly number[]; send(life: Life): Promise<unknown> }> = {
+const scenarios: Record<string, { readonly innocent: readonly number[]; send(state: AppRun): Promise<unknown> }> = {
   'was answered with 202': {
     innocent: [1, 2],
     send: ({ n }) =>
@@ -65,29 +65,29 @@ const ways: Record<string, { readonly innocent: readonly number[]; send(life: Li
   },
   'was redriven': {
     innocent: [1, 2],
-    async send({ n, life }) {
-      life.isFixed = false
+    async send({ n, state }) {
+      state.isFixed = false
       await Promise.all([1, killer, 2].map((value) => n.app.submit(n.run, { key: `k${value}`, value })))
-      life.isFixed = true
+      state.isFixed = true
       await n.app.link.operations.redriveMany?.(await n.app.deadLetters.list())
     },
   },
 }
 
 describe('a stored command that kills its process becomes a dead letter, and the others commit,', () => {
-  it.each(Object.entries(ways))('if it %s', async (_, { send, innocent }) => {
-    let { n, life } = await startLife()
-    await send({ n, life })
+  it.each(Object.entries(scenarios))('if it %s', async (_, { send, innocent }) => {
+    let { n, state } = await startRun()
+    await send({ n, state })
     await drained(n)
-    for (let deaths = 1; life.death !== null; deaths++) {
+    for (let deaths = 1; state.death !== null; deaths++) {
       // Twice in a batch, and then alone for each of its two attempts.
       expect(deaths).toBeLessThanOrEqual(4)
       await n.app.stop()
-      ;({ n, life } = await startLife({ dataDir: life.death }))
+      ;({ n, state } = await startRun({ dataDir: state.death }))
       await drained(n)
     }
-    const letters = (await n.app.deadLetters.list()).filter(({ input }) => JSON.parse(input).value >= 0)
-    expect(letters).toMatchObject([{ code: 'handler-died', input: expect.stringContaining(`"value":${killer}`) }])
+    const deadLetters = (await n.app.deadLetters.list()).filter(({ input }) => JSON.parse(input).value >= 0)
+    expect(deadLetters).toMatchObject([{ code: 'handler-died', input: expect.stringContaining(`"value":${killer}`) }])
     const applied = n.effects().map(({ value }) => value)
     expect(applied.sort((a, b) => a - b)).toEqual(innocent)
   })
@@ -95,14 +95,14 @@ describe('a stored command that kills its process becomes a dead letter, and the
 
 it('after a crash, parked commands that do not kill the process still run in batches', async () => {
   const held = { onDeadLetter: 'block', retries: 0, batchCommandsMax: 16 } as const
-  const first = await startLife(held)
+  const first = await startRun(held)
   await store(
     first.n,
     [-1, -2, 1, 2, 3].map((value) => ['a', value]),
   )
   await first.n.app.submit(first.n.run, { key: 'b', value: killer })
-  const { n } = await startLife({ ...held, dataDir: first.life.death as string })
-  const batches = heard('headrace:batch')
+  const { n } = await startRun({ ...held, dataDir: first.state.death as string })
+  const batches = collectEvents('headrace:batch')
   // The second dead letter puts the three other commands back, after they have been recorded as suspects.
   for (const waiting of [3, 0]) {
     await n.app.deadLetters.drop((await n.app.deadLetters.list())[0]?.position ?? 0)

@@ -3,17 +3,17 @@
  * pools of the app may be used up; with a pool of the user it takes one of those.
  */
 import type { DatabaseHandle } from '../../databases/contract.ts'
-import { isCrowded } from '../../databases/failure-contract.ts'
-import type { Held, Holder, Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
-import { type Asked, asked, type Finding, finding } from '../../link/finding-contract.ts'
+import { isOutOfConnections } from '../../databases/failure-contract.ts'
+import type { LockedResource, LockHolder, Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
+import { type ProbeResult, runProbe, type Finding, finding } from '../../link/finding-contract.ts'
 import { detach } from '../../std/async/detach.ts'
 import { formatElapsed } from '../../std/text/format.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { shared } from '../../std/async/single-flight.ts'
-import { late } from '../../std/async/timeout.ts'
+import { singleFlight } from '../../std/async/single-flight.ts'
+import { timedOut } from '../../std/async/timeout.ts'
 
 /** Longest time of a look, in milliseconds: less than a diagnosis waits for it. */
-export const lookMsMax = 3_000
+export const probeMsMax = 3_000
 /** A transaction that is younger, in milliseconds, is named only when it is known to hold the row: it may be the batch itself. */
 const suspectMsMin = 1_000
 /** Holders that one finding names. */
@@ -22,77 +22,87 @@ const holdersMax = 3
 const isOnServer = (handle: DatabaseHandle): handle is ParticipantHandle =>
   'connect' in handle && (handle as ParticipantHandle).embedded !== true && handle.engine !== 'memory'
 
-async function look<T>(handle: ParticipantHandle, ask: (participant: Participant) => Promise<T>): Promise<Asked<T>> {
-  const life = new Lifetime()
+async function probeDatabase<T>(handle: ParticipantHandle, request: (participant: Participant) => Promise<T>): Promise<ProbeResult<T>> {
+  const lifetime = new Lifetime()
   const close = (participant: Participant): Promise<void> => participant.close().catch(() => undefined)
   try {
-    return await asked(async () => {
-      const participant = await life.during(handle.connect({ branchesMax: 1 }), close)
-      life.atClose(() => detach(close(participant)))
-      return ask(participant)
-    }, lookMsMax)
+    return await runProbe(async () => {
+      const participant = await lifetime.untilClosed(handle.connect({ branchesMax: 1 }), close)
+      lifetime.onClose(() => detach(close(participant)))
+      return request(participant)
+    }, probeMsMax)
   } finally {
-    life.end()
+    lifetime.end()
   }
 }
 
 /** Makes the operation that tells whether this node reaches each database. */
 export function databasesOperation(databases: readonly DatabaseHandle[]): () => Promise<Finding[]> {
-  return shared(() => Promise.all(databases.filter(isOnServer).map(reach)))
+  return singleFlight(() => Promise.all(databases.filter(isOnServer).map(checkReachable)))
 }
 
-async function reach(handle: ParticipantHandle): Promise<Finding> {
+async function checkReachable(handle: ParticipantHandle): Promise<Finding> {
   const { name: database, options } = handle
-  const seen = await look(handle, ({ reader }) => reader.sql`select 1`)
-  if ('answer' in seen) return finding('database', 'ok', `'${database}' responds.`, undefined, { database })
-  const trouble = (found: string, remedy: string): Finding => finding('database', 'error', found, remedy, { database })
-  if (isCrowded(seen.error))
-    return trouble(`'${database}' has no connections left. ${seen.why}`, 'Terminate idle sessions on its server, or raise max_connections.')
-  const lookAfter = 'Check the database server, and the network between the server and this node.'
-  if (seen.error === late && 'pool' in options)
-    return trouble(
-      `'${database}' does not respond, or the pool that you gave the app has no free connection. ${seen.why}`,
-      `Find the code that holds the pool's connections, or give Headrace its own pool. If the pool is not the cause: ${lookAfter}`,
+  const result = await probeDatabase(handle, ({ reader }) => reader.sql`select 1`)
+  if ('answer' in result) return finding('database', 'ok', `'${database}' responds.`, undefined, { database })
+  const errorFinding = (found: string, remedy: string): Finding => finding('database', 'error', found, remedy, { database })
+  if (isOutOfConnections(result.error))
+    return errorFinding(
+      `'${database}' has no connections left. ${result.reason}`,
+      'Terminate idle sessions on its server, or raise max_connections.',
     )
-  return trouble(`'${database}' ${seen.error === late ? 'does not respond' : 'accepts no new connections'}. ${seen.why}`, lookAfter)
+  const checkServerRemedy = 'Check the database server, and the network between the server and this node.'
+  if (result.error === timedOut && 'pool' in options)
+    return errorFinding(
+      `'${database}' does not respond, or the pool that you gave the app has no free connection. ${result.reason}`,
+      `Find the code that holds the pool's connections, or give Headrace its own pool. If the pool is not the cause: ${checkServerRemedy}`,
+    )
+  return errorFinding(
+    `'${database}' ${result.error === timedOut ? 'does not respond' : 'accepts no new connections'}. ${result.reason}`,
+    checkServerRemedy,
+  )
 }
 
-export interface Holding {
+export interface LockHolderReport {
   readonly found: string
   readonly remedy: string
-  readonly holders: readonly Holder[]
+  readonly holders: readonly LockHolder[]
 }
 
 /** Who holds a row, in words. Never rejects. */
-export async function whoHolds(handle: DatabaseHandle | undefined, held: Held): Promise<Holding> {
+export async function findLockHolders(handle: DatabaseHandle | undefined, lock: LockedResource): Promise<LockHolderReport> {
   const keepShort = 'Keep transactions on these rows short.'
-  const unknown = (why: string, remedy: string): Holding => ({ found: `The lock holder is unknown. ${why}`, remedy, holders: [] })
-  if (handle === undefined || !isOnServer(handle)) return unknown('The database does not report lock holders.', keepShort)
-  const seen = await look(handle, async (participant) => (await participant.holders?.(held)) ?? [])
-  if (!('answer' in seen)) {
-    const right = handle.engine === 'mysql' ? " If the app's account has the PROCESS privilege, headrace doctor lists them." : ''
-    return unknown(seen.why, `Look for long transactions on the server.${right}`)
+  const unknownHolder = (reason: string, remedy: string): LockHolderReport => ({
+    found: `The lock holder is unknown. ${reason}`,
+    remedy,
+    holders: [],
+  })
+  if (handle === undefined || !isOnServer(handle)) return unknownHolder('The database does not report lock holders.', keepShort)
+  const result = await probeDatabase(handle, async (participant) => (await participant.holders?.(lock)) ?? [])
+  if (!('answer' in result)) {
+    const privilegeHint = handle.engine === 'mysql' ? " If the app's account has the PROCESS privilege, headrace doctor lists them." : ''
+    return unknownHolder(result.reason, `Look for long transactions on the server.${privilegeHint}`)
   }
-  const sure = seen.answer.filter(({ isSure }) => isSure)
-  const suspects = seen.answer.filter(({ transactionMs }) => (transactionMs ?? suspectMsMin) >= suspectMsMin)
-  const holders = (sure.length > 0 ? sure : suspects).slice(0, holdersMax)
+  const confirmed = result.answer.filter(({ isSure }) => isSure)
+  const suspects = result.answer.filter(({ transactionMs }) => (transactionMs ?? suspectMsMin) >= suspectMsMin)
+  const holders = (confirmed.length > 0 ? confirmed : suspects).slice(0, holdersMax)
   const [first] = holders
   if (first === undefined)
-    return unknown('No long transaction holds locks there now. Short transactions may be taking the lock in turn.', keepShort)
+    return unknownHolder('No long transaction holds locks there now. Short transactions may be taking the lock in turn.', keepShort)
   const end =
     first.endedBy === null
       ? 'Commit or roll back the prepared transaction. If it belongs to Headrace, see: headrace tx ls'
       : `Let that program commit or roll back${first.isSure ? '' : ', if it holds the lock'}, or terminate its session, which rolls back its transaction. To do so, run on that database: ${first.endedBy}`
-  return { found: `The lock ${first.isSure ? 'is' : 'may be'} held by ${holders.map(inWords).join(', or ')}.`, remedy: end, holders }
+  return { found: `The lock ${first.isSure ? 'is' : 'may be'} held by ${holders.map(describeHolder).join(', or ')}.`, remedy: end, holders }
 }
 
-function inWords({ session, user, application, address, state, transactionMs }: Holder): string {
-  const about = [
+function describeHolder({ session, user, application, address, state, transactionMs }: LockHolder): string {
+  const attributes = [
     user === null ? null : `user '${user}'`,
     application === null ? null : `application '${application}'`,
     address === null ? null : `from ${address}`,
     state,
     transactionMs === null ? 'age unknown without the role pg_read_all_stats' : `open for ${formatElapsed(transactionMs)}`,
   ]
-  return `${session === null ? 'a transaction' : `session ${session}`} (${about.filter((each) => each !== null).join(', ')})`
+  return `${session === null ? 'a transaction' : `session ${session}`} (${attributes.filter((each) => each !== null).join(', ')})`
 }

@@ -1,21 +1,21 @@
 /** An app is not ready while a limit refuses every new command. */
 import { describe, expect, it, vi } from 'vitest'
-import { afterTest, codeOf, notes, started } from '../../../test/support/apps.ts'
+import { afterTest, codeOf, createNotesApp, startForTest } from '../../../test/support/apps.ts'
 import { noCounts } from '../../home/contract.ts'
-import { diagnose, type Examined } from '../../link/diagnosis.ts'
-import { Load } from '../admission/admission-control.ts'
-import { FullLimits } from './exhausted-limits.ts'
+import { diagnose, type DiagnosedNode } from '../../link/diagnosis.ts'
+import { AdmissionControl } from '../admission/admission-control.ts'
+import { ExhaustedLimits } from './exhausted-limits.ts'
 
 it('at outcomesMax, the status and the doctor say that the app is not ready, and a resend still gets its outcome', async () => {
-  const n = notes({ outcomesMax: 1_000 })
-  await started(n.app)
+  const n = createNotesApp({ outcomesMax: 1_000 })
+  await startForTest(n.app)
   const send = (value: number) => n.app.submit(n.batch, { key: 'k', value }, { id: String(value) })
   const outcomes = await Promise.all(Array.from({ length: 999 }, (_, value) => send(value)))
   expect((await n.app.status()).reason).toBeNull()
   await send(999)
   expect(await codeOf(send(1_000))).toBe('queue-full')
   expect(await n.app.link.operations.readiness?.()).toEqual({ state: 'ready', reason: expect.stringContaining('outcomesMax') })
-  const { findings } = await diagnose(n.app.link.operations as Examined)
+  const { findings } = await diagnose(n.app.link.operations as DiagnosedNode)
   expect(findings).toContainEqual(expect.objectContaining({ check: 'ready', level: 'error' }))
   expect(await send(0)).toEqual(outcomes[0])
 })
@@ -23,8 +23,13 @@ it('at outcomesMax, the status and the doctor say that the app is not ready, and
 it('a backlog at its limit makes the app unready after two seconds, until there is room', async () => {
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval', 'performance'] })
   afterTest(() => vi.useRealTimers())
-  const n = notes({ waitingCommandsMax: 1, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value < 0 ? 'throw' : 'accept') })
-  await started(n.app)
+  const n = createNotesApp({
+    waitingCommandsMax: 1,
+    retries: 0,
+    onDeadLetter: 'block',
+    does: ({ value }) => (value < 0 ? 'throw' : 'accept'),
+  })
+  await startForTest(n.app)
   const { position } = await n.app.submit(n.run, { key: 'a', value: -1 })
   const parked = await n.app.enqueue(n.run, { key: 'a', value: 1 })
   await vi.advanceTimersByTimeAsync(2_000)
@@ -40,14 +45,14 @@ describe('a limit', () => {
   function full(counts: Partial<typeof noCounts>) {
     vi.useFakeTimers({ toFake: ['performance'] })
     afterTest(() => vi.useRealTimers())
-    const { options } = notes({ eventsMax: 1_000, deadEventsMax: 10, deadLettersMax: 1, waitingBytesMax: 100_000 }).app.definition
-    const load = new Load(options, { ...noCounts, ...counts })
-    const limits = new FullLimits(options, load, ['a', 'b'])
+    const { options } = createNotesApp({ eventsMax: 1_000, deadEventsMax: 10, deadLettersMax: 1, waitingBytesMax: 100_000 }).app.definition
+    const load = new AdmissionControl(options, { ...noCounts, ...counts })
+    const limits = new ExhaustedLimits(options, load, ['a', 'b'])
     const pass = (seconds: number, each = () => {}): void => {
       for (let second = 0; second < seconds; second++) {
         vi.advanceTimersByTime(1_000)
         each()
-        limits.look()
+        limits.poll()
       }
     }
     return { load, limits, pass }
@@ -58,7 +63,7 @@ describe('a limit', () => {
     ['waitingBytesMax', { waitingBytes: 99_990 }],
   ])('that drains by itself counts only while no command gets in: %s', (name, counts) => {
     const { limits, pass } = full(counts)
-    pass(10, () => limits.admitted())
+    pass(10, () => limits.recordAdmission())
     expect(limits.reason).toBeNull()
     pass(3)
     expect(limits.reason).toContain(name)
@@ -70,9 +75,9 @@ describe('a limit', () => {
 
   it('of dead letters counts when it refuses every command of the app', () => {
     const { load, limits } = full({})
-    load.buried([{ command: 'a' }])
+    load.deadLettersAdded([{ command: 'a' }])
     expect(limits.reason).toBeNull()
-    load.buried([{ command: 'b' }])
+    load.deadLettersAdded([{ command: 'b' }])
     expect(limits.reason).toContain('deadLettersMax')
   })
 })

@@ -6,52 +6,52 @@
  * when no command has got in for as long as a trouble must last (`std/async/health-probe.ts`).
  */
 import type { Limits } from '../../app/options.ts'
-import { Trouble } from '../../std/async/health-probe.ts'
-import type { Load } from '../admission/admission-control.ts'
+import { SustainedFailure } from '../../std/async/health-probe.ts'
+import type { AdmissionControl } from '../admission/admission-control.ts'
 
 /** A backlog that has no room for an input of this size is full, in bytes. It rarely reaches waitingBytesMax exactly. */
 const smallInputBytes = 512
 
-export class FullLimits {
+export class ExhaustedLimits {
   readonly #limits: Limits
-  readonly #load: Load
+  readonly #admission: AdmissionControl
   readonly #commands: readonly string[]
-  readonly #backlog = new Trouble()
+  readonly #backlogFailure = new SustainedFailure()
 
   /** `commands` are the names of all commands of the app. */
-  constructor(limits: Limits, load: Load, commands: readonly string[]) {
+  constructor(limits: Limits, admission: AdmissionControl, commands: readonly string[]) {
     this.#limits = limits
-    this.#load = load
+    this.#admission = admission
     this.#commands = commands
   }
 
   /** Why every new command is refused; null when some are not. */
   get reason(): string | null {
-    const limit = this.#fullStore ?? (this.#backlog.reason === null ? null : this.#fullBacklog)
+    const limit = this.#exhaustedStorageLimit ?? (this.#backlogFailure.reason === null ? null : this.#exhaustedBacklogLimit)
     return limit === null ? null : `New commands are refused, because ${limit} is reached. Run headrace doctor --url for the remedy.`
   }
 
   /** To be called regularly, and whenever a batch has made room. */
-  look(): void {
-    const limit = this.#fullBacklog
-    if (limit === null) this.#backlog.over()
-    else this.#backlog.seen(limit)
+  poll(): void {
+    const limit = this.#exhaustedBacklogLimit
+    if (limit === null) this.#backlogFailure.reset()
+    else this.#backlogFailure.record(limit)
   }
 
   /** A command has passed the limits. */
-  admitted(): void {
-    this.#backlog.over()
+  recordAdmission(): void {
+    this.#backlogFailure.reset()
   }
 
-  get #fullStore(): string | null {
-    const load = this.#load
-    if (load.outcomes >= this.#limits.outcomesMax) return 'outcomesMax'
-    if (load.deadEvents >= load.deadEventsMax) return 'deadEventsMax'
-    return this.#commands.length > 0 && this.#commands.every((name) => load.refusalOf(name) !== null) ? 'deadLettersMax' : null
+  get #exhaustedStorageLimit(): string | null {
+    const admission = this.#admission
+    if (admission.outcomes >= this.#limits.outcomesMax) return 'outcomesMax'
+    if (admission.deadEvents >= admission.deadEventsMax) return 'deadEventsMax'
+    return this.#commands.length > 0 && this.#commands.every((name) => admission.refusalOf(name) !== null) ? 'deadLettersMax' : null
   }
 
-  get #fullBacklog(): string | null {
-    const { inHome, inQueue, bytesInHome, events } = this.#load
+  get #exhaustedBacklogLimit(): string | null {
+    const { inHome, inQueue, bytesInHome, events } = this.#admission
     const { waitingCommandsMax, waitingBytesMax, eventsMax } = this.#limits
     if (inHome + inQueue >= waitingCommandsMax) return 'waitingCommandsMax'
     if (bytesInHome + smallInputBytes > waitingBytesMax) return 'waitingBytesMax'

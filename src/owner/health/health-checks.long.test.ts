@@ -2,26 +2,26 @@
 import { randomUUID } from 'node:crypto'
 import { describe, expect, test, vi } from 'vitest'
 import { onFinished, trackConcurrentTests } from '../../../test/support/concurrent.ts'
-import { take } from '../../../test/support/apps.ts'
+import { sendCommand } from '../../../test/support/apps.ts'
 import type { App } from '../../app/contract.ts'
 import { diagnose } from '../../link/diagnosis.ts'
 import type { Finding } from '../../link/finding-contract.ts'
-import { passOn } from '../../link/forward.ts'
-import { connected, countingApp, database, started } from '../../cluster/test-support/harness.ts'
+import { forward } from '../../link/forward.ts'
+import { connectClient, countingApp, createDatabase, startApp } from '../../cluster/test-support/harness.ts'
 import { serverMissing, skipped } from '../../dev-servers/test-support/servers.ts'
 
 const missing = serverMissing('postgres')
-const add = (app: App) => take(app, 'counter.add', { id: 'hot' })
+const add = (app: App) => sendCommand(app, 'counter.add', { id: 'hot' })
 const lockRow = "update counter set n = 0 where id = 'hot'"
 
 async function running(url: string): Promise<App> {
-  const { app } = await started(countingApp(url, { retryMaxMs: 500, stopTimeoutMs: 500 }))
+  const { app } = await startApp(countingApp(url, { retryMaxMs: 500, stopTimeoutMs: 500 }))
   await add(app).outcome
   return app
 }
 
 async function holding(url: string, text: string): Promise<number> {
-  const client = await connected(url)
+  const client = await connectClient(url)
   const { rows } = await client.query('select pg_backend_pid() as pid')
   await client.query(`begin; ${text}`)
   return rows[0].pid
@@ -29,7 +29,7 @@ async function holding(url: string, text: string): Promise<number> {
 
 /** Reads the table `report` as a query of the app does, and does not wait for the answer. */
 async function reading(url: string): Promise<void> {
-  const client = await connected(url)
+  const client = await connectClient(url)
   await client.query("set application_name = 'headrace:counters:reads'")
   client.query('select from report').catch(() => undefined)
 }
@@ -37,12 +37,12 @@ async function reading(url: string): Promise<void> {
 /** Sends a command, and waits until the first finding says this. */
 function cause(app: App, found: RegExp): Promise<Finding> {
   add(app)
-  const look = async (): Promise<Finding> => {
-    const { findings } = await diagnose(passOn(() => app.link).operations)
+  const firstFinding = async (): Promise<Finding> => {
+    const { findings } = await diagnose(forward(() => app.link).operations)
     expect(findings[0]?.found, JSON.stringify(findings)).toMatch(found)
     return findings[0] as Finding
   }
-  return vi.waitFor(look, { timeout: 30_000, interval: 250 })
+  return vi.waitFor(firstFinding, { timeout: 30_000, interval: 250 })
 }
 
 trackConcurrentTests()
@@ -50,16 +50,16 @@ trackConcurrentTests()
 // Each test waits until a problem has lasted long enough to be reported.
 describe.skipIf(missing !== null).concurrent(`on PostgreSQL${missing === null ? '' : skipped(missing)}`, () => {
   test('a long reader that keeps expired outcomes on the disk is named, and commands go on', async () => {
-    const url = await database()
+    const url = await createDatabase()
     const reader = await holding(url, "set application_name = 'pg_dump'; select from headrace.headrace_outcome_3")
-    const { app } = await started(countingApp(url, { outcomeRetentionMs: 1_000 }))
+    const { app } = await startApp(countingApp(url, { outcomeRetentionMs: 1_000 }))
     const named = await cause(app, new RegExp(`headrace_outcome_3 .* The lock is held by session ${reader} .*application 'pg_dump'`))
     expect(named).toMatchObject({ check: 'clean-up', level: 'warn', remedy: expect.stringContaining(`pg_terminate_backend(${reader})`) })
     await add(app).outcome
   })
 
   test('sessions that share a lock are named as those that may hold it', async () => {
-    const url = await database()
+    const url = await createDatabase()
     const app = await running(url)
     const share = 'select * from counter for share'
     const [first, second] = [await holding(url, share), await holding(url, share)]
@@ -71,9 +71,9 @@ describe.skipIf(missing !== null).concurrent(`on PostgreSQL${missing === null ? 
     ['holds a row of a table of that name in another schema', 'update archive.counter set n = 0'],
     ['keeps a query of the app waiting', 'lock table step in access share mode; lock table report'],
   ])('an innocent session is not named that %s', async (_, text) => {
-    const url = await database()
+    const url = await createDatabase()
     const app = await running(url)
-    await (await connected(url)).query('create schema archive; create table archive.counter as table counter; create table report ()')
+    await (await connectClient(url)).query('create schema archive; create table archive.counter as table counter; create table report ()')
     await holding(url, text)
     await reading(url)
     const pid = await holding(url, lockRow)
@@ -82,9 +82,9 @@ describe.skipIf(missing !== null).concurrent(`on PostgreSQL${missing === null ? 
   })
 
   test('an innocent session is not blamed for a slow commit', async () => {
-    const url = await database()
+    const url = await createDatabase()
     const app = await running(url)
-    await (await connected(url)).query(`create table report ();
+    await (await connectClient(url)).query(`create table report ();
       create function slowly() returns trigger language plpgsql as 'begin perform pg_sleep(4); return null; end';
       create constraint trigger slowly after insert on step initially deferred for each row execute function slowly()`)
     await holding(url, 'lock table report')
@@ -93,35 +93,35 @@ describe.skipIf(missing !== null).concurrent(`on PostgreSQL${missing === null ? 
   })
 
   test('a prepared transaction is named by its name', async () => {
-    const url = await database()
+    const url = await createDatabase()
     const app = await running(url)
-    const [client, name] = [await connected(url), `left ${randomUUID()}`]
+    const [client, name] = [await connectClient(url), `left ${randomUUID()}`]
     await client.query(`begin; ${lockRow}; prepare transaction '${name}'`)
     onFinished(async () => void (await client.query(`rollback prepared '${name}'`)))
     expect((await cause(app, new RegExp(`is held by a transaction .*prepared as '${name}'`))).remedy).toContain('prepared transaction')
   })
 
   test('a role without rights on the statistics learns the session of another role, and what it lacks for the rest', async () => {
-    const url = await database()
+    const url = await createDatabase()
     const role = `doctor_${randomUUID().slice(0, 8)}`
-    const rights = `grant all on all tables in schema public, headrace to ${role}; grant all on schema headrace to ${role}`
-    await (await connected(url)).query(`create role ${role} login; ${rights}`)
+    const privileges = `grant all on all tables in schema public, headrace to ${role}; grant all on schema headrace to ${role}`
+    await (await connectClient(url)).query(`create role ${role} login; ${privileges}`)
     const app = await running(url.replace(/\/\/[^@]*@/, `//${role}@`))
     const pid = await holding(url, `savepoint inside; ${lockRow}`)
     await cause(app, new RegExp(`is held by session ${pid} \\(user '.*pg_read_all_stats`))
   })
 
   test('a lock on a table of Headrace is named as what home waits for', async () => {
-    const url = await database()
+    const url = await createDatabase()
     const app = await running(url)
     const pid = await holding(url, 'lock table headrace.headrace_home in share mode')
     expect(await cause(app, new RegExp(`is held by session ${pid} `))).toMatchObject({ check: 'home', level: 'error' })
   })
 
   test('a commit that does not end is what home waits for', async () => {
-    const url = await database()
+    const url = await createDatabase()
     const app = await running(url)
-    await (await connected(url)).query(`
+    await (await connectClient(url)).query(`
       create function slowly() returns trigger language plpgsql as 'begin perform pg_sleep(4); return null; end';
       create constraint trigger slowly after insert on step initially deferred for each row execute function slowly()`)
     expect(await cause(app, /waited .* for their commit|Commits are slow/)).toMatchObject({ check: 'home' })

@@ -4,7 +4,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
 import { Stalls } from './stalls.ts'
 import { TenantCounts } from '../admission/tenant-counts.ts'
-import { Troubles, type TroubleSources } from './health-checks.ts'
+import { HealthChecks, type HealthCheckSources } from './health-checks.ts'
 
 /** The first finding after these stalls. `pass` lets milliseconds go by. */
 async function found(happen: (stalls: Stalls, pass: (ms: number) => void) => void): Promise<Finding | undefined> {
@@ -16,13 +16,13 @@ async function found(happen: (stalls: Stalls, pass: (ms: number) => void) => voi
   const sources = {
     databases: [],
     home: {},
-    waiting: { blocked: () => [] },
+    backlog: { blocked: () => [] },
     stalls,
     tenants: new TenantCounts(),
-    impairment: { away: [] },
-    room: { sight: () => [] },
+    writeHealth: { unavailableServers: [] },
+    capacity: { detect: () => [] },
   }
-  return (await new Troubles(sources as unknown as TroubleSources).sight()[0]?.explain())?.[0]
+  return (await new HealthChecks(sources as unknown as HealthCheckSources).detect()[0]?.explain())?.[0]
 }
 
 test.each([
@@ -30,9 +30,9 @@ test.each([
   [2_000, 'error', 'waited 2 s so far for their commit'],
 ])('does not charge a commit of %i ms with the time of the handlers', async (commitMs, level, words) => {
   const finding = await found((stalls, pass) => {
-    stalls.begins('handlers', 1)
+    stalls.workStarted('handlers', 1)
     pass(9_000)
-    stalls.step('commit')
+    stalls.enterPhase('commit')
     pass(commitMs)
   })
   expect(finding).toMatchObject({ level, found: expect.stringContaining(words) })
@@ -42,7 +42,7 @@ test('tells the wait and the holder of one key, in the schema that its statement
   const finding = await found((stalls, pass) => {
     for (const [row, key] of ['hot', 'warm'].entries()) {
       const details = { database: 'shop', lockedTable: 'counter', lockedRow: `(0,${row})` }
-      stalls.gaveWay(new HeadraceError('row-locked', undefined, { details }), 'archive.counter', [
+      stalls.recordLockConflict(new HeadraceError('row-locked', undefined, { details }), 'archive.counter', [
         { entry: { key, command: 'add' } } as Command,
       ])
       pass(3_000)

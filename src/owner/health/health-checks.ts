@@ -6,46 +6,46 @@
  */
 import type { AnyCommand } from '../../app/command.ts'
 import type { DatabaseHandle } from '../../databases/contract.ts'
-import type { HeldCleanUp, Home } from '../../home/contract.ts'
-import { type Asked, type Finding, finding, quotedMax, sentence } from '../../link/finding-contract.ts'
+import type { BlockedCleanup, Home } from '../../home/contract.ts'
+import { type ProbeResult, type Finding, finding, quotedCharactersMax, asSentence } from '../../link/finding-contract.ts'
 import { formatElapsed, pluralize } from '../../std/text/format.ts'
 import { costFindings } from '../costs/findings.ts'
 import type { CostHistory } from '../costs/history.ts'
-import { whoHolds } from './database-probes.ts'
-import type { HeldTopic } from '../../queue/outbox/relay.ts'
-import type { Impairment } from './write-health.ts'
-import { groupsOf, keyFindings, type Letters, letterFindings, namedKeys, readLetters } from './key-findings.ts'
+import { findLockHolders } from './database-probes.ts'
+import type { BlockedTopic } from '../../queue/outbox/relay.ts'
+import type { WriteHealth } from './write-health.ts'
+import { groupsOf, keyFindings, type DeadLetterSummary, deadLetterFindings, formatKeys, readDeadLetters } from './key-findings.ts'
 import type { CommandLog } from '../command-log/command-log.ts'
 import type { EventRelay } from '../command-queue/event-relay.ts'
-import type { RoomWatch } from '../capacity/monitor.ts'
-import type { HeldKey, Stalls, Step, WorkInHand } from './stalls.ts'
-import type { TenantCounts, TenantsLately } from '../admission/tenant-counts.ts'
-import type { Sighting } from './problem-log.ts'
-import type { Waiting } from '../backlog/backlog.ts'
+import type { CapacityMonitor } from '../capacity/monitor.ts'
+import type { LockBlockedKey, Stalls, BatchPhase, CurrentWork } from './stalls.ts'
+import type { TenantCounts, RecentTenantCounts } from '../admission/tenant-counts.ts'
+import type { DetectedProblem } from './problem-log.ts'
+import type { Backlog } from '../backlog/backlog.ts'
 
 /** A shorter wait, in milliseconds, is no trouble. */
-const troubleMsMin = 1_000
+const problemMsMin = 1_000
 /** Fewer refusals within some seconds are no flood. */
 const floodRefusalsMin = 10
 /** Tables whose holders are looked up, each on a connection of its own; and the keys and tenants that a finding names. */
 const tablesMax = 3
 const namedMax = 3
 
-export interface TroubleSources {
+export interface HealthCheckSources {
   readonly databases: readonly DatabaseHandle[]
   readonly commands: ReadonlyMap<string, AnyCommand>
   readonly costHistory: CostHistory
   readonly home: Home
-  readonly waiting: Pick<Waiting, 'blocked'>
+  readonly backlog: Pick<Backlog, 'blocked'>
   readonly stalls: Stalls
   readonly tenants: TenantCounts
-  readonly room: Pick<RoomWatch, 'sight' | 'carried'>
-  readonly impairment: Pick<Impairment, 'full' | 'away'>
+  readonly capacity: Pick<CapacityMonitor, 'detect' | 'sustainableRateFinding'>
+  readonly writeHealth: Pick<WriteHealth, 'diskFullError' | 'unavailableServers'>
   readonly relay: Pick<EventRelay, 'held'>
-  readonly log?: Pick<CommandLog, 'trouble'> | null
+  readonly log?: Pick<CommandLog, 'problem'> | null
 }
 
-const waitsFor: Readonly<Record<Step, string>> = {
+const waitsFor: Readonly<Record<BatchPhase, string>> = {
   keep: 'home to store them',
   read: 'home to read waiting commands',
   begin: 'their transaction to begin',
@@ -53,84 +53,87 @@ const waitsFor: Readonly<Record<Step, string>> = {
   commit: 'their commit',
 }
 
-export class Troubles {
-  readonly #sources: TroubleSources
+export class HealthChecks {
+  readonly #sources: HealthCheckSources
 
-  constructor(sources: TroubleSources) {
+  constructor(sources: HealthCheckSources) {
     this.#sources = sources
   }
 
   /** With a line for what is well, too. */
   async findings(): Promise<Finding[]> {
     const { home, tenants, relay, commands, costHistory } = this.#sources
-    const letters = readLetters(home)
-    const found = (await Promise.all(this.sight(() => letters).map(async ({ explain }) => explain()))).flat()
+    const deadLetters = readDeadLetters(home)
+    const found = (await Promise.all(this.detect(() => deadLetters).map(async ({ explain }) => explain()))).flat()
     const lacks = (...checks: string[]): boolean => found.every(({ check }) => !checks.includes(check))
     if (lacks('home', 'disk', 'in-doubt')) found.push(finding('home', 'ok', 'No batch is waiting for home.'))
     if (lacks('blocked-keys', 'held-row')) found.push(finding('blocked-keys', 'ok', 'None.'))
-    if (lacks('tenants')) found.push(ofTenants(tenants.read(namedMax)))
-    found.push(...costFindings(costHistory.read(), commands), this.#sources.room.carried)
-    const read = await letters
-    return [...found, ...ofEvents(relay.held, 'answer' in read ? read.answer.events : null), ...letterFindings(read)]
+    if (lacks('tenants')) found.push(tenantsFinding(tenants.read(namedMax)))
+    found.push(...costFindings(costHistory.read(), commands), this.#sources.capacity.sustainableRateFinding)
+    const read = await deadLetters
+    return [...found, ...eventFindings(relay.held, 'answer' in read ? read.answer.events : null), ...deadLetterFindings(read)]
   }
 
   /** Dead letters and events that wait are not among them: they have their own lines in the log. */
-  sight(letters: () => Promise<Asked<Letters>> = () => readLetters(this.#sources.home)): Sighting[] {
-    const { home, waiting, stalls, tenants, impairment } = this.#sources
-    const sightings: Sighting[] = []
-    const see = (check: string, explain: Sighting['explain'], hides: string[] = []): unknown => sightings.push({ check, explain, hides })
-    const { work, held: gaveWay } = stalls.read()
+  detect(deadLetters: () => Promise<ProbeResult<DeadLetterSummary>> = () => readDeadLetters(this.#sources.home)): DetectedProblem[] {
+    const { home, backlog, stalls, tenants, writeHealth } = this.#sources
+    const problems: DetectedProblem[] = []
+    const report = (check: string, explain: DetectedProblem['explain'], hides: string[] = []): unknown =>
+      problems.push({ check, explain, hides })
+    const { work, lockBlocked: allLockBlocked } = stalls.read()
     const { slowCommits } = stalls
-    const full = [impairment.full, work?.failure].find((error) => error?.code === 'disk-full')
-    if (full != null) see('disk', () => [ofDisk(full.message)], ['held-row'])
-    else if (work !== null && work.ms >= troubleMsMin) see('home', async () => [await this.#ofWork(work)], ['held-row'])
-    else if (slowCommits !== null) see('home', () => [ofSlowCommits(slowCommits)])
+    const full = [writeHealth.diskFullError, work?.failure].find((error) => error?.code === 'disk-full')
+    if (full != null) report('disk', () => [diskFullFinding(full.message)], ['held-row'])
+    else if (work !== null && work.ms >= problemMsMin) report('home', async () => [await this.#currentWorkFinding(work)], ['held-row'])
+    else if (slowCommits !== null) report('home', () => [slowCommitsFinding(slowCommits)])
 
-    const { away } = impairment
-    if (away.length > 0) see('database', () => away.map(ofAway))
+    const { unavailableServers } = writeHealth
+    if (unavailableServers.length > 0) report('database', () => unavailableServers.map(unavailableFinding))
 
-    const held = gaveWay.filter(({ ms }) => ms >= troubleMsMin)
-    const tables = (): [HeldKey, ...HeldKey[]][] => groupsOf(held, ({ database, table }) => `${database} ${table}`).slice(0, tablesMax)
-    if (held.length > 0) see('held-row', () => Promise.all(tables().map((keys) => this.#ofHeld(keys))))
+    const lockBlocked = allLockBlocked.filter(({ ms }) => ms >= problemMsMin)
+    const tables = (): [LockBlockedKey, ...LockBlockedKey[]][] =>
+      groupsOf(lockBlocked, ({ database, table }) => `${database} ${table}`).slice(0, tablesMax)
+    if (lockBlocked.length > 0) report('held-row', () => Promise.all(tables().map((keys) => this.#lockedRowFinding(keys))))
 
-    const doubts = (home.inDoubt?.() ?? []).filter(({ ms }) => ms >= troubleMsMin)
-    if (doubts.length > 0) see('in-doubt', () => [ofDoubts(doubts)])
+    const inDoubt = (home.inDoubt?.() ?? []).filter(({ ms }) => ms >= problemMsMin)
+    if (inDoubt.length > 0) report('in-doubt', () => [inDoubtFinding(inDoubt)])
 
-    const unread = this.#sources.log?.trouble ?? null
-    if (unread !== null && unread.ms >= troubleMsMin) see('log', () => [ofLog(unread)])
+    const logProblem = this.#sources.log?.problem ?? null
+    if (logProblem !== null && logProblem.ms >= problemMsMin) report('log', () => [logFinding(logProblem)])
 
-    const cleanUp = home.heldCleanUp?.() ?? null
-    if (cleanUp !== null) see('clean-up', async () => [await this.#ofCleanUp(cleanUp)])
+    const cleanUp = home.blockedCleanup?.() ?? null
+    if (cleanUp !== null) report('clean-up', async () => [await this.#cleanUpFinding(cleanUp)])
 
-    const explained = new Set(gaveWay.map(({ key }) => key))
-    const blocked = () => [...waiting.blocked()].filter(({ key, retryAt }) => retryAt === null || !explained.has(key))
-    for (const { key, retryAt } of waiting.blocked()) {
+    const explained = new Set(allLockBlocked.map(({ key }) => key))
+    const blocked = () => [...backlog.blocked()].filter(({ key, retryAt }) => retryAt === null || !explained.has(key))
+    for (const { key, retryAt } of backlog.blocked()) {
       if (retryAt !== null && explained.has(key)) continue
-      see('blocked-keys', async () => keyFindings(blocked(), await letters()))
+      report('blocked-keys', async () => keyFindings(blocked(), await deadLetters()))
       break
     }
 
-    const lately = tenants.read(namedMax)
-    if (lately.refused >= floodRefusalsMin) see('tenants', () => [ofTenants(lately)])
-    return [...sightings, ...this.#sources.room.sight()]
+    const recent = tenants.read(namedMax)
+    if (recent.refused >= floodRefusalsMin) report('tenants', () => [tenantsFinding(recent)])
+    return [...problems, ...this.#sources.capacity.detect()]
   }
 
-  async #ofWork({ step, stepMs, ms, commands, failure }: WorkInHand): Promise<Finding> {
+  async #currentWorkFinding({ phase, phaseMs, ms, commands, failure }: CurrentWork): Promise<Finding> {
     const { databases, home } = this.#sources
-    const details = { step, ms: Math.round(ms), commands, ...(failure && { code: failure.code }) }
+    const details = { step: phase, ms: Math.round(ms), commands, ...(failure && { code: failure.code }) }
     const batch = commands === 0 ? 'Commands' : `A batch of ${pluralize(commands, 'command')}`
-    if (failure === null && stepMs < troubleMsMin) {
-      const slow = `The current work has taken ${formatElapsed(ms)} so far, in several steps. ${batch} last waited for ${waitsFor[step]}.`
+    if (failure === null && phaseMs < problemMsMin) {
+      const slow = `The current work has taken ${formatElapsed(ms)} so far, in several steps. ${batch} last waited for ${waitsFor[phase]}.`
       return finding('home', 'warn', slow, 'Check again to see which step is slow. The slow step blocks all other commands.', details)
     }
     // The steps begin anew with each try.
-    const waits = `${batch} waited ${formatElapsed(failure === null ? stepMs : ms)} so far for ${waitsFor[step]}.`
-    const found = failure === null ? waits : `${waits} The last attempt failed: ${sentence(failure.message.slice(0, quotedMax))}`
+    const waits = `${batch} waited ${formatElapsed(failure === null ? phaseMs : ms)} so far for ${waitsFor[phase]}.`
+    const found =
+      failure === null ? waits : `${waits} The last attempt failed: ${asSentence(failure.message.slice(0, quotedCharactersMax))}`
     const isOnlyFiles = databases.every(({ engine }) => engine === 'sqlite')
     // Home waits by timer for nothing but the lock of a file.
     if (
       failure === null
-        ? isOnlyFiles && (step === 'begin' || step === 'keep')
+        ? isOnlyFiles && (phase === 'begin' || phase === 'keep')
         : failure.code === 'sql-busy' && /SQLite/.test(failure.message)
     )
       return finding(
@@ -141,12 +144,12 @@ export class Troubles {
         details,
       )
     if (home.shared && (failure === null || failure.code === 'sql-busy')) {
-      const { found: who, remedy, holders } = await whoHolds(databases[0], { table: null, row: null })
+      const { found: holderText, remedy, holders } = await findLockHolders(databases[0], { table: null, row: null })
       if (holders[0]?.isSure === true)
-        return finding('home', 'error', `${found} A lock blocks the work. ${who}`, remedy, { ...details, holders })
+        return finding('home', 'error', `${found} A lock blocks the work. ${holderText}`, remedy, { ...details, holders })
     }
     if (failure !== null) return finding('home', 'error', found, 'Check the database named in the error. The batch is retried.', details)
-    if (step === 'handlers')
+    if (phase === 'handlers')
       return finding('home', 'warn', found, 'Look for a slow handler or statement. It blocks all other commands.', details)
     return finding(
       'home',
@@ -157,21 +160,21 @@ export class Troubles {
     )
   }
 
-  async #ofCleanUp({ database, table, ms }: HeldCleanUp): Promise<Finding> {
-    const { found, remedy, holders } = await whoHolds(this.#sources.databases[0], { table, row: null, byReaders: true })
-    const held = `Expired outcomes still use disk space: ${table} in '${database}' could not be emptied for ${formatElapsed(ms)}. ${found}`
+  async #cleanUpFinding({ database, table, ms }: BlockedCleanup): Promise<Finding> {
+    const { found, remedy, holders } = await findLockHolders(this.#sources.databases[0], { table, row: null, byReaders: true })
+    const message = `Expired outcomes still use disk space: ${table} in '${database}' could not be emptied for ${formatElapsed(ms)}. ${found}`
     const next = `The table is emptied when the lock is released. If the table stays locked for days, the disk fills or outcomesMax is reached. ${remedy}`
-    return finding('clean-up', 'warn', held, next, { database, table, ms: Math.round(ms), holders })
+    return finding('clean-up', 'warn', message, next, { database, table, ms: Math.round(ms), holders })
   }
 
   /** The first key has waited longest. The others may wait for other rows, and other sessions. */
-  async #ofHeld(group: readonly [HeldKey, ...HeldKey[]]): Promise<Finding> {
+  async #lockedRowFinding(group: readonly [LockBlockedKey, ...LockBlockedKey[]]): Promise<Finding> {
     const [{ key, database, table, row = null, command, ms }] = group
     const handle = this.#sources.databases.find(({ name }) => name === database)
-    const { found, remedy, holders } = await whoHolds(handle, { table, row })
+    const { found, remedy, holders } = await findLockHolders(handle, { table, row })
     const keys = group.slice(0, namedMax).map(({ key }) => key)
     const what = `a row ${table === null ? '' : `of '${table}' `}in '${database}'`
-    const waits = `${namedKeys([key], 1)} of '${command}' waited ${formatElapsed(ms)} so far for ${what}.`
+    const waits = `${formatKeys([key], 1)} of '${command}' waited ${formatElapsed(ms)} so far for ${what}.`
     const more =
       group.length === 1
         ? ''
@@ -187,8 +190,8 @@ export class Troubles {
   }
 }
 
-function ofDisk(error: string): Finding {
-  const found = `The disk is full, and commands are refused. ${sentence(error.slice(0, quotedMax))}`
+function diskFullFinding(error: string): Finding {
+  const found = `The disk is full, and commands are refused. ${asSentence(error.slice(0, quotedCharactersMax))}`
   return finding(
     'disk',
     'error',
@@ -198,9 +201,9 @@ function ofDisk(error: string): Finding {
 }
 
 /** `events`: how many wait, of all topics; null where home did not tell. */
-function ofEvents(held: readonly HeldTopic[], events: number | null): Finding[] {
-  const isFull = ({ error }: HeldTopic): boolean => error.code === 'queue-full'
-  const lasting = held.filter(({ ms }) => ms >= troubleMsMin)
+function eventFindings(held: readonly BlockedTopic[], events: number | null): Finding[] {
+  const isFull = ({ error }: BlockedTopic): boolean => error.code === 'queue-full'
+  const lasting = held.filter(({ ms }) => ms >= problemMsMin)
   const first = lasting.find((each) => !isFull(each)) ?? lasting[0]
   if (first === undefined) return []
   const { topic, error, ms } = first
@@ -210,50 +213,50 @@ function ofEvents(held: readonly HeldTopic[], events: number | null): Finding[] 
     finding(
       'events',
       isFull(first) ? 'warn' : 'error',
-      `Nothing could be published to '${topic}' for ${formatElapsed(ms)}: ${sentence(error.message.slice(0, quotedMax))}${more}${waiting}`,
+      `Nothing could be published to '${topic}' for ${formatElapsed(ms)}: ${asSentence(error.message.slice(0, quotedCharactersMax))}${more}${waiting}`,
       `Check ${isFull(first) ? "the topic's consumers" : 'the queue'}. No event is lost, but commands are refused once eventsMax is reached.`,
       { topic, code: error.code, ms: Math.round(ms), count: events },
     ),
   ]
 }
 
-function ofLog({ reason, ms }: NonNullable<CommandLog['trouble']>): Finding {
-  const found = `Commands have waited in their log for ${formatElapsed(ms)}. ${sentence(reason)}`
+function logFinding({ reason, ms }: NonNullable<CommandLog['problem']>): Finding {
+  const found = `Commands have waited in their log for ${formatElapsed(ms)}. ${asSentence(reason)}`
   return finding('log', 'error', found, "Remove the cause before the topic's retention deletes the commands.", { ms: Math.round(ms) })
 }
 
-function ofAway({ name, reason }: Impairment['away'][number]): Finding {
-  const found = `Commands that use '${name}' cannot be applied. ${sentence(reason.slice(0, quotedMax))}`
+function unavailableFinding({ name, reason }: WriteHealth['unavailableServers'][number]): Finding {
+  const found = `Commands that use '${name}' cannot be applied. ${asSentence(reason.slice(0, quotedCharactersMax))}`
   return finding('database', 'error', found, 'Check the database server, and the network between the server and this node.', {
     database: name,
   })
 }
 
-function ofSlowCommits({ count, ms }: NonNullable<Stalls['slowCommits']>): Finding {
-  const each = Math.round(ms / count)
-  const found = `Commits are slow: the last ${count === 1 ? `took ${each} ms` : `${count} took ${each} ms each`}.`
-  return finding('home', 'warn', found, "Check the database's disk and its synchronous standbys.", { step: 'commit', ms: each })
+function slowCommitsFinding({ count, ms }: NonNullable<Stalls['slowCommits']>): Finding {
+  const averageMs = Math.round(ms / count)
+  const found = `Commits are slow: the last ${count === 1 ? `took ${averageMs} ms` : `${count} took ${averageMs} ms each`}.`
+  return finding('home', 'warn', found, "Check the database's disk and its synchronous standbys.", { step: 'commit', ms: averageMs })
 }
 
-function ofDoubts(doubts: ReturnType<NonNullable<Home['inDoubt']>>): Finding {
-  const databases = [...new Set(doubts.flatMap((doubt) => doubt.databases))]
-  const ms = Math.round(Math.max(...doubts.map((doubt) => doubt.ms)))
+function inDoubtFinding(inDoubt: ReturnType<NonNullable<Home['inDoubt']>>): Finding {
+  const databases = [...new Set(inDoubt.flatMap((transaction) => transaction.databases))]
+  const ms = Math.round(Math.max(...inDoubt.map((transaction) => transaction.ms)))
   return finding(
     'in-doubt',
     'error',
-    `${pluralize(doubts.length, 'transaction')} decided up to ${formatElapsed(ms)} ago, and not confirmed by all of ${databases.map((name) => `'${name}'`).join(', ')}. Their outcomes are delayed.`,
+    `${pluralize(inDoubt.length, 'transaction')} decided up to ${formatElapsed(ms)} ago, and not confirmed by all of ${databases.map((name) => `'${name}'`).join(', ')}. Their outcomes are delayed.`,
     'Bring the database back. The transactions then finish automatically. To list them: headrace tx ls',
-    { count: doubts.length, databases, ms },
+    { count: inDoubt.length, databases, ms },
   )
 }
 
-function ofTenants({ overMs, refused, greediest }: TenantsLately): Finding {
-  if (greediest.length === 0) return finding('tenants', 'info', 'No recent commands.')
-  const sent = greediest.map(
+function tenantsFinding({ overMs, refused, greediest: topTenants }: RecentTenantCounts): Finding {
+  if (topTenants.length === 0) return finding('tenants', 'info', 'No recent commands.')
+  const sent = topTenants.map(
     (each) => `${JSON.stringify(each.tenant)} ${each.taken + each.refused}${each.refused === 0 ? '' : ` (${each.refused} refused)`}`,
   )
   const most = `Most commands in the last ${formatElapsed(overMs)}: ${sent.join(', ')}.`
-  const details = { overMs: Math.round(overMs), refused, greediest }
+  const details = { overMs: Math.round(overMs), refused, greediest: topTenants }
   if (refused === 0) return finding('tenants', 'info', most, undefined, details)
   return finding(
     'tenants',

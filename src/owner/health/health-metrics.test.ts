@@ -6,19 +6,19 @@ import { noCounts } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Stalls } from './stalls.ts'
 import { TenantCounts } from '../admission/tenant-counts.ts'
-import { oldestUnparkedMs, ownerVitals } from './health-metrics.ts'
-import { Waiting } from '../backlog/backlog.ts'
+import { oldestUnparkedMs, ownerHealthMetrics } from './health-metrics.ts'
+import { Backlog } from '../backlog/backlog.ts'
 
 test('what a rate limit refuses is told apart from what the app has no room for', () => {
   const tenants = new TenantCounts(() => 0)
-  for (const code of ['rate-limited', 'rate-limited', 'overloaded'] as const) tenants.refused('greedy', code)
+  for (const code of ['rate-limited', 'rate-limited', 'overloaded'] as const) tenants.recordRefused('greedy', code)
 
-  expect(ownerVitals(new Stalls(1_000), tenants, 0)).toMatchObject({ refusedPerSecond: 1, limitedPerSecond: 2 })
+  expect(ownerHealthMetrics(new Stalls(1_000), tenants, 0)).toMatchObject({ refusedPerSecond: 1, limitedPerSecond: 2 })
 })
 
 test('the oldest unparked command may be in memory, in a batch or in the queue, and is never of a blocked key', () => {
   const blocked = [{ key: 'blocked', retryAt: null, parked: 1 }]
-  const waiting = new Waiting({ limits: resolveOptions({}, {}), commands: new Map(), firstPosition: 1, counts: noCounts, blocked })
+  const waiting = new Backlog({ limits: resolveOptions({}, {}), commands: new Map(), firstPosition: 1, counts: noCounts, blocked })
   onTestFinished(() => waiting.close(new HeadraceError('stopping')))
   const add = (key: string, acceptedAt: number): void => {
     const entry = { ...entryFor(0, { callerId: key }), key, acceptedAt }

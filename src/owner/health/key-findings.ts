@@ -1,15 +1,15 @@
 /** What a doctor is told of blocked keys and dead letters: which error is behind them. */
 import type { DeadLetter, Home } from '../../home/contract.ts'
-import { type Asked, asked, type Finding, finding, quotedMax, sentence } from '../../link/finding-contract.ts'
+import { type ProbeResult, runProbe, type Finding, finding, quotedCharactersMax, asSentence } from '../../link/finding-contract.ts'
 import { errorPattern } from '../../std/errors/error-pattern.ts'
 import { formatElapsed, pluralize } from '../../std/text/format.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import { shellWord } from '../../std/text/shell-quoting.ts'
-import type { Blocked, Cause } from '../backlog/blocked-keys.ts'
-import { lookMsMax } from './database-probes.ts'
+import type { BlockedKeyInfo, BlockCause } from '../backlog/blocked-keys.ts'
+import { probeMsMax } from './database-probes.ts'
 
 /** Dead letters that are read, the oldest first, and at once: each comes with its input. */
-const lettersMax = 500
+const deadLettersReadMax = 500
 const pageMax = 50
 const pageBytesMax = 1024 ** 2
 const pagesMax = 20
@@ -21,46 +21,52 @@ const patternMax = 200
 const errorsMax = 5
 const keysMax = 3
 /** A command that is still tried after so many milliseconds needs a person. */
-const passingMsMax = 5_000
+const transientMsMax = 5_000
 
-type Letter = Cause & Pick<DeadLetter, 'key' | 'blocks'>
+type DeadLetterInfo = BlockCause & Pick<DeadLetter, 'key' | 'blocks'>
 
-export interface Letters {
+export interface DeadLetterSummary {
   readonly dead: number
   readonly deadEvents: number
   /** Events that wait to be published. */
   readonly events: number
   /** Not all, where there are many. */
-  readonly first: readonly Letter[]
+  readonly oldest: readonly DeadLetterInfo[]
 }
 
-export function readLetters(home: Pick<Home, 'counts' | 'deadLetters'>): Promise<Asked<Letters>> {
-  const until = performance.now() + lookMsMax / 2
-  return asked(async () => {
+export function readDeadLetters(home: Pick<Home, 'counts' | 'deadLetters'>): Promise<ProbeResult<DeadLetterSummary>> {
+  const until = performance.now() + probeMsMax / 2
+  return runProbe(async () => {
     const { dead, deadEvents = 0, events } = await home.counts()
-    const first: Letter[] = []
-    for (let pages = 0; pages < pagesMax && first.length < Math.min(dead, lettersMax); pages++) {
-      const limit = Math.min(pageMax, lettersMax - first.length)
-      const page = await home.deadLetters({ after: first.at(-1)?.position ?? 0, limit, bytesMax: pageBytesMax })
+    const oldest: DeadLetterInfo[] = []
+    for (let pages = 0; pages < pagesMax && oldest.length < Math.min(dead, deadLettersReadMax); pages++) {
+      const limit = Math.min(pageMax, deadLettersReadMax - oldest.length)
+      const page = await home.deadLetters({ after: oldest.at(-1)?.position ?? 0, limit, bytesMax: pageBytesMax })
       for (const { id, key, blocks, command, position, acceptedAt, code, message } of page)
-        first.push({ id, key, blocks, command, position, acceptedAt, code, message: message.slice(0, quotedMax) })
+        oldest.push({ id, key, blocks, command, position, acceptedAt, code, message: message.slice(0, quotedCharactersMax) })
       if (page.length === 0 || performance.now() > until) break
       // A file is read in this thread: batches get their turn.
       await new Promise(setImmediate)
     }
-    return { dead, deadEvents, events, first }
-  }, lookMsMax)
+    return { dead, deadEvents, events, oldest }
+  }, probeMsMax)
 }
 
-export function letterFindings(letters: Asked<Letters>): Finding[] {
-  if (!('answer' in letters))
+export function deadLetterFindings(deadLetters: ProbeResult<DeadLetterSummary>): Finding[] {
+  if (!('answer' in deadLetters))
     return [
-      finding('dead-letters', 'unknown', `The dead letters could not be read from home. ${letters.why}`, 'Check again when home responds.'),
+      finding(
+        'dead-letters',
+        'unknown',
+        `The dead letters could not be read from home. ${deadLetters.reason}`,
+        'Check again when home responds.',
+      ),
     ]
-  const { dead, deadEvents, first } = letters.answer
-  const [most] = groupsOf(first, (letter) => `${letter.code} ${patternOf(letter.key, letter)}`)
-  const of = first.length < dead ? ` of the oldest ${first.length}` : ''
-  const commonest = most === undefined ? '' : ` ${most.length}${of} with ${inWords(inCommon(most))}`
+  const { dead, deadEvents, oldest } = deadLetters.answer
+  const [largestGroup] = groupsOf(oldest, (deadLetter) => `${deadLetter.code} ${patternOf(deadLetter.key, deadLetter)}`)
+  const sampleText = oldest.length < dead ? ` of the oldest ${oldest.length}` : ''
+  const commonest =
+    largestGroup === undefined ? '' : ` ${largestGroup.length}${sampleText} with ${describeCause(commonCause(largestGroup))}`
   const remedy = 'List them: headrace dlq ls. Remove the cause, then redrive or drop them.'
   const events = `${pluralize(deadEvents, 'dead event')}.`
   return [
@@ -72,15 +78,17 @@ export function letterFindings(letters: Asked<Letters>): Finding[] {
 }
 
 /** Those that a dead letter blocks come first, and among equals the error with the most keys. */
-export function keyFindings(blocked: Iterable<Blocked>, letters: Asked<Letters>): Finding[] {
-  const blocking = new Map(('answer' in letters ? letters.answer.first : []).filter(({ blocks }) => blocks).map((each) => [each.key, each]))
-  const keys: Blocked[] = []
+export function keyFindings(blocked: Iterable<BlockedKeyInfo>, deadLetters: ProbeResult<DeadLetterSummary>): Finding[] {
+  const blocking = new Map(
+    ('answer' in deadLetters ? deadLetters.answer.oldest : []).filter(({ blocks }) => blocks).map((each) => [each.key, each]),
+  )
+  const keys: BlockedKeyInfo[] = []
   const explained = { held: 0, others: 0 }
   let unread = 0
   for (const each of blocked) {
     // Memory knows no dead letter from before this owner, and home knows which ones were dropped since.
-    const letter = each.retryAt === null ? blocking.get(each.key) : undefined
-    if (letter !== undefined) keys.push({ ...each, cause: letter })
+    const deadLetter = each.retryAt === null ? blocking.get(each.key) : undefined
+    if (deadLetter !== undefined) keys.push({ ...each, cause: deadLetter })
     else if (each.cause === null || explained[each.retryAt === null ? 'held' : 'others']++ < explainedMax) keys.push(each)
     else unread += 1
   }
@@ -91,16 +99,16 @@ export function keyFindings(blocked: Iterable<Blocked>, letters: Asked<Letters>)
   const count = groups.slice(errorsMax).reduce((sum, { length }) => sum + length, unread)
   const more = `${pluralize(count, 'more key')}, with ${unread === 0 ? 'other errors' : 'errors that were not compared'}.`
   return [
-    ...groups.slice(0, errorsMax).map(ofKeys),
+    ...groups.slice(0, errorsMax).map(blockedKeysFinding),
     ...(count === 0 ? [] : [finding('blocked-keys', 'warn', more, 'GET /admin/blocked-keys lists all blocked keys.', { count })]),
   ]
 }
 
-function ofKeys(group: readonly [Blocked, ...Blocked[]]): Finding {
+function blockedKeysFinding(group: readonly [BlockedKeyInfo, ...BlockedKeyInfo[]]): Finding {
   const [{ key, retryAt, cause }] = group
   const parked = group.reduce((sum, each) => sum + each.parked, 0)
   const keys = group.slice(0, keysMax).map(({ key }) => key)
-  const which = `${namedKeys(keys, group.length)}, with ${pluralize(parked, 'command')} waiting,`
+  const subject = `${formatKeys(keys, group.length)}, with ${pluralize(parked, 'command')} waiting,`
   const are = group.length === 1 ? 'is' : 'are'
   const details = {
     keys,
@@ -108,53 +116,54 @@ function ofKeys(group: readonly [Blocked, ...Blocked[]]): Finding {
     parked,
     ...(cause && { code: cause.code, lastError: cause.message, position: cause.position }),
   }
-  const told = (level: 'error' | 'warn', found: string, remedy: string): Finding => finding('blocked-keys', level, found, remedy, details)
+  const keysFinding = (level: 'error' | 'warn', found: string, remedy: string): Finding =>
+    finding('blocked-keys', level, found, remedy, details)
   if (retryAt === null)
     return cause === null
-      ? told('error', `${which} ${are} blocked by a dead letter that was not read.`, 'See its error: headrace dlq ls')
-      : told(
+      ? keysFinding('error', `${subject} ${are} blocked by a dead letter that was not read.`, 'See its error: headrace dlq ls')
+      : keysFinding(
           'error',
-          `${which} ${are} blocked by a dead letter of '${cause.command}': ${inWords(cause)}`,
-          `Remove the cause, then run with the --url of this node: headrace dlq redrive ${cause.position} (or drop it)${group.length > 1 ? `. For all dead letters with this error: ${redriveAll(key, cause)}` : ''}`,
+          `${subject} ${are} blocked by a dead letter of '${cause.command}': ${describeCause(cause)}`,
+          `Remove the cause, then run with the --url of this node: headrace dlq redrive ${cause.position} (or drop it)${group.length > 1 ? `. For all dead letters with this error: ${redriveAllCommand(key, cause)}` : ''}`,
         )
   if (cause === null)
-    return told(
+    return keysFinding(
       'warn',
-      `${which} ${are} postponed. The commands are waiting for a database, for a node that defines them, or for their turn after a restart or a redrive.`,
+      `${subject} ${are} postponed. The commands are waiting for a database, for a node that defines them, or for their turn after a restart or a redrive.`,
       'No action is needed if the delay is transient. Otherwise check that the databases respond and that the newest version of the app is running.',
     )
   const ms = Date.now() - cause.acceptedAt
-  return told(
-    ms > passingMsMax ? 'error' : 'warn',
-    `${which} ${are} blocked by '${cause.command}', which arrived ${formatElapsed(ms)} ago and is being retried: ${inWords(cause)}`,
+  return keysFinding(
+    ms > transientMsMax ? 'error' : 'warn',
+    `${subject} ${are} blocked by '${cause.command}', which arrived ${formatElapsed(ms)} ago and is being retried: ${describeCause(cause)}`,
     'Remove the cause. After its last attempt, the command becomes a dead letter.',
   )
 }
 
 /** `count`: how many there are, with those that are not named. */
-export function namedKeys(keys: readonly string[], count: number): string {
+export function formatKeys(keys: readonly string[], count: number): string {
   const names = keys.map((key) => JSON.stringify(key)).join(', ')
   return `The ${count === 1 ? 'key' : 'keys'} ${names}${count > keys.length ? ` and ${count - keys.length} more` : ''}`
 }
 
 /** Without the last word of a message that was cut, so that it is a part of the pattern that `dlq` finds. */
-function patternOf(key: string, { id, message }: Cause): string {
-  const whole = message.length < quotedMax ? message : message.slice(0, message.lastIndexOf(' ') + 1)
-  return errorPattern({ id, key, message: whole }).slice(0, patternMax)
+function patternOf(key: string, { id, message }: BlockCause): string {
+  const wholeWords = message.length < quotedCharactersMax ? message : message.slice(0, message.lastIndexOf(' ') + 1)
+  return errorPattern({ id, key, message: wholeWords }).slice(0, patternMax)
 }
 
 /** The first, with the pattern for its message where the messages differ. */
-function inCommon([first, ...others]: readonly [Letter, ...Letter[]]): Cause {
+function commonCause([first, ...others]: readonly [DeadLetterInfo, ...DeadLetterInfo[]]): BlockCause {
   return others.every(({ message }) => message === first.message) ? first : { ...first, message: patternOf(first.key, first) }
 }
 
-function redriveAll(key: string, cause: Cause): string {
+function redriveAllCommand(key: string, cause: BlockCause): string {
   // A terminal shows control characters as escapes, which would match nothing.
   const error = /^\P{C}*/u.exec(patternOf(key, cause))?.[0].trim() || cause.code
   return `headrace dlq redrive --all --command ${shellWord(cause.command)} --error ${shellWord(error)}`
 }
 
-const inWords = ({ code, message }: Cause): string => `${code}: ${sentence(message)}`
+const describeCause = ({ code, message }: BlockCause): string => `${code}: ${asSentence(message)}`
 
 /** The largest group comes first; each keeps the order of its members. */
 export function groupsOf<T>(all: readonly T[], nameOf: (each: T) => string): [T, ...T[]][] {

@@ -1,20 +1,20 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { HoldOff } from './probe-backoff.ts'
+import { ProbeBackoff } from './probe-backoff.ts'
 
 it('ignores probe writes for longer each time that a probe was wrong, until a real write succeeds', () => {
   vi.useFakeTimers({ toFake: ['performance'] })
   onTestFinished(() => void vi.useRealTimers())
-  const holdOff = new HoldOff()
+  const holdOff = new ProbeBackoff()
   const ignoredMs = (): number => {
-    holdOff.failed()
+    holdOff.recordFailure()
     const failedAt = performance.now()
-    while (!holdOff.believes() && performance.now() - failedAt < 60_000) vi.advanceTimersByTime(100)
+    while (!holdOff.acceptsProbe() && performance.now() - failedAt < 60_000) vi.advanceTimersByTime(100)
     return performance.now() - failedAt
   }
   expect(Array.from({ length: 5 }, ignoredMs)).toEqual([1_000, 4_000, 16_000, 30_000, 30_000])
-  holdOff.written()
+  holdOff.recordWrite()
   expect(ignoredMs()).toBe(1_000)
-  holdOff.failed()
-  holdOff.written()
-  expect(holdOff.believes()).toBe(true)
+  holdOff.recordFailure()
+  holdOff.recordWrite()
+  expect(holdOff.acceptsProbe()).toBe(true)
 })

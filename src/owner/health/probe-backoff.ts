@@ -6,27 +6,27 @@
  */
 
 /** In milliseconds; the last one stands for all further times. */
-const waitsMs = [1_000, 4_000, 16_000, 30_000]
+const delaysMs = [1_000, 4_000, 16_000, 30_000]
 
-export class HoldOff {
+export class ProbeBackoff {
   /** Times that a trial has ended the trouble since the last real write. */
-  #believed = 0
+  #acceptedProbes = 0
   #until = 0
 
-  failed(): void {
-    this.#until = performance.now() + (waitsMs[this.#believed] ?? 0)
+  recordFailure(): void {
+    this.#until = performance.now() + (delaysMs[this.#acceptedProbes] ?? 0)
   }
 
   /** A real write went through. */
-  written(): void {
-    this.#believed = 0
+  recordWrite(): void {
+    this.#acceptedProbes = 0
     this.#until = 0
   }
 
   /** A trial went through. Whether that ends the trouble. */
-  believes(): boolean {
+  acceptsProbe(): boolean {
     if (performance.now() < this.#until) return false
-    this.#believed = Math.min(this.#believed + 1, waitsMs.length - 1)
+    this.#acceptedProbes = Math.min(this.#acceptedProbes + 1, delaysMs.length - 1)
     return true
   }
 }

@@ -1,26 +1,26 @@
 import { readFileSync } from 'node:fs'
 import { afterEach, beforeEach, expect, test, vi } from 'vitest'
-import { heard } from '../../../test/support/apps.ts'
+import { collectEvents } from '../../../test/support/apps.ts'
 import { finding } from '../../link/finding-contract.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { Stalls } from './stalls.ts'
-import { TroubleLog } from './problem-log.ts'
+import { ProblemLog } from './problem-log.ts'
 
 beforeEach(() => void vi.useFakeTimers())
 afterEach(() => void vi.useRealTimers())
 
-/** `looks` has a character for each poll: x if the problem is seen, p if it is seen after a pause of the process, h if it is hidden. */
-async function logged(looks: string, isClosed = false): Promise<string[]> {
-  const notices = heard('headrace:notice')
-  const life = new Lifetime()
-  const log = new TroubleLog('watched', life)
+/** `polls` has a character for each poll: x if the problem is seen, p if it is seen after a pause of the process, h if it is hidden. */
+async function logged(polls: string, isClosed = false): Promise<string[]> {
+  const notices = collectEvents('headrace:notice')
+  const lifetime = new Lifetime()
+  const log = new ProblemLog('watched', lifetime)
   const disk = { check: 'disk', explain: () => [finding('disk', 'error', 'It is full.', 'Make room.')] }
   const hiding = { check: 'database', hides: ['disk'], explain: () => [] }
-  for (const look of looks) {
-    vi.advanceTimersByTime(look === 'p' ? 60_000 : 1_000)
-    await log.look(look === 'x' || look === 'p' ? [disk] : look === 'h' ? [hiding] : [])
+  for (const poll of polls) {
+    vi.advanceTimersByTime(poll === 'p' ? 60_000 : 1_000)
+    await log.update(poll === 'x' || poll === 'p' ? [disk] : poll === 'h' ? [hiding] : [])
   }
-  if (isClosed) life.end()
+  if (isClosed) lifetime.end()
   return notices.filter(({ app }) => app === 'watched').map(({ message }) => message.replace(/\d+ s/, 'N s'))
 }
 
@@ -49,7 +49,7 @@ test('an owner that leaves does not say that a trouble is over', async () => {
 
 test('docs/operate/monitoring.md has a line for each trouble that is logged', () => {
   const read = (path: string): string => readFileSync(new URL(path, import.meta.url), 'utf8')
-  const checks = [...read('health-checks.ts').matchAll(/\bsee\('([\w-]+)'/g)].map(([, check]) => check)
+  const checks = [...read('health-checks.ts').matchAll(/\breport\('([\w-]+)'/g)].map(([, check]) => check)
   expect(checks.length).toBeGreaterThan(5)
   const page = read('../../../docs/operate/monitoring.md')
   expect([...checks, 'database', 'owner', 'nodes'].filter((check) => !page.includes(`| \`Trouble began (${check})`))).toEqual([])
@@ -58,9 +58,9 @@ test('docs/operate/monitoring.md has a line for each trouble that is logged', ()
 test('commits are slow when they have been for seconds in a row, and not for long after', () => {
   let now = 0
   const stalls = new Stalls(1_000, () => now)
-  for (const ms of [2_900, 5, 1_000, 1_000]) stalls.commitTook(ms)
+  for (const ms of [2_900, 5, 1_000, 1_000]) stalls.recordCommitTime(ms)
   expect(stalls.slowCommits).toBeNull()
-  stalls.commitTook(1_000)
+  stalls.recordCommitTime(1_000)
   expect(stalls.slowCommits).toMatchObject({ count: 3, ms: 3_000 })
   now += 11_000
   expect(stalls.slowCommits).toBeNull()

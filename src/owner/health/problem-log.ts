@@ -4,79 +4,83 @@
  * lines per check in ten polls, however often a problem comes and goes.
  */
 import type { Finding } from '../../link/finding-contract.ts'
-import { Trouble } from '../../std/async/health-probe.ts'
-import { heard, tell } from '../../std/diagnostics.ts'
+import { SustainedFailure } from '../../std/async/health-probe.ts'
+import { hasSubscribers, publish } from '../../std/diagnostics.ts'
 import { formatElapsed } from '../../std/text/format.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 
-const lookEveryMs = 1_000
+const pollEveryMs = 1_000
 /** Reached at the fifth poll in a row, even if the timer fires slightly early. */
-const lastingMs = 3.5 * lookEveryMs
+const sustainedMs = 3.5 * pollEveryMs
 
 /** A trouble that is known from memory. Only `explain` may ask a database, and it never rejects. */
-export interface Sighting {
+export interface DetectedProblem {
   readonly check: string
   /** Checks that see nothing while this trouble lasts: theirs is not over for that. */
   readonly hides?: readonly string[]
   explain(): Promise<readonly Finding[]> | readonly Finding[]
 }
 
-interface Watched {
+interface TrackedProblem {
   readonly since: number
   lastSeenAt: number
-  readonly present: Trouble
-  readonly absent: Trouble
+  readonly present: SustainedFailure
+  readonly absent: SustainedFailure
 }
 
-export class TroubleLog {
+export class ProblemLog {
   readonly #app: string
-  readonly #life: Lifetime
-  readonly #watched = new Map<string, Watched>()
+  readonly #lifetime: Lifetime
+  readonly #tracked = new Map<string, TrackedProblem>()
 
-  /** Looks until `life` is over. */
-  static watch(app: string, life: Lifetime, sight: () => readonly Sighting[]): void {
-    const log = new TroubleLog(app, life)
-    life.every(lookEveryMs, 'idle', () => (heard('headrace:notice') ? log.look(sight()) : undefined))
+  /** Looks until `lifetime` is over. */
+  static watch(app: string, lifetime: Lifetime, detect: () => readonly DetectedProblem[]): void {
+    const log = new ProblemLog(app, lifetime)
+    lifetime.every(pollEveryMs, 'idle', () => (hasSubscribers('headrace:notice') ? log.update(detect()) : undefined))
   }
 
-  constructor(app: string, life: Lifetime) {
+  constructor(app: string, lifetime: Lifetime) {
     this.#app = app
-    this.#life = life
-    life.atClose(() => {
-      for (const [check, { present }] of this.#watched)
-        if (present.reason !== null) this.#say(`Trouble is no longer watched here (${check}).`, { check, trouble: 'left' })
+    this.#lifetime = lifetime
+    lifetime.onClose(() => {
+      for (const [check, { present }] of this.#tracked)
+        if (present.reason !== null) this.#publishNotice(`Trouble is no longer watched here (${check}).`, { check, trouble: 'left' })
     })
   }
 
-  async look(sightings: readonly Sighting[]): Promise<void> {
+  async update(problems: readonly DetectedProblem[]): Promise<void> {
     const now = performance.now()
-    for (const [check, watched] of this.#watched) {
-      if (sightings.some((sighting) => sighting.check === check || sighting.hides?.includes(check))) continue
-      const hasBegun = watched.present.reason !== null
-      if (hasBegun && !watched.absent.seen(check)) continue
-      this.#watched.delete(check)
-      const ms = Math.round(watched.lastSeenAt - watched.since)
-      if (hasBegun) this.#say(`Trouble ended (${check}) after ${formatElapsed(ms)}.`, { check, trouble: 'ended', ms })
+    for (const [check, tracked] of this.#tracked) {
+      if (problems.some((problem) => problem.check === check || problem.hides?.includes(check))) continue
+      const hasBegun = tracked.present.reason !== null
+      if (hasBegun && !tracked.absent.record(check)) continue
+      this.#tracked.delete(check)
+      const ms = Math.round(tracked.lastSeenAt - tracked.since)
+      if (hasBegun) this.#publishNotice(`Trouble ended (${check}) after ${formatElapsed(ms)}.`, { check, trouble: 'ended', ms })
     }
-    const begun = sightings.filter(({ check }) => {
-      const watched = this.#watched.get(check) ?? { since: now, present: new Trouble(lastingMs), absent: new Trouble(lastingMs) }
-      this.#watched.set(check, Object.assign(watched, { lastSeenAt: now }))
-      watched.absent.over()
-      return watched.present.reason === null && watched.present.seen(check)
+    const begun = problems.filter(({ check }) => {
+      const tracked = this.#tracked.get(check) ?? {
+        since: now,
+        present: new SustainedFailure(sustainedMs),
+        absent: new SustainedFailure(sustainedMs),
+      }
+      this.#tracked.set(check, Object.assign(tracked, { lastSeenAt: now }))
+      tracked.absent.reset()
+      return tracked.present.reason === null && tracked.present.record(check)
     })
-    await Promise.all(begun.map((sighting) => this.#begin(sighting)))
+    await Promise.all(begun.map((problem) => this.#logStart(problem)))
   }
 
-  async #begin({ check, explain }: Sighting): Promise<void> {
+  async #logStart({ check, explain }: DetectedProblem): Promise<void> {
     const [first, ...others] = await explain()
-    if (first === undefined || this.#life.isOver) return
+    if (first === undefined || this.#lifetime.isClosed) return
     const more = others.length === 0 ? '' : ` (${others.length} more: headrace doctor --url)`
     const message = `Trouble began (${check}): ${first.found}${more} ${first.remedy ?? ''}`
-    this.#say(message.trimEnd(), { ...first.details, check, trouble: 'began' })
+    this.#publishNotice(message.trimEnd(), { ...first.details, check, trouble: 'began' })
   }
 
   /** The end has the level of the beginning, so that no log shows only one of them. */
-  #say(message: string, details: Readonly<Record<string, unknown>>): void {
-    tell('headrace:notice', () => ({ app: this.#app, level: 'warn', message, details }))
+  #publishNotice(message: string, details: Readonly<Record<string, unknown>>): void {
+    publish('headrace:notice', () => ({ app: this.#app, level: 'warn', message, details }))
   }
 }

@@ -11,15 +11,15 @@ const decided = (command: Command) => ({ outcomes: new Map([[command, {} as Stor
 test('tells the step of the work in hand, and counts its time over all tries', () => {
   let now = 0
   const stalls = new Stalls(5_000, () => now)
-  stalls.begins('begin', 3)
-  stalls.failed(new HeadraceError('engine-unavailable', 'It is away.'))
+  stalls.workStarted('begin', 3)
+  stalls.recordFailure(new HeadraceError('engine-unavailable', 'It is away.'))
   now = 700
-  stalls.step('commit')
+  stalls.enterPhase('commit')
   now = 1_000
 
   const failure = { code: 'engine-unavailable', message: 'It is away.' }
-  expect(stalls.read().work).toEqual({ step: 'commit', stepMs: 300, ms: 1_000, commands: 3, failure })
-  stalls.ended()
+  expect(stalls.read().work).toEqual({ phase: 'commit', phaseMs: 300, ms: 1_000, commands: 3, failure })
+  stalls.workEnded()
   expect(stalls.read().work).toBeNull()
 })
 
@@ -27,12 +27,12 @@ test('a key is held from its first conflict until it has an outcome, or is tried
   let now = 0
   const stalls = new Stalls(5_000, () => now)
   const [held, innocent] = [commandOf('held'), commandOf('innocent')]
-  stalls.gaveWay(locked, 'stock', [held, innocent])
-  stalls.committed(decided(innocent))
+  stalls.recordLockConflict(locked, 'stock', [held, innocent])
+  stalls.recordCommit(decided(innocent))
   now = 5_000
-  stalls.gaveWay(locked, 'stock', [held])
+  stalls.recordLockConflict(locked, 'stock', [held])
 
-  expect(stalls.read().held).toEqual([{ key: 'held', command: 'order.buy', database: 'shop', table: 'stock', ms: 5_000 }])
+  expect(stalls.read().lockBlocked).toEqual([{ key: 'held', command: 'order.buy', database: 'shop', table: 'stock', ms: 5_000 }])
   now = 21_000
-  expect(stalls.read().held).toEqual([])
+  expect(stalls.read().lockBlocked).toEqual([])
 })

@@ -12,15 +12,15 @@ const keysMax = 1_000
 /** A key is forgotten when its next try is late by so many milliseconds: its commands were refused, or dropped. */
 const lateMsMax = 10_000
 /** Commits are slow when each of the last ones took the first time, and all together the second; they are told for the third. In milliseconds. */
-const slowMs = { each: 500, together: 3_000, told: 10_000 }
+const slowMs = { each: 500, together: 3_000, reported: 10_000 }
 
 /** 'keep' and 'read' move waiting commands to and from home. 'begin', 'handlers' and 'commit' are the steps of a batch. */
-export type Step = 'keep' | 'read' | 'begin' | 'handlers' | 'commit'
+export type BatchPhase = 'keep' | 'read' | 'begin' | 'handlers' | 'commit'
 
-export interface WorkInHand {
-  readonly step: Step
+export interface CurrentWork {
+  readonly phase: BatchPhase
   /** Since that step began, in milliseconds. */
-  readonly stepMs: number
+  readonly phaseMs: number
   /** Since the work began, or committed a part of its commands; all tries count. */
   readonly ms: number
   readonly commands: number
@@ -28,7 +28,7 @@ export interface WorkInHand {
   readonly failure: { readonly code: ErrorCode; readonly message: string } | null
 }
 
-export interface HeldKey {
+export interface LockBlockedKey {
   readonly key: string
   readonly command: string
   readonly database: string
@@ -39,104 +39,107 @@ export interface HeldKey {
   readonly ms: number
 }
 
-export interface Stalled {
+export interface StallSnapshot {
   /** Null while the loop is idle. */
-  readonly work: WorkInHand | null
+  readonly work: CurrentWork | null
   /** The one that has waited longest comes first. */
-  readonly held: readonly HeldKey[]
+  readonly lockBlocked: readonly LockBlockedKey[]
 }
 
 export class Stalls {
-  readonly #forgetMs: number
+  readonly #expiryMs: number
   readonly #now: () => number
-  #work: { step: Step; stepAt: number; at: number; commands: number; failure: WorkInHand['failure'] } | null = null
-  #failed: { readonly error: HeadraceError; readonly at: number } | null = null
-  readonly #held = new Map<string, Omit<HeldKey, 'ms'> & { readonly since: number; readonly metAt: number }>()
+  #work: { phase: BatchPhase; phaseAt: number; at: number; commands: number; failure: CurrentWork['failure'] } | null = null
+  #lastFailure: { readonly error: HeadraceError; readonly at: number } | null = null
+  readonly #lockBlocked = new Map<string, Omit<LockBlockedKey, 'ms'> & { readonly since: number; readonly lastConflictAt: number }>()
   #slow: { readonly count: number; readonly ms: number; readonly at: number } | null = null
 
   /** `retryMaxMs` is the longest pause between two tries of a key; `now` is a monotonic clock, in milliseconds. */
   constructor(retryMaxMs: number, now: () => number = () => performance.now()) {
-    this.#forgetMs = retryMaxMs + lateMsMax
+    this.#expiryMs = retryMaxMs + lateMsMax
     this.#now = now
   }
 
-  /** The loop takes work in hand, until `ended`. */
-  begins(step: Step, commands: number): void {
+  /** The loop takes work in hand, until `workEnded`. */
+  workStarted(phase: BatchPhase, commands: number): void {
     const at = this.#now()
-    this.#work = { step, stepAt: at, at, commands, failure: null }
+    this.#work = { phase, phaseAt: at, at, commands, failure: null }
   }
 
-  step(step: Step): void {
+  enterPhase(phase: BatchPhase): void {
     if (this.#work === null) return
-    this.#work.step = step
-    this.#work.stepAt = this.#now()
+    this.#work.phase = phase
+    this.#work.phaseAt = this.#now()
   }
 
   /** The failure of the storage that work has met lately, also if that work has ended since: its commands may have been refused. */
   get lastFailure(): HeadraceError | null {
-    const failed = this.#failed
+    const failed = this.#lastFailure
     return failed !== null && (this.#work?.failure != null || this.#now() - failed.at < lateMsMax) ? failed.error : null
   }
 
-  failed(error: HeadraceError): void {
+  recordFailure(error: HeadraceError): void {
     const { code, message } = error
-    this.#failed = { error, at: this.#now() }
+    this.#lastFailure = { error, at: this.#now() }
     if (this.#work !== null) this.#work.failure = { code, message }
   }
 
   /** These commands have given way to another transaction. `table` is that of the statement, where the server names none. */
-  gaveWay(conflict: HeadraceError, table: string | null, commands: readonly Command[]): void {
-    const metAt = this.#now()
-    if (this.#held.size >= keysMax) this.#forget(metAt)
+  recordLockConflict(conflict: HeadraceError, table: string | null, commands: readonly Command[]): void {
+    const lastConflictAt = this.#now()
+    if (this.#lockBlocked.size >= keysMax) this.#expireKeys(lastConflictAt)
     const { database, lockedTable = table, lockedRow } = conflict.details ?? {}
     // Only the statement tells the schema.
-    const named = table?.endsWith(`.${lockedTable}`) ? table : lockedTable
-    const place = { database: String(database), table: named === null ? null : String(named) }
+    const tableName = table?.endsWith(`.${lockedTable}`) ? table : lockedTable
+    const location = { database: String(database), table: tableName === null ? null : String(tableName) }
     for (const { entry } of commands) {
       const { key, command } = entry
-      const known = this.#held.get(key)
-      if (known === undefined && this.#held.size >= keysMax) continue
-      const since = known === undefined || metAt - known.metAt > this.#forgetMs ? metAt : known.since
+      const known = this.#lockBlocked.get(key)
+      if (known === undefined && this.#lockBlocked.size >= keysMax) continue
+      const since = known === undefined || lastConflictAt - known.lastConflictAt > this.#expiryMs ? lastConflictAt : known.since
       const row = typeof lockedRow === 'string' ? lockedRow : undefined
-      this.#held.set(key, { key, command, ...place, row, since, metAt })
+      this.#lockBlocked.set(key, { key, command, ...location, row, since, lastConflictAt })
     }
   }
 
-  committed({ outcomes, repeated }: { outcomes: ReadonlyMap<Command, unknown>; repeated: ReadonlySet<Command> }): void {
+  recordCommit({ outcomes, repeated }: { outcomes: ReadonlyMap<Command, unknown>; repeated: ReadonlySet<Command> }): void {
     if (this.#work !== null) {
       this.#work.at = this.#now()
       this.#work.failure = null
     }
-    if (this.#held.size === 0) return
-    for (const command of outcomes.keys()) if (!repeated.has(command)) this.#held.delete(command.entry.key)
+    if (this.#lockBlocked.size === 0) return
+    for (const command of outcomes.keys()) if (!repeated.has(command)) this.#lockBlocked.delete(command.entry.key)
   }
 
   /** The commit of a file holds the thread, so nobody sees it while it lasts. */
-  commitTook(ms: number): void {
+  recordCommitTime(ms: number): void {
     this.#slow = ms < slowMs.each ? null : { count: (this.#slow?.count ?? 0) + 1, ms: (this.#slow?.ms ?? 0) + ms, at: this.#now() }
   }
 
   /** The last commits, and their time together; null unless they were slow. */
   get slowCommits(): { readonly count: number; readonly ms: number } | null {
     const slow = this.#slow
-    return slow !== null && slow.ms >= slowMs.together && this.#now() - slow.at <= slowMs.told ? slow : null
+    return slow !== null && slow.ms >= slowMs.together && this.#now() - slow.at <= slowMs.reported ? slow : null
   }
 
-  ended(): void {
+  workEnded(): void {
     this.#work = null
   }
 
-  read(): Stalled {
+  read(): StallSnapshot {
     const now = this.#now()
-    this.#forget(now)
+    this.#expireKeys(now)
     const work = this.#work
     return {
-      work: work && { step: work.step, stepMs: now - work.stepAt, ms: now - work.at, commands: work.commands, failure: work.failure },
-      held: [...this.#held.values()].map(({ since, metAt: _, ...held }) => ({ ...held, ms: now - since })).sort((a, b) => b.ms - a.ms),
+      work: work && { phase: work.phase, phaseMs: now - work.phaseAt, ms: now - work.at, commands: work.commands, failure: work.failure },
+      lockBlocked: [...this.#lockBlocked.values()]
+        .map(({ since, lastConflictAt: _, ...held }) => ({ ...held, ms: now - since }))
+        .sort((a, b) => b.ms - a.ms),
     }
   }
 
-  #forget(now: number): void {
-    for (const { key, metAt } of this.#held.values()) if (now - metAt > this.#forgetMs) this.#held.delete(key)
+  #expireKeys(now: number): void {
+    for (const { key, lastConflictAt } of this.#lockBlocked.values())
+      if (now - lastConflictAt > this.#expiryMs) this.#lockBlocked.delete(key)
   }
 }

@@ -15,47 +15,47 @@
  * Whether a home on a server answers, the signs of life of the node tell (`cluster/readiness.ts`).
  */
 import type { AnyCommand } from '../../app/command.ts'
-import { isCrowded, isOfTemporaryFile, isShutOut } from '../../databases/failure-contract.ts'
+import { isOutOfConnections, isTemporaryFileError, isConnectionRejected } from '../../databases/failure-contract.ts'
 import type { Home, ServerHealth } from '../../home/contract.ts'
-import type { StorageTrouble } from '../../link/health-contract.ts'
-import { Checkup } from '../../std/async/health-probe.ts'
+import type { StorageFault } from '../../link/health-contract.ts'
+import { HealthProbe } from '../../std/async/health-probe.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { usesDatabase } from '../command.ts'
-import { HoldOff } from './probe-backoff.ts'
+import { ProbeBackoff } from './probe-backoff.ts'
 import { isFatal, isOutage } from '../failures/retry-policy.ts'
-import { troubleIn } from './health-metrics.ts'
+import { storageFaultOf } from './health-metrics.ts'
 
 /** A server that has no connection left for a probe counts as healthy if a batch was written this recently. */
 const writtenMsMax = 1_000
 
-type ProbedHome = Pick<Home, 'probe' | 'servers' | 'checkRoom'>
+type ProbedHome = Pick<Home, 'probe' | 'servers' | 'checkCapacity'>
 
-export class Impairment {
+export class WriteHealth {
   readonly #home: ProbedHome
   readonly #commands: ReadonlyMap<string, AnyCommand>
-  readonly #writes: Checkup
+  readonly #writeProbe: HealthProbe
   readonly #servers: readonly ServerHealth[]
-  readonly #holdOff = new HoldOff()
+  readonly #probeBackoff = new ProbeBackoff()
   /** What callers are refused with for now; null when they are not. */
   #refusal: HeadraceError | null = null
   /** What a disk was found full with, until the servers have shown room. */
-  #full: HeadraceError | null = null
-  #isDoubted = false
+  #diskFullError: HeadraceError | null = null
+  #needsProbeWrite = false
   #failure: HeadraceError | null = null
   #writtenAt = Number.NEGATIVE_INFINITY
 
-  constructor(home: ProbedHome, life: Lifetime, commands: ReadonlyMap<string, AnyCommand>) {
+  constructor(home: ProbedHome, lifetime: Lifetime, commands: ReadonlyMap<string, AnyCommand>) {
     this.#home = home
     this.#commands = commands
-    this.#writes = new Checkup(life, () => this.#tryWrite(), null)
+    this.#writeProbe = new HealthProbe(lifetime, () => this.#probeWrite(), null)
     this.#servers = home.servers ?? []
     for (const server of this.#servers) server.hasRecentWrite = () => performance.now() - this.#writtenAt <= writtenMsMax
   }
 
   /** What a disk was found full with; null when it has room. */
-  get full(): HeadraceError | null {
-    return this.#refusal ?? this.#full
+  get diskFullError(): HeadraceError | null {
+    return this.#refusal ?? this.#diskFullError
   }
 
   /** What the last write failed with; null when it went through. */
@@ -64,28 +64,28 @@ export class Impairment {
   }
 
   /** The servers beside home that have not answered for long, or take no writes. */
-  get away(): { readonly name: string; readonly reason: string }[] {
-    return this.#servers.flatMap(({ name, checkup: { reason } }) => (reason === null ? [] : [{ name, reason }]))
+  get unavailableServers(): { readonly name: string; readonly reason: string }[] {
+    return this.#servers.flatMap(({ name, healthProbe: { reason } }) => (reason === null ? [] : [{ name, reason }]))
   }
 
   /** Why no command would go through, in words; null when one would. */
   get reason(): string | null {
-    const { full, away: lacking } = this
-    if (full !== null) {
-      const name = this.#serverOf(full)
-      if (name === null) return full.message
-      lacking.unshift({ name, reason: full.message })
+    const { diskFullError, unavailableServers: unavailable } = this
+    if (diskFullError !== null) {
+      const name = this.#serverOf(diskFullError)
+      if (name === null) return diskFullError.message
+      unavailable.unshift({ name, reason: diskFullError.message })
     }
-    const isStopped = (command: AnyCommand): boolean => lacking.some(({ name }) => usesDatabase(command, name))
-    const [first] = lacking
-    return first !== undefined && [...this.#commands.values()].every(isStopped) ? first.reason : this.#writes.reason
+    const isStopped = (command: AnyCommand): boolean => unavailable.some(({ name }) => usesDatabase(command, name))
+    const [first] = unavailable
+    return first !== undefined && [...this.#commands.values()].every(isStopped) ? first.reason : this.#writeProbe.reason
   }
 
   /** The kinds of all that has lasted, whether or not it stops every command. */
-  get troubles(): StorageTrouble[] {
-    const checkups = [...this.#servers.map(({ checkup }) => checkup), this.#writes]
-    const kinds = checkups.filter(({ reason }) => reason !== null).map(({ error }) => troubleIn(error) ?? 'away')
-    return this.full === null ? kinds : ['full', ...kinds]
+  get faults(): StorageFault[] {
+    const probes = [...this.#servers.map(({ healthProbe }) => healthProbe), this.#writeProbe]
+    const kinds = probes.filter(({ reason }) => reason !== null).map(({ error }) => storageFaultOf(error) ?? 'away')
+    return this.diskFullError === null ? kinds : ['full', ...kinds]
   }
 
   /** What a caller of this command is refused with for now; null when it is not. */
@@ -95,26 +95,26 @@ export class Impairment {
     return server === null || usesDatabase(this.#commands.get(command) ?? null, server) ? this.#refusal : null
   }
 
-  writeFailed(error: HeadraceError): void {
+  recordFailure(error: HeadraceError): void {
     this.#failure = error
-    if (error.code === 'sql-busy' || isCrowded(error) || isShutOut(error)) this.#isDoubted = true
+    if (error.code === 'sql-busy' || isOutOfConnections(error) || isConnectionRejected(error)) this.#needsProbeWrite = true
     for (const server of this.#servers) server.mustWrite = true
-    const full = fullDiskIn(error)
+    const full = diskFullErrorOf(error)
     if (full === null) return
     if (full === error) this.#refusal = new HeadraceError(error.code, error.message, { retryAfterMs: 1_000, cause: error })
-    if (this.#home.checkRoom === undefined) return
-    this.#full = full
-    this.#holdOff.failed()
+    if (this.#home.checkCapacity === undefined) return
+    this.#diskFullError = full
+    this.#probeBackoff.recordFailure()
   }
 
-  written(): void {
+  recordWrite(): void {
     this.#failure = null
     this.#refusal = null
-    this.#isDoubted = false
+    this.#needsProbeWrite = false
     this.#writtenAt = performance.now()
-    this.#writes.passed()
+    this.#writeProbe.markHealthy()
     // While a disk is full, home may still keep commands, and other databases apply them.
-    if (this.#full === null) this.#holdOff.written()
+    if (this.#diskFullError === null) this.#probeBackoff.recordWrite()
   }
 
   /** Finds out whether a disk that was full has room again. Throws what ends the owner. */
@@ -126,7 +126,7 @@ export class Impairment {
       }
     } catch (error) {
       if (isFatal(error) || !HeadraceError.is(error)) throw error
-      this.writeFailed(error)
+      this.recordFailure(error)
     }
   }
 
@@ -136,28 +136,28 @@ export class Impairment {
     return this.#servers.find(({ name }) => name === error.details?.['database'])?.name ?? this.#serverOf(error.cause)
   }
 
-  async #tryWrite(): Promise<void> {
-    if (this.#full !== null) await this.#checkRoom(this.#full)
-    if (!this.#isDoubted) return
+  async #probeWrite(): Promise<void> {
+    if (this.#diskFullError !== null) await this.#checkDiskSpace(this.#diskFullError)
+    if (!this.#needsProbeWrite) return
     // A fatal error needs no handling here, because home also refuses the owner's next call.
     await this.#home.probe()
-    this.#isDoubted = false
+    this.#needsProbeWrite = false
   }
 
-  async #checkRoom(full: HeadraceError): Promise<void> {
+  async #checkDiskSpace(full: HeadraceError): Promise<void> {
     try {
-      await this.#home.checkRoom?.()
+      await this.#home.checkCapacity?.()
     } catch (error) {
       // A server that refuses the question itself cannot tell: the next batch does.
       if (isOutage(error)) return
     }
-    if (this.#full === full && this.#holdOff.believes()) this.#full = null
+    if (this.#diskFullError === full && this.#probeBackoff.acceptsProbe()) this.#diskFullError = null
   }
 }
 
 /** The error or its cause, when that says that the tables of a database cannot grow; else null. */
-function fullDiskIn(error: unknown): HeadraceError | null {
+function diskFullErrorOf(error: unknown): HeadraceError | null {
   if (!HeadraceError.is(error)) return null
-  if (error.code !== 'disk-full') return fullDiskIn(error.cause)
-  return isOfTemporaryFile(error) ? null : error
+  if (error.code !== 'disk-full') return diskFullErrorOf(error.cause)
+  return isTemporaryFileError(error) ? null : error
 }

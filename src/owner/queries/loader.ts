@@ -1,40 +1,45 @@
 /** Runs the `load` of queries in this process, on read-only connections. */
 import type { Identity } from '../../app/command.ts'
 import type { Definition } from '../../app/definition.ts'
-import { validated, validCaller } from '../../app/validate.ts'
-import { withinTime } from '../../app/user-code-timeout.ts'
+import { validateInput, validateCaller } from '../../app/validate.ts'
+import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
 import type { Readers } from '../../home/contract.ts'
 import type { QueryLoader } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
 import { readHandles } from '../tables/direct-access.ts'
 
-export function loaderIn({ queries }: Definition, readers: Readers): QueryLoader {
+export function createQueryLoader({ queries }: Definition, readers: Readers): QueryLoader {
   return {
-    async load({ query: name, input: text, tenant, caller: sender, silences = 0 }, timeoutMs) {
-      readers.hear(silences)
+    async load({ query: name, input: text, tenant, caller: callerText, silences = 0 }, timeoutMs) {
+      readers.observeTimeouts(silences)
       const query = queries.get(name)
       if (query === undefined) throw new HeadraceError('query-unknown', `There is no query '${name}'.`)
       const { input, caller: schema, databases: handles = {}, tables, key, load } = query.definition
-      const caller: unknown = await validCaller(`query '${name}'`, schema, sender, timeoutMs)
-      const value = await validated(`query '${name}'`, input, JSON.parse(text), timeoutMs)
+      const caller: unknown = await validateCaller(`query '${name}'`, schema, callerText, timeoutMs)
+      const value = await validateInput(`query '${name}'`, input, JSON.parse(text), timeoutMs)
       const databases: Record<string, unknown> = tables === undefined ? {} : readHandles(tables, (each) => readers.database(each))
       for (const [each, handle] of Object.entries(handles)) databases[each] = readers.database(handle.name)
-      const from = key === undefined || key.length > 1 ? { tenant, caller } : new Everybody(name)
+      const identity = key === undefined || key.length > 1 ? { tenant, caller } : new SharedResultIdentity(name)
       const failed = (what: string, cause: unknown): HeadraceError =>
         HeadraceError.is(cause)
           ? cause
           : new HeadraceError('query-failed', `Query '${name}' ${what}: ${errorMessage(cause)}`, {
               cause,
             })
-      let answer: unknown
+      let result: unknown
       try {
-        answer = await withinTime(`query '${name}'`, timeoutMs, () => load(value, databases as never, from as never), 'query-timeout')
+        result = await withUserCodeTimeout(
+          `query '${name}'`,
+          timeoutMs,
+          () => load(value, databases as never, identity as never),
+          'query-timeout',
+        )
       } catch (error) {
         throw failed('failed', error)
       }
       try {
-        return JSON.stringify(answer) ?? 'null'
+        return JSON.stringify(result) ?? 'null'
       } catch (error) {
         throw failed('returned a result that cannot be serialized as JSON (a BigInt needs String())', error)
       }
@@ -43,7 +48,7 @@ export function loaderIn({ queries }: Definition, readers: Readers): QueryLoader
 }
 
 /** Who asks a query whose answers are cached under a key that does not look at who asks: what one may see, all would get. */
-class Everybody implements Identity {
+class SharedResultIdentity implements Identity {
   readonly #query: string
 
   constructor(query: string) {

@@ -3,18 +3,18 @@ import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import {
   afterTest,
-  awaited,
+  waitForOutcome,
   codeOf,
   errorOf,
   Gates,
-  heard,
-  next,
+  collectEvents,
+  nextEvent,
   rowsOf,
-  started,
+  startForTest,
   stateOf,
   temporaryFolder,
 } from '../../../test/support/apps.ts'
-import { Remote, withCommit } from '../../../test/support/server-homes.ts'
+import { RemoteDatabase, withCommit } from '../../../test/support/server-homes.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import type { DecidingHome } from '../../home/contract.ts'
 import { accept, type AnyQuery, type App, type AppOptions, command, defineApp, query, type RunContext } from '../../index.ts'
@@ -31,7 +31,7 @@ const put = command('thing.put', {
 })
 
 async function appOf(queries: readonly AnyQuery[], options: AppOptions = {}): Promise<App> {
-  return started(defineApp({ name: 'asking', commands: [put], queries, dataDir: temporaryFolder(), ...options }))
+  return startForTest(defineApp({ name: 'asking', commands: [put], queries, dataDir: temporaryFolder(), ...options }))
 }
 
 describe('a query', () => {
@@ -52,7 +52,7 @@ describe('a query', () => {
       databases,
       load: async ({ id }, { store }) => (await store.selectIn<{ n: number }>('t', 'id', [id]))[0]?.n ?? null,
     })
-    const app = await started(defineApp({ name: 'asking', commands: [put, slow], queries: [get], dataDir: temporaryFolder() }))
+    const app = await startForTest(defineApp({ name: 'asking', commands: [put, slow], queries: [get], dataDir: temporaryFolder() }))
     await app.submit(put, { id: 'a', n: 1 })
     expect(await app.query(get, { id: 'a' })).toBe(1)
     const writing = app.submit(slow, { id: 'b' })
@@ -93,9 +93,9 @@ describe('a query', () => {
     const input = z.object({})
     const load = (): { n: bigint } => ({ n: 2n ** 64n })
     const huge = query('thing.huge', { input, load })
-    const kept = query('thing.kept', { input, load, key: () => 'kept' })
-    const app = await appOf([huge, kept])
-    for (const each of [huge, kept]) {
+    const cached = query('thing.kept', { input, load, key: () => 'kept' })
+    const app = await appOf([huge, cached])
+    for (const each of [huge, cached]) {
       const error = await errorOf(app.query(each, {}))
       expect([error.code, error.message]).toEqual(['query-failed', expect.stringMatching(/JSON.*BigInt.*String\(\)/)])
     }
@@ -110,7 +110,7 @@ describe('a query', () => {
     })
     const bad = query('query.bad', { input: z.object({}), databases, load: (_input, { store }) => store.sql`select * from nowhere` })
     const app = await appOf([broken, bad])
-    const events = heard('headrace:query')
+    const events = collectEvents('headrace:query')
     expect(await codeOf(app.query(broken, {}))).toBe('query-failed')
     expect(await codeOf(app.query(bad, {}))).toBe('sql-failed')
     expect(events.map(({ ok }) => ok)).toEqual([false, false])
@@ -123,11 +123,11 @@ describe('a query', () => {
   })
 
   it('that waits to know which answers are old is given up after its time as well', async () => {
-    const kept = query('query.kept', { input: z.object({}), key: () => 'k', timeoutMs: 20, load: () => 1 })
-    const { definition } = defineApp({ name: 'asking', commands: [put], queries: [kept] })
+    const cached = query('query.kept', { input: z.object({}), key: () => 'k', timeoutMs: 20, load: () => 1 })
+    const { definition } = defineApp({ name: 'asking', commands: [put], queries: [cached] })
     const queries = new Queries(definition, { load: async () => '1' }, () => new Promise(() => undefined))
     afterTest(() => queries.close())
-    expect(await codeOf(queries.ask({ query: 'query.kept', tenant: 'default', caller: '', input: '{}' }, undefined))).toBe('query-timeout')
+    expect(await codeOf(queries.run({ query: 'query.kept', tenant: 'default', caller: '', input: '{}' }, undefined))).toBe('query-timeout')
   })
 
   it('past queriesMax is refused at once, also while the caller of an earlier one has left', async () => {
@@ -162,7 +162,7 @@ describe('a caller who left before it began', () => {
       },
     })
     const app = await appOf([fails])
-    const events = heard('headrace:query')
+    const events = collectEvents('headrace:query')
     expect(await codeOf(app.query(fails, {}, { signal: AbortSignal.abort() }))).toBe('wait-aborted')
     gates.open('fail')
     while (events.length === 0) await new Promise(setImmediate)
@@ -178,7 +178,7 @@ describe('a query with a key', () => {
     }
     const bad = command('thing.bad', { input, key: ({ id }) => id, databases, run })
     const dataDir = temporaryFolder()
-    const app = await started(defineApp({ name: 'asking', commands: [bad, put], dataDir }))
+    const app = await startForTest(defineApp({ name: 'asking', commands: [bad, put], dataDir }))
     expect(await app.submit(bad, { id: 'a', n: 1 })).toMatchObject({ status: 'failed', code: 'cache-key-invalid' })
     expect(await app.submit(put, { id: 'b', n: 2 })).toMatchObject({ status: 'committed' })
     expect(rowsOf(join(dataDir, 'store.sqlite'), 'select id from t')).toEqual([{ id: 'b' }])
@@ -206,7 +206,7 @@ describe('a query with a key', () => {
         return accept(null, { invalidates: members.map((id) => `unread:${id}`) })
       },
     })
-    const tell = command('room.tell', {
+    const announce = command('room.tell', {
       input: z.object({}),
       key: () => 'room',
       databases,
@@ -220,10 +220,10 @@ describe('a query with a key', () => {
         )
       },
     })
-    const app = await started(defineApp({ name: 'room', commands: [say, tell], queries: [unread], dataDir: temporaryFolder() }))
+    const app = await startForTest(defineApp({ name: 'room', commands: [say, announce], queries: [unread], dataDir: temporaryFolder() }))
     const seen = (): Promise<number[]> => Promise.all(members.map((member) => app.query(unread, { member })))
     const counts = [await seen()]
-    for (const each of [say, tell, say]) {
+    for (const each of [say, announce, say]) {
       await app.submit(each, {})
       counts.push(await seen())
     }
@@ -253,7 +253,7 @@ describe('a query with a key', () => {
       invalidates: ({ id }) => [`thing:${id}`],
       run: async ({ input, databases }) => accept(await databases.store.upsertMany('t', 'id', [input])),
     })
-    const app = await started(defineApp({ name: 'asking', commands: [change], queries: [cached], dataDir: temporaryFolder() }))
+    const app = await startForTest(defineApp({ name: 'asking', commands: [change], queries: [cached], dataDir: temporaryFolder() }))
     for (let n = 1; n <= 20; n++) {
       await app.submit(change, { id: 'a', n })
       // Never one older than what was just acknowledged.
@@ -265,7 +265,7 @@ describe('a query with a key', () => {
   })
 
   it('is not kept when it was loaded before every database showed a commit', async () => {
-    const remote = new Remote('stock')
+    const remote = new RemoteDatabase('stock')
     const stock = remote.handle
     const change = command('item.change', {
       input: z.object({ n: z.number() }),
@@ -285,10 +285,12 @@ describe('a query with a key', () => {
       databases: { stock },
       load: async (_input, { stock }) => (await stock.selectIn<{ n: number }>('item', 'id', ['a']))[0]?.n,
     })
-    const app = await started(defineApp({ name: 'asking', commands: [change], queries: [get], home: store, dataDir: temporaryFolder() }))
+    const app = await startForTest(
+      defineApp({ name: 'asking', commands: [change], queries: [get], home: store, dataDir: temporaryFolder() }),
+    )
     await app.submit(change, { n: 1 })
     remote.fault = (call) => (call === 'commitPrepared' ? 'lost-before' : null)
-    const decided = next('headrace:batch')
+    const decided = nextEvent('headrace:batch')
     const second = app.submit(change, { n: 2 })
     await decided
     expect(await app.query(get, {})).toBe(1)
@@ -319,17 +321,17 @@ describe('a query with a key', () => {
       if (record.position > 1) await gates.pass('answer')
       return committed
     })
-    const app = await started(
-      new HeadraceApp(definition, { seen: (open) => async (options) => slowly((await open(options)) as DecidingHome) }),
+    const app = await startForTest(
+      new HeadraceApp(definition, { wrapOpenHome: (open) => async (options) => slowly((await open(options)) as DecidingHome) }),
     )
     await app.submit(change, { id: 'a', n: 1 })
     expect(await app.query(get, {})).toBe(1)
     const second = app.submit(change, { id: 'a', n: 2 }, { id: 'second' })
     await gates.reached('answer')
     expect(await stateOf(app, 'thing.change', 'second')).toEqual({ state: 'pending' })
-    const asked = awaited(app, 'thing.change', 'second', new AbortController().signal)
+    const pending = waitForOutcome(app, 'thing.change', 'second', new AbortController().signal)
     gates.open('answer')
-    expect([(await second).status, (await asked).status]).toEqual(['committed', 'committed'])
+    expect([(await second).status, (await pending).status]).toEqual(['committed', 'committed'])
     expect(await app.query(get, {})).toBe(2)
   })
 })

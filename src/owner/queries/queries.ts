@@ -5,16 +5,16 @@
  */
 import type { Definition } from '../../app/definition.ts'
 import type { AnyQuery } from '../../app/query.ts'
-import { answerTtlMs } from '../../app/query.ts'
+import { resultTtlMsDefault } from '../../app/query.ts'
 import type { Limits } from '../../app/options.ts'
-import { validCaller, validated } from '../../app/validate.ts'
-import { withinTime } from '../../app/user-code-timeout.ts'
+import { validateCaller, validateInput } from '../../app/validate.ts'
+import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
 import { type Cache, createCache } from '../../cache/cache.ts'
 import type { QueryLoader, QueryMessage } from '../../link/contract.ts'
-import { tell } from '../../std/diagnostics.ts'
+import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { nearest } from '../../std/text/nearest-word.ts'
+import { nearestWord } from '../../std/text/nearest-word.ts'
 import { abortable } from '../backlog/abortable-wait.ts'
 
 export class Queries {
@@ -23,25 +23,25 @@ export class Queries {
   readonly #limits: Limits
   readonly #loader: QueryLoader
   readonly #cache: Cache
-  readonly #current: () => Promise<void> | null
+  readonly #waitUntilFresh: () => Promise<void> | null
   #running = 0
-  readonly #life = new Lifetime()
+  readonly #lifetime = new Lifetime()
 
   /** How often answers were dropped: the version of what a drop lets stand. */
-  #drops = 0
+  #invalidations = 0
 
   /** `current` resolves when the cache has dropped what other nodes made old; null while there is nothing to wait for. */
   constructor(
     { name, queries, options }: Pick<Definition, 'name' | 'queries' | 'options'>,
     loader: QueryLoader,
-    current: () => Promise<void> | null = () => null,
+    waitUntilFresh: () => Promise<void> | null = () => null,
   ) {
     this.#app = name
     this.#queries = queries
     this.#limits = options
     this.#loader = loader
     this.#cache = createCache({ name, bytesMax: options.cacheBytesMax })
-    this.#current = current
+    this.#waitUntilFresh = waitUntilFresh
   }
 
   get stats(): ReturnType<Cache['stats']> {
@@ -49,23 +49,23 @@ export class Queries {
   }
 
   /** Throws 'query-unknown', 'caller-unknown', 'caller-refused', 'input-invalid', 'overloaded', 'query-timeout', 'query-failed', 'wait-aborted'. */
-  async ask(message: QueryMessage, signal: AbortSignal | undefined): Promise<string> {
-    const query = this.#query(message.query)
+  async run(message: QueryMessage, signal: AbortSignal | undefined): Promise<string> {
+    const query = this.#requireQuery(message.query)
     if (this.#running >= this.#limits.queriesMax)
       throw new HeadraceError(
         'overloaded',
         `${this.#running} queries are running; queriesMax is ${this.#limits.queriesMax}. Send the query again after the pause.`,
         { retryAfterMs: 1_000 },
       )
-    return abortable(this.#counted(query, message), signal)
+    return abortable(this.#runCounted(query, message), signal)
   }
 
   /** Drops cached answers that a commit has made old; a load that began before is neither kept nor joined. */
-  async drop(keys: ReadonlySet<string>): Promise<void> {
+  async invalidate(keys: ReadonlySet<string>): Promise<void> {
     // The last batch may end after the cache has.
-    if (keys.size === 0 || this.#life.isOver) return
+    if (keys.size === 0 || this.#lifetime.isClosed) return
     // Numbers of batches do not serve: a batch may drop its keys twice, and after a failover of home its number may come again.
-    const version = ++this.#drops
+    const version = ++this.#invalidations
     await this.#cache.change([...keys].map((name) => ({ kind: 'key', name, version })))
   }
 
@@ -75,51 +75,51 @@ export class Queries {
   }
 
   close(): Promise<void> {
-    return this.#life.close(() => this.#cache.close())
+    return this.#lifetime.close(() => this.#cache.close())
   }
 
   /** Counts as running until it ends, also when its caller has left before. */
-  async #counted(query: AnyQuery, message: QueryMessage): Promise<string> {
+  async #runCounted(query: AnyQuery, message: QueryMessage): Promise<string> {
     const startedAt = performance.now()
     this.#running += 1
     let ok = false
     try {
-      const answer = await this.#answer(query, message)
+      const result = await this.#resolve(query, message)
       ok = true
-      return answer
+      return result
     } finally {
       this.#running -= 1
-      tell('headrace:query', () => ({ app: this.#app, query: query.name, ms: performance.now() - startedAt, ok }))
+      publish('headrace:query', () => ({ app: this.#app, query: query.name, ms: performance.now() - startedAt, ok }))
     }
   }
 
-  async #answer({ definition, name }: AnyQuery, message: QueryMessage): Promise<string> {
+  async #resolve({ definition, name }: AnyQuery, message: QueryMessage): Promise<string> {
     const timeoutMs = definition.timeoutMs ?? this.#limits.queryTimeoutMs
     if (definition.key === undefined) return this.#loader.load(message, timeoutMs)
     // Before the cache is looked at: an answer is there for whoever may ask.
     // Nothing is awaited that is no promise: the process is watched for a schema that hangs only until this call returns.
-    const who = validCaller(`query '${name}'`, definition.caller, message.caller, timeoutMs)
-    const caller = (who instanceof Promise ? await who : who) as never
-    const checked: unknown = validated(`query '${name}'`, definition.input, JSON.parse(message.input), timeoutMs)
+    const validatedCaller = validateCaller(`query '${name}'`, definition.caller, message.caller, timeoutMs)
+    const caller = (validatedCaller instanceof Promise ? await validatedCaller : validatedCaller) as never
+    const checked: unknown = validateInput(`query '${name}'`, definition.input, JSON.parse(message.input), timeoutMs)
     const input: unknown = checked instanceof Promise ? await checked : checked
     const key = definition.key(input, { tenant: message.tenant, caller })
-    const current = this.#current()
-    if (current !== null) await withinTime(`query '${name}'`, timeoutMs, () => current, 'query-timeout')
-    const answer = await this.#cache.get(key, () => this.#loader.load(message, timeoutMs), {
+    const freshness = this.#waitUntilFresh()
+    if (freshness !== null) await withUserCodeTimeout(`query '${name}'`, timeoutMs, () => freshness, 'query-timeout')
+    const result = await this.#cache.get(key, () => this.#loader.load(message, timeoutMs), {
       hardTimeoutMs: timeoutMs,
       loadTimeoutMs: timeoutMs,
-      ttlMs: definition.ttlMs ?? answerTtlMs,
+      ttlMs: definition.ttlMs ?? resultTtlMsDefault,
     })
-    return answer as string
+    return result as string
   }
 
-  #query(name: string): AnyQuery {
+  #requireQuery(name: string): AnyQuery {
     const query = this.#queries.get(name)
     if (query !== undefined) return query
-    const proposal = nearest(name, [...this.#queries.keys()])
+    const suggestion = nearestWord(name, [...this.#queries.keys()])
     throw new HeadraceError(
       'query-unknown',
-      `There is no query ${JSON.stringify(name.slice(0, 80))}${proposal === null ? '' : `; did you mean '${proposal}'?`}`,
+      `There is no query ${JSON.stringify(name.slice(0, 80))}${suggestion === null ? '' : `; did you mean '${suggestion}'?`}`,
     )
   }
 }

@@ -4,7 +4,7 @@
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { shown } from '../../std/text/escape.ts'
+import { escapeForDisplay } from '../../std/text/escape.ts'
 import { isThenable } from '../../std/async/thenable.ts'
 import { type BoundTable, idOf, spellingOf } from './bound-tables.ts'
 import { forAbsentRow, type Write } from './writes.ts'
@@ -21,7 +21,7 @@ export interface ReadCall {
   readonly where: Row
 }
 
-export abstract class Access {
+export abstract class TableAccess {
   isOver = false
   /** How many writes were passed to `accept`. */
   protected writeCount = 0
@@ -62,18 +62,18 @@ export abstract class Access {
     this.ended(error, true)
   }
 
-  write(given: Write): void {
+  write(requested: Write): void {
     if (this.isOver) {
-      if (this.#hasReturned) warnOfLateWrite(given)
+      if (this.#hasReturned) warnOfLateWrite(requested)
       return
     }
-    const { shape, values, id } = given
+    const { shape, values, id } = requested
     const absent = this.#absent?.get(shape.table)
     const key = absent === undefined ? '' : (id ?? spellingOf(shape.table.key, values))
-    const write = absent?.has(key) === true ? forAbsentRow(given) : given
+    const write = absent?.has(key) === true ? forAbsentRow(requested) : requested
     if (write === null) return
     // A trigger may create any row, and so may a write with a key that only the database can compare.
-    if (shape.spreads !== null) this.#absent = null
+    if (shape.sideEffectFallback !== null) this.#absent = null
     else if (shape.createsRows && (id === null || this.#hasUncertainKey)) absent?.clear()
     else if (shape.createsRows) absent?.delete(key)
     this.writeCount += 1
@@ -81,13 +81,13 @@ export abstract class Access {
   }
 
   /** Called with what a read returns. `writeCount` is as of the read's call. */
-  protected noteResult(read: ReadCall, writeCount: number, result: unknown): void {
+  protected recordResult(read: ReadCall, writeCount: number, result: unknown): void {
     const { kind, table } = read
     if (kind === 'find') {
       const { length } = result as Row[]
       this.#foundRows += length
       this.spend(length)
-      if (this.#foundRows > foundRowsMax) this.fail(tooMuch(`found more than ${foundRowsMax} rows`))
+      if (this.#foundRows > foundRowsMax) this.fail(limitError(`found more than ${foundRowsMax} rows`))
     } else if ((kind === 'id' || result === null) && writeCount === this.writeCount) {
       const key = kind === 'id' ? { [table.key[0] as string]: result as SqlValue } : read.where
       const id = idOf(table, table.key, key)
@@ -101,10 +101,10 @@ export abstract class Access {
   protected spend(_work: number): void {}
 
   /** Called for each call of the handler. */
-  count(isWrite: boolean): void {
+  countCall(isWrite: boolean): void {
     this.spend(1)
     if (isWrite ? ++this.#writes <= writesMax : ++this.#reads <= readsMax) return
-    const error = tooMuch(`made more than ${isWrite ? `${writesMax} writes` : `${readsMax} reads`}`)
+    const error = limitError(`made more than ${isWrite ? `${writesMax} writes` : `${readsMax} reads`}`)
     this.fail(error)
     // A read that never settles ends a loop that awaits it, even inside `try`. Only an error ends a synchronous loop.
     if (isWrite || this.#reads > 2 * readsMax) throw error
@@ -123,15 +123,15 @@ export abstract class Access {
   }
 }
 
-const tooMuch = (what: string): HeadraceError =>
+const limitError = (what: string): HeadraceError =>
   new HeadraceError('table-limit', `The handler ${what}. End its loop, or split the work into several commands.`)
 
 const warned = new Set<string>()
 
 /** Throwing would end the process, because nobody awaits the code that makes such a write. */
 function warnOfLateWrite({ shape }: Write): void {
-  const message = `${shape.verb}() on the table '${shape.table.schema.name}' was ignored, because its handler had already returned. Await all work before the handler returns.`
+  const message = `${shape.method}() on the table '${shape.table.schema.name}' was ignored, because its handler had already returned. Await all work before the handler returns.`
   if (warned.has(message)) return
   warned.add(message)
-  process.emitWarning(shown(message), { code: 'HEADRACE_LATE_WRITE' })
+  process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_LATE_WRITE' })
 }

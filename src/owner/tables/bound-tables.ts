@@ -19,14 +19,14 @@ export interface BoundTable {
   /** The columns that the database may set in any write. */
   readonly computed: readonly string[]
   /** Set if every write may change any row of any table. */
-  anyWriteSpreads: Fallback | null
+  anyWriteFallback: Fallback | null
   /** Set if a delete, or a change of a related column, may change any row of any table. */
-  relatedWriteSpreads: Fallback | null
+  relatedWriteFallback: Fallback | null
   /** The foreign keys among the segment's tables in which this table is the child, the parent or both. */
-  readonly links: Link[]
+  readonly links: ForeignKeyLink[]
 }
 
-export interface Link {
+export interface ForeignKeyLink {
   readonly child: BoundTable
   readonly columns: readonly string[]
   readonly parent: BoundTable
@@ -42,7 +42,7 @@ export interface Binding {
 /** A row in memory. */
 export type PredictedRow = Readonly<Record<string, Predicted>>
 
-export class Layout {
+export class BoundTables {
   readonly #tables: readonly BoundTable[]
   /** For a command with a misdeclared table, the error that says so. */
   readonly #bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>
@@ -52,9 +52,9 @@ export class Layout {
     this.#bindings = bindings
   }
 
-  static async of(schemas: TableSchemas, batch: Batch, commands: ReadonlySet<AnyCommand>): Promise<Layout> {
+  static async of(schemas: TableSchemas, batch: Batch, commands: ReadonlySet<AnyCommand>): Promise<BoundTables> {
     const databases = new Map<string, Database>()
-    const described = new Map<DeclaredTable, Described>()
+    const described = new Map<DeclaredTable, DescribedTable>()
     const bindings = new Map<AnyCommand, readonly Binding[] | HeadraceError>()
     for (const command of commands) {
       try {
@@ -82,7 +82,7 @@ export class Layout {
           named.map(([name, declared]) => ({ name, declared, table: bound.get(declared) as BoundTable })),
         )
     }
-    return new Layout([...new Set(bound.values())], bindings)
+    return new BoundTables([...new Set(bound.values())], bindings)
   }
 
   /** Throws 'table-invalid' if the command has a misdeclared table. */
@@ -102,11 +102,11 @@ export class Layout {
   }
 }
 
-interface Described extends Pick<BoundTable, 'database' | 'catalog' | 'schema'> {
+interface DescribedTable extends Pick<BoundTable, 'database' | 'catalog' | 'schema'> {
   readonly declared: DeclaredTable
 }
 
-function bind(described: readonly Described[]): Map<DeclaredTable, BoundTable> {
+function bind(described: readonly DescribedTable[]): Map<DeclaredTable, BoundTable> {
   const bound = new Map<DeclaredTable, BoundTable>()
   for (const ofDatabase of groupBy(described, ({ database }) => database).values()) {
     const tables: BoundTable[] = []
@@ -119,34 +119,36 @@ function bind(described: readonly Described[]): Map<DeclaredTable, BoundTable> {
       for (const [key, same] of byKey) {
         const table = boundTable(same, key === '' ? [] : key.split(','), isWritable)
         const { name, cascades } = table.schema
-        if (byKey.size > 1) table.anyWriteSpreads ??= { reason: 'two-keys', table: name, detail: null }
-        if (cascades === 'parent' || hasCascadeChild) table.relatedWriteSpreads = { reason: 'cascade', table: name, detail: null }
+        if (byKey.size > 1) table.anyWriteFallback ??= { reason: 'two-keys', table: name, detail: null }
+        if (cascades === 'parent' || hasCascadeChild) table.relatedWriteFallback = { reason: 'cascade', table: name, detail: null }
         tables.push(table)
         for (const { declared } of same) bound.set(declared, table)
       }
     }
-    link(tables)
+    linkForeignKeys(tables)
   }
   return bound
 }
 
-function boundTable(same: readonly [Described, ...Described[]], key: readonly string[], isWritable: boolean): BoundTable {
+function boundTable(same: readonly [DescribedTable, ...DescribedTable[]], key: readonly string[], isWritable: boolean): BoundTable {
   const [{ database, catalog, schema }] = same
   const writers = same.map(({ declared }) => declared.options).filter(({ readOnly }) => readOnly !== true)
   const computed = writers.flatMap(({ triggersSet = [] }) => triggersSet)
   for (const { name, isComputed } of schema.columns.values()) if (isComputed) computed.push(name)
-  const spreads = schema.sideEffects !== null && writers.some(({ triggersSet }) => triggersSet === undefined)
-  const anyWriteSpreads: Fallback | null = spreads ? { reason: 'side-effects', table: schema.name, detail: schema.sideEffects } : null
-  return { database, catalog, schema, key, isWritable, computed, anyWriteSpreads, relatedWriteSpreads: null, links: [] }
+  const hasSideEffects = schema.sideEffects !== null && writers.some(({ triggersSet }) => triggersSet === undefined)
+  const anyWriteFallback: Fallback | null = hasSideEffects
+    ? { reason: 'side-effects', table: schema.name, detail: schema.sideEffects }
+    : null
+  return { database, catalog, schema, key, isWritable, computed, anyWriteFallback, relatedWriteFallback: null, links: [] }
 }
 
 /** Tables are matched by name without schema. A link too many only keeps more writes in their order. */
-function link(tables: readonly BoundTable[]): void {
+function linkForeignKeys(tables: readonly BoundTable[]): void {
   for (const child of tables) {
     for (const { parent: name, columns, parentColumns } of child.schema.foreignKeys) {
       for (const parent of tables) {
         if (!`.${parent.schema.name.toLowerCase()}`.endsWith(`.${name}`)) continue
-        const found: Link = { child, columns, parent, parentColumns: parentColumns ?? parent.schema.primaryKey }
+        const found: ForeignKeyLink = { child, columns, parent, parentColumns: parentColumns ?? parent.schema.primaryKey }
         for (const table of new Set([child, parent])) table.links.push(found)
       }
     }

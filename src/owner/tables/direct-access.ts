@@ -1,10 +1,10 @@
 /** Tables without batching: each call is one statement. Queries read this way, and so does a command that runs alone under a savepoint. */
 import type { Tables } from '../../app/table.ts'
-import type { ReadDatabase, Row, Selecting, SqlValue } from '../../databases/contract.ts'
-import { Access, type ReadCall } from './access.ts'
-import { findRowsMax, ReadHandle, type Reading, tablesOf, tooManyRows } from './table-handle.ts'
+import type { ReadDatabase, Row, InternalSelectOptions, SqlValue } from '../../databases/contract.ts'
+import { TableAccess, type ReadCall } from './access.ts'
+import { findRowsMax, ReadHandle, type TableReader, tablesOf, tooManyRows } from './table-handle.ts'
 import type { Binding, BoundTable, PredictedRow } from './bound-tables.ts'
-import { asArguments, send, type Write } from './writes.ts'
+import { asArguments, sendWrites, type Write } from './writes.ts'
 
 export interface ReadTable extends Pick<BoundTable, 'key' | 'isWritable'> {
   readonly database: ReadDatabase
@@ -13,7 +13,7 @@ export interface ReadTable extends Pick<BoundTable, 'key' | 'isWritable'> {
 
 /** Reads the rows that equal one of `wheres`. The conditions all name the same columns. */
 export function select({ database, schema, isWritable }: ReadTable, wheres: readonly Row[], limit?: number): Promise<Row[]> {
-  const options: Selecting = { lock: isWritable, keepsKeys: true, limit }
+  const options: InternalSelectOptions = { lock: isWritable, keepsKeys: true, limit }
   return database.selectIn(schema.name, ...asArguments(Object.keys(wheres[0] ?? {}), wheres), options)
 }
 
@@ -33,7 +33,7 @@ export function sortByKey<R extends PredictedRow>(rows: R[], key: readonly strin
 /** An id as the database returns it. */
 export const idValue = (id: bigint): SqlValue => (id <= Number.MAX_SAFE_INTEGER ? Number(id) : id)
 
-const reading: Reading<ReadTable> = {
+const directReader: TableReader<ReadTable> = {
   async get(table, key) {
     const [row] = await select(table, [key])
     return row === undefined ? null : Object.freeze(row)
@@ -49,7 +49,7 @@ const reading: Reading<ReadTable> = {
 export function readHandles(tables: Tables, databaseOf: (name: string) => ReadDatabase): Record<string, unknown> {
   const handles = Object.entries(tables).map(([name, declared]) => {
     const table: ReadTable = { database: databaseOf(declared.database.name), schema: declared, key: declared.keyColumns, isWritable: false }
-    return [name, new ReadHandle(declared, null, table, reading)]
+    return [name, new ReadHandle(declared, null, table, directReader)]
   })
   return Object.fromEntries(handles)
 }
@@ -62,11 +62,11 @@ export function runDirectly<T>(bindings: readonly Binding[], handler: (tables: o
   })
 }
 
-class DirectAccess extends Access {
+class DirectAccess extends TableAccess {
   readonly #resolve: (result: unknown) => void
   readonly #reject: (error: unknown) => void
   readonly #lastIds = new Map<BoundTable, Promise<bigint>>()
-  #unanswered = 0
+  #pendingReads = 0
 
   constructor(resolve: (result: unknown) => void, reject: (error: unknown) => void) {
     super()
@@ -75,15 +75,15 @@ class DirectAccess extends Access {
   }
 
   get hasPendingReads(): boolean {
-    return this.#unanswered > 0
+    return this.#pendingReads > 0
   }
 
   get(table: BoundTable, key: Row): Promise<unknown> {
-    return this.#read({ kind: 'get', table, where: key }, () => reading.get(table, key))
+    return this.#read({ kind: 'get', table, where: key }, () => directReader.get(table, key))
   }
 
   find(table: BoundTable, where: Row): Promise<unknown> {
-    return this.#read({ kind: 'find', table, where }, () => reading.find(table, where))
+    return this.#read({ kind: 'find', table, where }, () => directReader.find(table, where))
   }
 
   nextId(table: BoundTable): Promise<unknown> {
@@ -98,7 +98,7 @@ class DirectAccess extends Access {
   }
 
   protected accept({ shape, values }: Write): void {
-    send(shape, [values]).catch(() => undefined)
+    sendWrites(shape, [values]).catch(() => undefined)
   }
 
   protected ended(result: unknown, hasFailed: boolean): void {
@@ -111,11 +111,11 @@ class DirectAccess extends Access {
     return new Promise((resolve) => {
       if (this.isOver) return
       const { writeCount } = this
-      this.#unanswered += 1
+      this.#pendingReads += 1
       read().then(
         (value) => {
-          this.#unanswered -= 1
-          this.noteResult(call, writeCount, value)
+          this.#pendingReads -= 1
+          this.recordResult(call, writeCount, value)
           if (!this.isOver) resolve(value)
         },
         (error: unknown) => this.fail(error),

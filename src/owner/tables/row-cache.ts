@@ -28,7 +28,7 @@ export interface Lookup extends ReadCall {
 }
 
 /** A row or null for 'get', rows for 'find', and a number for 'id'. */
-export type Found = PredictedRow | readonly PredictedRow[] | SqlValue
+export type LookupResult = PredictedRow | readonly PredictedRow[] | SqlValue
 
 /** The `id` of the lookup for a command's nth call of `nextId`. */
 export const reservationOf = (position: number, nth: number): string => `${position} ${nth}`
@@ -70,11 +70,11 @@ class CachedTable {
   readonly rows = new Map<string, PredictedRow | null>()
   readonly indexes = new Map<string, Index>()
   /** Results that only the database could match, by the text of their lookup. Any write to the table drops them. */
-  readonly verbatim = new Map<string, Found>()
+  readonly verbatim = new Map<string, LookupResult>()
   /** Reserved ids by lookup, and the highest of them. */
   readonly ids = new Map<string, SqlValue>()
   highestId = 0n
-  wanted: Lookup[] = []
+  requested: Lookup[] = []
   /** The kinds of lookups that need a statement each, because a shared statement could not be divided among them. */
   readonly readAlone = new Set<string>()
 
@@ -83,7 +83,7 @@ class CachedTable {
     hotRows.set(schema, this.hot)
   }
 
-  forget(): void {
+  clear(): void {
     this.rows.clear()
     this.indexes.clear()
     this.verbatim.clear()
@@ -93,28 +93,28 @@ class CachedTable {
 
 export class RowCache {
   /** Why the cache last had to forget something. */
-  lastLoss: Fallback | null = null
+  lastEvictionReason: Fallback | null = null
   writeCount = 0
   /** True if a guess was handed out, and the wave that reads the real row is still due. */
-  owesWave = false
+  needsWave = false
   #hasLoaded = false
   readonly #tables = new Map<BoundTable, CachedTable>()
   readonly #log = new WriteLog()
   #rowsRead = 0
 
   /** Returns undefined if the lookup needs a wave. */
-  peek(lookup: Lookup): Found | undefined {
+  peek(lookup: Lookup): LookupResult | undefined {
     const { kind, table, id } = lookup
-    const cache = this.#of(table)
+    const cache = this.#cacheOf(table)
     if (kind === 'id') return cache.ids.get(id as string)
     const found = id === null ? undefined : kind === 'get' ? cache.rows.get(id) : this.#group(cache, lookup, id)
     return found !== undefined || cache.verbatim.size === 0 ? found : cache.verbatim.get(textOf(lookup))
   }
 
   /** Adds the lookup to the next wave, unless it is cached. Returns whether it is cached. */
-  want(lookup: Lookup): boolean {
+  request(lookup: Lookup): boolean {
     if (this.peek(lookup) !== undefined) return true
-    this.#of(lookup.table).wanted.push(lookup)
+    this.#cacheOf(lookup.table).requested.push(lookup)
     return false
   }
 
@@ -123,35 +123,35 @@ export class RowCache {
    * continues to its next reads, so that they join the first wave. Commands that share a hot row would run again anyway.
    */
   guess({ kind, table, id }: Lookup): PredictedRow | undefined {
-    const row = this.#hasLoaded || this.writeCount > 0 || kind !== 'get' || id === null ? undefined : this.#of(table).guesses?.get(id)
-    this.owesWave ||= row !== undefined
+    const row = this.#hasLoaded || this.writeCount > 0 || kind !== 'get' || id === null ? undefined : this.#cacheOf(table).guesses?.get(id)
+    this.needsWave ||= row !== undefined
     return row
   }
 
-  dropWanted(): void {
-    for (const cache of this.#tables.values()) if (cache.wanted.length > 0) cache.wanted = []
+  clearRequested(): void {
+    for (const cache of this.#tables.values()) if (cache.requested.length > 0) cache.requested = []
   }
 
   /** Starts the statements of a wave. Some lookups may need a further wave. No write may be committed until the promise has settled. */
   async load(): Promise<void> {
     this.#hasLoaded = true
-    this.owesWave = false
+    this.needsWave = false
     const writes = this.#log.send()
     const reads: Promise<() => void>[] = []
     for (const [table, cache] of this.#tables) {
-      if (cache.wanted.length === 0) continue
+      if (cache.requested.length === 0) continue
       let finds = 0
       const groupOf = (lookup: Lookup): string => {
         const shared = statementOf(lookup)
         return lookup.id === null || cache.readAlone.has(shared) ? textOf(lookup) : shared
       }
-      for (const lookups of groupBy(cache.wanted, groupOf).values()) {
+      for (const lookups of groupBy(cache.requested, groupOf).values()) {
         const distinct = [...new Map(lookups.map((lookup) => [lookup.id, lookup])).values()]
         const { kind } = lookups[0]
         if (kind === 'id') reads.push(this.#reserve(table, distinct))
         else if (kind === 'get' || ++finds <= findsPerWaveMax) reads.push(this.#read(table, distinct))
       }
-      cache.wanted = []
+      cache.requested = []
     }
     // A failed statement must leave nothing in the cache, so results are stored only when all have arrived.
     const [stores] = await Promise.all([Promise.all(reads), ...writes])
@@ -169,8 +169,8 @@ export class RowCache {
   commit(write: Write, position: number): void {
     this.writeCount += 1
     const { shape, values, id } = write
-    const { table, verb } = shape
-    const cache = this.#of(table)
+    const { table, method } = shape
+    const cache = this.#cacheOf(table)
     if (
       shape.createsRows &&
       cache.ids.size > 0 &&
@@ -179,21 +179,21 @@ export class RowCache {
     ) {
       // The row may have taken an id that a later command has reserved.
       cache.ids.clear()
-      this.lastLoss = { reason: 'dependent-read', table: table.schema.name, detail: null }
+      this.lastEvictionReason = { reason: 'dependent-read', table: table.schema.name, detail: null }
     }
     if (cache.verbatim.size > 0 || (id === null && table.key.length > 0)) {
       cache.verbatim.clear()
-      this.lastLoss = { reason: 'key-comparison', table: table.schema.name, detail: null }
+      this.lastEvictionReason = { reason: 'key-comparison', table: table.schema.name, detail: null }
     }
-    if (shape.spreads !== null) {
-      for (const each of this.#tables.values()) each.forget()
-      this.lastLoss = shape.spreads
-    } else if (id === null && table.key.length > 0) cache.forget()
-    if (shape.spreads !== null || id === null) return this.#log.push(write)
+    if (shape.sideEffectFallback !== null) {
+      for (const each of this.#tables.values()) each.clear()
+      this.lastEvictionReason = shape.sideEffectFallback
+    } else if (id === null && table.key.length > 0) cache.clear()
+    if (shape.sideEffectFallback !== null || id === null) return this.#log.push(write)
 
     const before = cache.rows.get(id)
     // A row that no run has read is predicted only if a `find` may need it.
-    if (before === undefined && (cache.indexes.size === 0 || (verb !== 'insert' && verb !== 'delete'))) {
+    if (before === undefined && (cache.indexes.size === 0 || (method !== 'insert' && method !== 'delete'))) {
       for (const [name, { columns }] of cache.indexes) if (mayMove(write, columns)) this.#dropIndex(table, name)
       return this.#log.push(write)
     }
@@ -201,12 +201,12 @@ export class RowCache {
     this.#put(table, id, after)
     if (after !== null && cache.written.has(id)) cache.hot.set(id, after)
     else cache.written.add(id)
-    const sent = before === null ? forAbsentRow(write) : verb === 'add' && after !== null ? asUpdate(write, after) : write
+    const sent = before === null ? forAbsentRow(write) : method === 'add' && after !== null ? asUpdate(write, after) : write
     if (sent !== null) this.#log.push(sent)
   }
 
   /** Drops the rows that have unknown values, so that the next wave reads them. */
-  forgetUnknown(): void {
+  evictUnknown(): void {
     for (const { rows, indexes } of this.#tables.values()) {
       for (const [id, row] of rows) {
         if (!hasUnknown(row)) continue
@@ -216,11 +216,11 @@ export class RowCache {
     }
   }
 
-  #of(table: BoundTable): CachedTable {
+  #cacheOf(table: BoundTable): CachedTable {
     return this.#tables.get(table) ?? entryOf(this.#tables, table, () => new CachedTable(table.schema))
   }
 
-  #group({ rows, indexes }: CachedTable, { table, columns }: Lookup, id: string): Found | undefined {
+  #group({ rows, indexes }: CachedTable, { table, columns }: Lookup, id: string): LookupResult | undefined {
     const group = indexes.get(columns.join())?.groups.get(id)
     if (group === undefined) return undefined
     group.sorted ??= sortByKey(
@@ -231,7 +231,7 @@ export class RowCache {
   }
 
   #put(table: BoundTable, id: string, row: PredictedRow | null): void {
-    const { rows, indexes } = this.#of(table)
+    const { rows, indexes } = this.#cacheOf(table)
     const before = rows.get(id)
     rows.set(id, row)
     for (const [name, { columns, groups }] of indexes) {
@@ -245,8 +245,8 @@ export class RowCache {
   }
 
   #dropIndex(table: BoundTable, name: string): void {
-    this.#of(table).indexes.delete(name)
-    this.lastLoss = { reason: 'dependent-read', table: table.schema.name, detail: null }
+    this.#cacheOf(table).indexes.delete(name)
+    this.lastEvictionReason = { reason: 'dependent-read', table: table.schema.name, detail: null }
   }
 
   async #read(table: BoundTable, lookups: readonly Lookup[]): Promise<() => void> {
@@ -256,7 +256,7 @@ export class RowCache {
     const rows = await select(table, wheres, kind === 'find' ? findRowsMax + 1 : undefined)
     return () => {
       this.#rowsRead += rows.length
-      const cache = this.#of(table)
+      const cache = this.#cacheOf(table)
       const ids = rows.map((row) => idOf(table, table.key, row))
       const wanted = new Set(lookups.map(({ id }) => id))
       const matches = kind === 'get' ? ids : rows.map((row) => idOf(table, columns, row))
@@ -269,11 +269,11 @@ export class RowCache {
   }
 
   #store({ kind, table, columns }: Lookup, wanted: ReadonlySet<string>, ids: readonly string[], found: readonly Row[]): void {
-    const { rows, indexes } = this.#of(table)
-    for (const [place, id] of ids.entries()) {
+    const { rows, indexes } = this.#cacheOf(table)
+    for (const [index, id] of ids.entries()) {
       // A cached row is kept, so that the reads of it stay current.
       const known = rows.get(id) ?? null
-      if (known === null || hasUnknown(known)) this.#put(table, id, found[place] as Row)
+      if (known === null || hasUnknown(known)) this.#put(table, id, found[index] as Row)
     }
     if (kind === 'get') {
       for (const id of wanted) if (!rows.has(id)) rows.set(id, null)
@@ -285,10 +285,10 @@ export class RowCache {
   }
 
   async #reserve(table: BoundTable, lookups: readonly Lookup[]): Promise<() => void> {
-    const cache = this.#of(table)
+    const cache = this.#cacheOf(table)
     const ids = await table.catalog.nextIds(table.database, table.schema, table.key[0] as string, lookups.length, cache.highestId)
     return () => {
-      for (const [place, { id }] of lookups.entries()) cache.ids.set(id as string, idValue(ids[place] as bigint))
+      for (const [index, { id }] of lookups.entries()) cache.ids.set(id as string, idValue(ids[index] as bigint))
       cache.highestId = ids.at(-1) ?? cache.highestId
     }
   }

@@ -7,13 +7,13 @@ import type { Tables } from '../../app/table.ts'
 import type { DatabaseHandle, ReadDatabase } from '../../databases/contract.ts'
 import type { CatalogHandle, TableCatalog, TableSchema } from '../../databases/table-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { nearest } from '../../std/text/nearest-word.ts'
+import { nearestWord } from '../../std/text/nearest-word.ts'
 
 export type DeclaredTable = Tables[string]
 
 export class TableSchemas {
   readonly #handles: ReadonlyMap<string, CatalogHandle>
-  readonly #known = new Map<DeclaredTable, TableSchema>()
+  readonly #cache = new Map<DeclaredTable, TableSchema>()
 
   /** In a test app, `databases` replaces the handles that the tables were declared with. */
   constructor(databases: readonly DatabaseHandle[]) {
@@ -31,20 +31,20 @@ export class TableSchemas {
 
   /** Throws 'table-invalid' if the declaration does not match the database. */
   async of(declared: DeclaredTable, database: ReadDatabase): Promise<TableSchema> {
-    let schema = this.#known.get(declared)
+    let schema = this.#cache.get(declared)
     if (schema === undefined) {
-      schema = checked(declared, await this.catalogOf(declared).describe(database, declared.name))
-      this.#known.set(declared, schema)
+      schema = validateDeclaration(declared, await this.catalogOf(declared).describe(database, declared.name))
+      this.#cache.set(declared, schema)
     }
     return schema
   }
 
-  forget(): void {
-    this.#known.clear()
+  clear(): void {
+    this.#cache.clear()
   }
 }
 
-function checked({ database, name, keyColumns, options }: DeclaredTable, schema: TableSchema | null): TableSchema {
+function validateDeclaration({ database, name, keyColumns, options }: DeclaredTable, schema: TableSchema | null): TableSchema {
   const invalid = (problem: string): HeadraceError =>
     new HeadraceError('table-invalid', `The table '${name}' of database '${database.name}' ${problem}`, {
       details: { database: database.name, table: name },
@@ -68,8 +68,8 @@ function checked({ database, name, keyColumns, options }: DeclaredTable, schema:
 
 /** The end of a sentence about a table. */
 export function noSuchColumn({ columns }: TableSchema, column: string): string {
-  const proposal = nearest(column, [...columns.keys()])
-  return `has no column ${JSON.stringify(column.slice(0, 80))}${proposal === null ? '.' : `; did you mean '${proposal}'?`}`
+  const suggestion = nearestWord(column, [...columns.keys()])
+  return `has no column ${JSON.stringify(column.slice(0, 80))}${suggestion === null ? '.' : `; did you mean '${suggestion}'?`}`
 }
 
 export function declaredTables({ commands, queries }: Pick<Definition, 'commands' | 'queries'>): DeclaredTable[] {

@@ -8,13 +8,13 @@
  *   flush      The caller sends the log. No result counts before the database has taken those writes.
  */
 import { setMaxListeners } from 'node:events'
-import { handlerTimeout } from '../../app/user-code-timeout.ts'
-import { answerLimit } from '../../std/async/io-timeout.ts'
+import { handlerTimeoutError } from '../../app/user-code-timeout.ts'
+import { ioTimeout } from '../../std/async/io-timeout.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import type { Command } from '../command.ts'
-import type { Costs, Fallback } from '../costs/accounting.ts'
+import type { CostAccounting, Fallback } from '../costs/accounting.ts'
 import { RowCache } from './row-cache.ts'
-import { Run } from './speculative-run.ts'
+import { SpeculativeRun } from './speculative-run.ts'
 
 /** How often the remaining commands of a segment speculate again, after a second run has taken another path than the first. */
 const respeculationsMax = 2
@@ -27,17 +27,17 @@ const segmentMsMax = 2_000
 const blockingMsMax = 50
 
 export interface SegmentHost {
-  readonly costs: Costs
+  readonly costs: CostAccounting
   timeoutMsOf(command: Command): number
   /** Calls the command's handler with the tables of this run. */
-  call(run: Run, signal: AbortSignal): unknown
+  call(run: SpeculativeRun, signal: AbortSignal): unknown
   /** Called before a handler starts or continues. */
   heartbeat(): void
   /** True if the command must wait for an earlier command of its key. */
   skips(command: Command): boolean
   mustRunAlone(command: Command, fallback: Fallback): void
   /** Records the result, unless `run.fallback` is set afterwards. Returns whether the command is accepted. */
-  settle(command: Command, run: Run): boolean
+  settle(command: Command, run: SpeculativeRun): boolean
   /** Starts statements as one round trip, and waits for them within the time limit. */
   roundTrip(start: () => Promise<void>): Promise<void>
 }
@@ -51,12 +51,12 @@ export class TableSegment {
   readonly cache = new RowCache()
   readonly #host: SegmentHost
   /** By timeout. Runs share a signal until it aborts, because creating one costs as much as a whole run from memory. */
-  readonly #controls = new Map<number, AbortController>()
+  readonly #controllers = new Map<number, AbortController>()
   #waves = 0
   #respeculations = 0
   #yieldAt = performance.now() + blockingMsMax
-  #waiting: (() => void) | null = null
-  readonly #wake = (): void => this.#waiting?.()
+  #resolveWait: (() => void) | null = null
+  readonly #wake = (): void => this.#resolveWait?.()
 
   constructor(host: SegmentHost) {
     this.#host = host
@@ -66,22 +66,22 @@ export class TableSegment {
   async apply(commands: readonly Command[]): Promise<number> {
     const host = this.#host
     const endAt = performance.now() + segmentMsMax
-    const runs: (Run | null)[] = await this.#runTogether(commands)
+    const runs: (SpeculativeRun | null)[] = await this.#runTogether(commands)
     for (const [index, command] of commands.entries()) {
       if (index > 0 && (this.cache.writeCount > segmentWritesMax || performance.now() > endAt)) return index
       if (host.skips(command)) continue
-      let run = runs[index] as Run
+      let run = runs[index] as SpeculativeRun
       runs[index] = null
-      let isSurprised = false
+      let tookOtherPath = false
       // A run that shared its limits with others is not blamed for exceeding them.
       let isValid = run.isCurrent && !(run.wasInterrupted && commands.length > 1)
       for (; ; isValid = true) {
         if (!isValid || run.fallback?.reason === 'unknown-value') {
           const cause = this.#prepareRerun(run, isValid)
           const waves = this.#waves
-          run = (await this.#runTogether([command]))[0] as Run
-          if (this.#waves > waves) host.costs.fellBack(command, cause ?? { reason: 'dependent-read', table: null, detail: null })
-          isSurprised ||= this.#waves > waves && cause === null
+          run = (await this.#runTogether([command]))[0] as SpeculativeRun
+          if (this.#waves > waves) host.costs.recordFallback(command, cause ?? { reason: 'dependent-read', table: null, detail: null })
+          tookOtherPath ||= this.#waves > waves && cause === null
         }
         if (run.fallback === null && host.settle(command, run))
           for (const write of run.writes) this.cache.commit(write, command.entry.position)
@@ -91,38 +91,38 @@ export class TableSegment {
         host.mustRunAlone(command, run.fallback)
         return index
       }
-      if (isSurprised && this.#respeculations++ < respeculationsMax) await this.#speculateAgain(commands, runs, index + 1)
+      if (tookOtherPath && this.#respeculations++ < respeculationsMax) await this.#speculateAgain(commands, runs, index + 1)
     }
     return commands.length
   }
 
   /** Lets the next wave read all that the last run has read. Returns why some of that is not cached, or null if it all is. */
-  #prepareRerun(last: Run, isValid: boolean): Fallback | null {
-    if (isValid) this.cache.forgetUnknown()
-    if (last.wantAgain()) return null
-    return isValid ? last.fallback : this.cache.lastLoss
+  #prepareRerun(last: SpeculativeRun, isValid: boolean): Fallback | null {
+    if (isValid) this.cache.evictUnknown()
+    if (last.requestReadsAgain()) return null
+    return isValid ? last.fallback : this.cache.lastEvictionReason
   }
 
-  async #speculateAgain(commands: readonly Command[], runs: (Run | null)[], from: number): Promise<void> {
+  async #speculateAgain(commands: readonly Command[], runs: (SpeculativeRun | null)[], from: number): Promise<void> {
     const stale = [...runs.keys()].filter((index) => index >= from && !runs[index]?.isCurrent)
     const again = await this.#runTogether(stale.map((index) => commands[index] as Command))
-    for (const [place, index] of stale.entries()) runs[index] = again[place] as Run
+    for (const [position, index] of stale.entries()) runs[index] = again[position] as SpeculativeRun
   }
 
   /** Resolves when every run has ended, and no statement is in flight. */
-  async #runTogether(commands: readonly Command[]): Promise<Run[]> {
+  async #runTogether(commands: readonly Command[]): Promise<SpeculativeRun[]> {
     const host = this.#host
     const budget = { work: commands.length > 1 ? sharedWorkMax : Number.POSITIVE_INFINITY }
-    const runs = commands.map((command) => new Run(command, this.cache, budget, this.#wake))
+    const runs = commands.map((command) => new SpeculativeRun(command, this.cache, budget, this.#wake))
     const firstWave = this.#waves
     // Most runs are served from memory, so the timers start only when time begins to pass.
     let stopTimers: (() => void)[] | null = null
     let active = runs
     try {
       for (;;) {
-        for (let moving = active; moving.length > 0; ) {
-          const resumed: Run[] = []
-          for (const run of moving) {
+        for (let runnable = active; runnable.length > 0; ) {
+          const resumed: SpeculativeRun[] = []
+          for (const run of runnable) {
             if (!this.#resume(run)) continue
             resumed.push(run)
             // The handler computes before the next one resumes, so that each has its own heartbeat and its own cost.
@@ -134,63 +134,63 @@ export class TableSegment {
           }
           // The promise of a handler that has returned is settled one step later.
           await nextMicrotask
-          moving = resumed.filter((run) => !run.isOver)
-          if (moving.length === 0) break
+          runnable = resumed.filter((run) => !run.isOver)
+          if (runnable.length === 0) break
           await handlersIdle()
-          host.costs.charge(moving)
+          host.costs.charge(runnable)
         }
         active = active.filter((run) => !run.isOver)
-        const { owesWave } = this.cache
-        if (active.length === 0 && !owesWave) return runs
+        const { needsWave } = this.cache
+        if (active.length === 0 && !needsWave) return runs
         const reading = active.filter((run) => run.hasPendingReads)
-        const isWave = reading.length > 0 || owesWave
+        const isWave = reading.length > 0 || needsWave
         // The first wave also carries the writes of earlier commands, whose time must not count against these runs.
         if (!isWave || this.#waves > firstWave) stopTimers ??= this.#startTimers(runs)
         if (isWave) {
           this.#waves += 1
           await host.roundTrip(() => this.cache.load())
         } else {
-          await new Promise<void>((resolve) => (this.#waiting = resolve))
+          await new Promise<void>((resolve) => (this.#resolveWait = resolve))
           await handlersIdle()
         }
         host.costs.charge(reading.length > 0 ? reading : isWave ? runs : active, !isWave)
       }
     } finally {
-      this.#waiting = null
+      this.#resolveWait = null
       for (const stop of stopTimers ?? []) stop()
       for (const run of active) run.fail(null)
-      this.cache.dropWanted()
+      this.cache.clearRequested()
     }
   }
 
   /** Starts the handler, or answers its reads. Returns false if the run has ended or must wait. */
-  #resume(run: Run): boolean {
+  #resume(run: SpeculativeRun): boolean {
     if (run.isOver) return false
     this.#host.heartbeat()
-    if (run.submitted !== null) return run.answer()
-    run.start(() => this.#host.call(run, this.#controlOf(this.#host.timeoutMsOf(run.command)).signal))
+    if (run.submitted !== null) return run.resolveReads()
+    run.start(() => this.#host.call(run, this.#controllerOf(this.#host.timeoutMsOf(run.command)).signal))
     return true
   }
 
-  #controlOf(timeoutMs: number): AbortController {
-    let control = this.#controls.get(timeoutMs)
-    if (control === undefined) {
-      control = new AbortController()
-      setMaxListeners(0, control.signal)
-      this.#controls.set(timeoutMs, control)
+  #controllerOf(timeoutMs: number): AbortController {
+    let controller = this.#controllers.get(timeoutMs)
+    if (controller === undefined) {
+      controller = new AbortController()
+      setMaxListeners(0, controller.signal)
+      this.#controllers.set(timeoutMs, controller)
     }
-    return control
+    return controller
   }
 
-  #startTimers(runs: readonly Run[]): (() => void)[] {
+  #startTimers(runs: readonly SpeculativeRun[]): (() => void)[] {
     return [...groupBy(runs, ({ command }) => this.#host.timeoutMsOf(command))].map(([ms, timed]) =>
-      answerLimit(ms, () => {
-        const timeoutOf = ({ entry }: Run): Error => handlerTimeout(`run of command '${entry.command}'`, ms)
-        const late = timed.filter((run) => !run.isOver)
-        for (const run of late) run.interrupt(timeoutOf(run))
-        if (late[0] === undefined) return
-        this.#controlOf(ms).abort(timeoutOf(late[0]))
-        this.#controls.delete(ms)
+      ioTimeout(ms, () => {
+        const timeoutOf = ({ entry }: SpeculativeRun): Error => handlerTimeoutError(`run of command '${entry.command}'`, ms)
+        const timedOut = timed.filter((run) => !run.isOver)
+        for (const run of timedOut) run.interrupt(timeoutOf(run))
+        if (timedOut[0] === undefined) return
+        this.#controllerOf(ms).abort(timeoutOf(timedOut[0]))
+        this.#controllers.delete(ms)
       }),
     )
   }

@@ -3,8 +3,8 @@ import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { describe, expect, it } from 'vitest'
-import { because } from '../../../test/crash/disk.ts'
-import { afterTest, heard, next } from '../../../test/support/apps.ts'
+import { skipSuffix } from '../../../test/crash/disk.ts'
+import { afterTest, collectEvents, nextEvent } from '../../../test/support/apps.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { accept, table } from '../../index.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
@@ -13,13 +13,13 @@ import { count, type Item, items, startItems, tablesOn } from './test-support/co
 
 describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
   const missing = serverMissing(engine)
-  describe.skipIf(missing !== null)(`tables${because(missing)}`, { timeout: 60_000 }, () => {
+  describe.skipIf(missing !== null)(`tables${skipSuffix(missing)}`, { timeout: 60_000 }, () => {
     tablesOn(engine)
 
     it('loses no update of another program that writes the same row all the time', async () => {
       const shop = await startItems(engine)
       const theirs = async () => {
-        for (let round = 0; round < 50; round++) await shop.other('update item set n = n + 1000 where id = 1')
+        for (let round = 0; round < 50; round++) await shop.runExternal('update item set n = n + 1000 where id = 1')
       }
       const ours = async () => {
         for (let round = 0; round < 20; round++) await shop.batch(count, count, count)
@@ -43,7 +43,7 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
       let isFirst = true
       const raise: Step = async ({ item }) => {
         const row = await item.get(id)
-        if (isFirst) await shop.other('insert into item (id, n) values (4, 100)')
+        if (isFirst) await shop.runExternal('insert into item (id, n) values (4, 100)')
         isFirst = false
         item.upsert({ id, n: (row?.n ?? 0) + 1 })
       }
@@ -52,16 +52,16 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
     })
 
     it('takes another id when another program has used the one from nextId', async () => {
-      const { handle, other } = await openDatabase(engine, 'create table line (id serial primary key, n integer)')
+      const { handle, runExternal } = await openDatabase(engine, 'create table line (id serial primary key, n integer)')
       const shop = await startSteps({ line: table<{ id: number }>(handle, 'line').key('id') })
       let races = 3
       const append: Step = async ({ line }) => {
         const id = await line.nextId()
-        if (races-- > 0) await other('insert into line (n) values (0)')
+        if (races-- > 0) await runExternal('insert into line (n) values (0)')
         line.upsert({ id, n: 1 })
       }
       expect(await shop.batch(append)).toEqual([null])
-      expect(await other('select n from line where n = 0')).toHaveLength(engine === 'postgres' ? 1 : 3)
+      expect(await runExternal('select n from line where n = 0')).toHaveLength(engine === 'postgres' ? 1 : 3)
     })
 
     it('fails no command while another program alters the table again and again', async () => {
@@ -69,7 +69,7 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
       let isAltering = true
       const alter = async () => {
         for (let round = 0; round < 12; round++)
-          await shop.other(`alter table item add column c${round} integer${engine === 'mariadb' ? ', force' : ''}`)
+          await shop.runExternal(`alter table item add column c${round} integer${engine === 'mariadb' ? ', force' : ''}`)
         isAltering = false
       }
       const altering = alter()
@@ -81,13 +81,13 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
 
     it('applies the other keys while another program locks a row that a command only writes', async () => {
       const shop = await startItems(engine)
-      await shop.other('begin')
-      await shop.other('update item set n = 10 where id = 2')
-      const conflict = next('headrace:conflict')
+      await shop.runExternal('begin')
+      await shop.runExternal('update item set n = 10 where id = 2')
+      const conflict = nextEvent('headrace:conflict')
       const blocked = shop.batch(({ item }) => item.add(2, { n: 1 }))
       await conflict
       expect(await shop.batch(count)).toEqual([0])
-      await shop.other('commit')
+      await shop.runExternal('commit')
       expect(await blocked).toEqual([null])
       expect(await shop.values()).toEqual([1, 11, 0])
     })
@@ -100,15 +100,15 @@ async function countingRelay(url: string, counts: number[]): Promise<string> {
   const port = Number(target.port)
   const relay = createServer((client) => {
     const server = connect(port, target.hostname)
-    let [sent, answers] = ['', 0]
+    let [sent, responses] = ['', 0]
     client.on('data', (data) => (sent += data.toString('latin1')))
     server.on('data', (data) => {
       // ReadyForQuery ends the answer to each message, and says whether a transaction is open.
       for (const rest of data.toString('latin1').split('Z\0\0\0\u0005').slice(1)) {
-        answers += 1
+        responses += 1
         if (!rest.startsWith('I')) continue
-        if (sent.includes('\\"command\\":\\"batched\\"') || sent.includes('"command":"batched"')) counts.push(answers)
-        ;[sent, answers] = ['', 0]
+        if (sent.includes('\\"command\\":\\"batched\\"') || sent.includes('"command":"batched"')) counts.push(responses)
+        ;[sent, responses] = ['', 0]
       }
     })
     for (const [from, to] of [
@@ -125,7 +125,7 @@ async function countingRelay(url: string, counts: number[]): Promise<string> {
 
 const noPostgres = serverMissing('postgres')
 
-describe.skipIf(noPostgres !== null)(`a batch on a home in PostgreSQL${because(noPostgres)}`, { timeout: 60_000 }, () => {
+describe.skipIf(noPostgres !== null)(`a batch on a home in PostgreSQL${skipSuffix(noPostgres)}`, { timeout: 60_000 }, () => {
   it('takes one round trip for each wave of reads, plus one', async () => {
     const counts: number[] = []
     const schema = `${items}; create table line (id bigserial primary key, item integer references item)`
@@ -188,9 +188,9 @@ describe.skipIf(noPostgres !== null)(`a batch on a home in PostgreSQL${because(n
     const shop = await startItems('postgres')
     const add: Step = ({ item }) => item.add(1, { n: '0.5' })
     await shop.batch(count)
-    await shop.other('alter table item alter column n type numeric(6, 1)')
-    const letters = heard('headrace:dead-letter')
+    await shop.runExternal('alter table item alter column n type numeric(6, 1)')
+    const deadLetters = collectEvents('headrace:dead-letter')
     expect(await shop.batch(add, add)).toEqual([null, null])
-    expect([await shop.values(), letters]).toEqual([['2.0', '0.0', '0.0'], []])
+    expect([await shop.values(), deadLetters]).toEqual([['2.0', '0.0', '0.0'], []])
   })
 })

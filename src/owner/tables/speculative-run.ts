@@ -11,11 +11,11 @@ import { type Predicted, unknown } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
 import type { Command } from '../command.ts'
 import type { Fallback } from '../costs/accounting.ts'
-import { Access } from './access.ts'
+import { TableAccess } from './access.ts'
 import { sortByKey } from './direct-access.ts'
 import { findRowsMax, tooManyRows } from './table-handle.ts'
 import { type BoundTable, idOf, type PredictedRow } from './bound-tables.ts'
-import { type Found, findLookup, hasUnknown, type Lookup, matchIdOf, mayMove, type RowCache, reservationOf } from './row-cache.ts'
+import { type LookupResult, findLookup, hasUnknown, type Lookup, matchIdOf, mayMove, type RowCache, reservationOf } from './row-cache.ts'
 import { rowAfter, type Write } from './writes.ts'
 
 interface Read {
@@ -24,10 +24,10 @@ interface Read {
   readonly writeCount: number
   /** Null once the read is answered, so that the handler's copies of the rows can be freed. */
   resolve: ((value: unknown) => void) | null
-  found: Found | undefined
+  found: LookupResult | undefined
 }
 
-export class Run extends Access {
+export class SpeculativeRun extends TableAccess {
   readonly command: Command
   readonly entry: Command['entry']
   /** The command as the handler got it. Null until the run has started. */
@@ -42,7 +42,7 @@ export class Run extends Access {
   readonly #wake: () => void
   readonly #reads: Read[] = []
   /** The reads from this place on are pending. */
-  #answered = 0
+  #resolvedCount = 0
   #idCalls = 0
   #result: unknown
   #hasFailed = false
@@ -58,7 +58,7 @@ export class Run extends Access {
   }
 
   get hasPendingReads(): boolean {
-    return this.#answered < this.#reads.length
+    return this.#resolvedCount < this.#reads.length
   }
 
   get isCurrent(): boolean {
@@ -73,26 +73,26 @@ export class Run extends Access {
   }
 
   /** Asks the cache for everything that this run has read. Returns whether all of it is cached. */
-  wantAgain(): boolean {
+  requestReadsAgain(): boolean {
     let isCached = true
-    for (const { lookup } of this.#reads) isCached = this.#cache.want(lookup) && isCached
+    for (const { lookup } of this.#reads) isCached = this.#cache.request(lookup) && isCached
     return isCached
   }
 
   /** Answers the pending reads and returns true, or asks the cache for the missing rows and returns false. */
-  answer(): boolean {
+  resolveReads(): boolean {
     const reads = this.#reads
-    let isAnswerable = this.hasPendingReads
-    for (let place = this.#answered; place < reads.length; place++) {
-      const { lookup } = reads[place] as Read
-      if (!this.#cache.want(lookup) && this.#cache.guess(lookup) === undefined) isAnswerable = false
+    let isResolvable = this.hasPendingReads
+    for (let index = this.#resolvedCount; index < reads.length; index++) {
+      const { lookup } = reads[index] as Read
+      if (!this.#cache.request(lookup) && this.#cache.guess(lookup) === undefined) isResolvable = false
     }
-    if (!isAnswerable) return false
-    while (!this.isOver && this.#answered < reads.length) {
-      const read = reads[this.#answered++] as Read
+    if (!isResolvable) return false
+    while (!this.isOver && this.#resolvedCount < reads.length) {
+      const read = reads[this.#resolvedCount++] as Read
       read.found = this.#cache.guess(read.lookup) ?? this.#cache.peek(read.lookup)
       const value = this.#valueOf(read)
-      if (!this.isOver) this.noteResult(read.lookup, read.writeCount, value)
+      if (!this.isOver) this.recordResult(read.lookup, read.writeCount, value)
       if (!this.isOver) read.resolve?.(value)
       read.resolve = null
     }
@@ -144,15 +144,17 @@ export class Run extends Access {
   #valueOf({ lookup, writeCount, found }: Read): unknown {
     const { kind, table, where } = lookup
     const own: Write[] = []
-    for (let place = 0; place < writeCount; place++) {
-      const write = this.writes[place] as Write
+    for (let index = 0; index < writeCount; index++) {
+      const write = this.writes[index] as Write
       const isOnTable = write.shape.table === table
-      if (write.shape.spreads !== null || (isOnTable && (write.id === null || lookup.id === null)))
-        return this.#giveUp('own-write', write.shape.table)
+      if (write.shape.sideEffectFallback !== null || (isOnTable && (write.id === null || lookup.id === null)))
+        return this.#fallBack('own-write', write.shape.table)
       if (isOnTable && (kind !== 'get' || write.id === lookup.id)) own.push(write)
     }
     if (kind === 'id')
-      return table.schema.sequences !== null || own.every((write) => this.#isBelow(write, found)) ? found : this.#giveUp('own-write', table)
+      return table.schema.sequences !== null || own.every((write) => this.#isBelow(write, found))
+        ? found
+        : this.#fallBack('own-write', table)
     if (kind === 'get') {
       let row = found as PredictedRow | null
       for (const write of own) row = rowAfter(write, row)
@@ -160,12 +162,12 @@ export class Run extends Access {
     }
     const stored = found as readonly PredictedRow[]
     const rows = own.length === 0 || stored.length > findRowsMax ? stored : this.#withOwnWrites(lookup, stored, own)
-    if (rows === null) return this.#giveUp('own-write', table)
+    if (rows === null) return this.#fallBack('own-write', table)
     return rows.length > findRowsMax ? this.fail(tooManyRows(table.schema.name, where)) : rows.map((row) => this.#copyOf(table, row))
   }
 
   /** Without a sequence, an id is reserved above the stored rows only, which do not include this run's own. */
-  #isBelow({ shape, values }: Write, id: Found | undefined): boolean {
+  #isBelow({ shape, values }: Write, id: LookupResult | undefined): boolean {
     return !shape.createsRows || Number(values[shape.table.key[0] as string]) < Number(id)
   }
 
@@ -174,8 +176,8 @@ export class Run extends Access {
     const rows = new Map<string | null, PredictedRow | null>(stored.map((row) => [idOf(table, table.key, row), row]))
     for (const write of own) {
       const before = rows.get(write.id)
-      const { verb } = write.shape
-      if (before !== undefined || verb === 'insert' || verb === 'delete') rows.set(write.id, rowAfter(write, before ?? null))
+      const { method } = write.shape
+      if (before !== undefined || method === 'insert' || method === 'delete') rows.set(write.id, rowAfter(write, before ?? null))
       else if (mayMove(write, columns)) return null
     }
     const matches = [...rows.values()].map((row) => ({ row, id: matchIdOf(table, columns, row) }))
@@ -194,20 +196,20 @@ export class Run extends Access {
     const copy = Object.assign<Record<string, Predicted>, PredictedRow>({}, row)
     for (const name in copy) {
       const value = copy[name]
-      if (value === unknown) Object.defineProperty(copy, name, { enumerable: true, get: () => this.#lookedAt(table, name) })
+      if (value === unknown) Object.defineProperty(copy, name, { enumerable: true, get: () => this.#onUnknownColumnRead(table, name) })
       else if (typeof value === 'object' && value !== null) copy[name] = isDate(value) ? new Date(value) : value.slice()
     }
     return Object.freeze(copy)
   }
 
-  #lookedAt(table: BoundTable, column: string): never {
-    const isOfOthers = this.#reads.some(
+  #onUnknownColumnRead(table: BoundTable, column: string): never {
+    const isFromOtherCommands = this.#reads.some(
       ({ lookup, found }) => lookup.kind !== 'id' && [found ?? null].flat().some((row) => hasUnknown(row as PredictedRow)),
     )
-    throw this.#giveUp(isOfOthers ? 'unknown-value' : 'own-write', table, column)
+    throw this.#fallBack(isFromOtherCommands ? 'unknown-value' : 'own-write', table, column)
   }
 
-  #giveUp(reason: Fallback['reason'], table: BoundTable, column: string | null = null): Error {
+  #fallBack(reason: Fallback['reason'], table: BoundTable, column: string | null = null): Error {
     this.fallback ??= { reason, table: table.schema.name, detail: column }
     const error = new Error('Headrace stops this run of the handler, and runs it again with rows from the database.')
     this.fail(error)

@@ -1,23 +1,23 @@
-/** A table as a handler sees it. The handle checks and copies the arguments of each call, and passes the call on to an `Access`. */
+/** A table as a handler sees it. The handle checks and copies the arguments of each call, and passes the call on to an `TableAccess`. */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import type { TableSchema } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { Access } from './access.ts'
+import type { TableAccess } from './access.ts'
 import { type Binding, type BoundTable, idOf } from './bound-tables.ts'
 import { type DeclaredTable, noSuchColumn } from './schemas.ts'
-import { shapeOf, type WriteVerb } from './writes.ts'
+import { shapeOf, type WriteMethod } from './writes.ts'
 
 /** The most rows that one `find` may match. */
 export const findRowsMax = 10_000
 
-export interface Reading<T> {
+export interface TableReader<T> {
   get(table: T, key: Row): Promise<unknown>
   find(table: T, where: Row): Promise<unknown>
 }
 
 /** The `tables` of one run. */
-export function tablesOf(bindings: readonly Binding[], access: Access): object {
+export function tablesOf(bindings: readonly Binding[], access: TableAccess): object {
   const handles: Record<string, TableHandle> = {}
   for (const { name, declared, table } of bindings) handles[name] = new TableHandle(declared, table, access)
   return handles
@@ -27,18 +27,18 @@ export class ReadHandle<T> {
   readonly #declared: DeclaredTable
   readonly #schema: TableSchema | null
   readonly #table: T
-  readonly #reading: Reading<T>
+  readonly #reader: TableReader<T>
 
   /** Without a schema, the database reports unknown columns. */
-  constructor(declared: DeclaredTable, schema: TableSchema | null, table: T, reading: Reading<T>) {
+  constructor(declared: DeclaredTable, schema: TableSchema | null, table: T, reader: TableReader<T>) {
     this.#declared = declared
     this.#schema = schema
     this.#table = table
-    this.#reading = reading
+    this.#reader = reader
   }
 
   get(key: unknown): Promise<unknown> {
-    return this.#reading.get(this.#table, this.keyOf('get', key))
+    return this.#reader.get(this.#table, this.keyOf('get', key))
   }
 
   find(where: unknown): Promise<unknown> {
@@ -47,7 +47,7 @@ export class ReadHandle<T> {
     if (this.copy('find', where, checked).length === 0)
       throw this.misuse('find', 'needs at least one column. Use sql to read a whole table.')
     for (const name in checked) if (checked[name] === null) throw this.misuse('find', `got null for '${name}', which matches no row.`)
-    return this.#reading.find(this.#table, checked)
+    return this.#reader.find(this.#table, checked)
   }
 
   protected keyColumns(call: string): readonly string[] {
@@ -69,13 +69,13 @@ export class ReadHandle<T> {
   }
 
   /** Copies the given columns into `row`, and returns their names. */
-  protected copy(call: string, given: unknown, row: Record<string, SqlValue>): string[] {
-    if (!isObject(given)) throw this.misuse(call, 'needs an object with a value for each column.')
-    const names = Object.keys(given)
+  protected copy(call: string, columns: unknown, row: Record<string, SqlValue>): string[] {
+    if (!isObject(columns)) throw this.misuse(call, 'needs an object with a value for each column.')
+    const names = Object.keys(columns)
     for (const name of names) {
       if (this.#schema?.columns.has(name) === false)
         throw this.misuse(call, `failed, because the table ${noSuchColumn(this.#schema, name)}`)
-      row[name] = this.#valueOf(call, name, (given as Row)[name])
+      row[name] = this.#valueOf(call, name, (columns as Row)[name])
     }
     return names
   }
@@ -111,9 +111,9 @@ function remedyFor(value: unknown): string {
 class TableHandle extends ReadHandle<BoundTable> {
   readonly #declared: DeclaredTable
   readonly #table: BoundTable
-  readonly #access: Access
+  readonly #access: TableAccess
 
-  constructor(declared: DeclaredTable, table: BoundTable, access: Access) {
+  constructor(declared: DeclaredTable, table: BoundTable, access: TableAccess) {
     super(declared, table.schema, table, access)
     this.#declared = declared
     this.#table = table
@@ -121,17 +121,17 @@ class TableHandle extends ReadHandle<BoundTable> {
   }
 
   override get(key: unknown): Promise<unknown> {
-    this.#access.count(false)
+    this.#access.countCall(false)
     return super.get(key)
   }
 
   override find(where: unknown): Promise<unknown> {
-    this.#access.count(false)
+    this.#access.countCall(false)
     return super.find(where)
   }
 
   nextId(): Promise<unknown> {
-    this.#access.count(false)
+    this.#access.countCall(false)
     const [column = '', ...others] = this.keyColumns('nextId')
     const { columns, sequences } = this.#table.schema
     if (others.length > 0 || columns.get(column)?.type.store(1) !== 1 || columns.get(column)?.type.arithmetic === undefined)
@@ -152,8 +152,8 @@ class TableHandle extends ReadHandle<BoundTable> {
     const { add = [], insertOnly = [], ...others } = options
     if (!Array.isArray(add) || !Array.isArray(insertOnly) || Object.keys(others).length > 0)
       throw this.misuse('upsert', "takes only the options add and insertOnly, each a list of columns such as ['likes'].")
-    const stray = [...add, ...insertOnly].find((name) => !names.includes(name))
-    if (stray !== undefined) throw this.misuse('upsert', `has '${stray}' in its options, but not in its row.`)
+    const missing = [...add, ...insertOnly].find((name) => !names.includes(name))
+    if (missing !== undefined) throw this.misuse('upsert', `has '${missing}' in its options, but not in its row.`)
     const clash = add.find((name) => key.includes(name) || insertOnly.includes(name))
     if (clash !== undefined) throw this.misuse('upsert', `cannot add to '${clash}', which is part of the key or of insertOnly.`)
     this.#checkAmounts('upsert', values, add)
@@ -172,7 +172,7 @@ class TableHandle extends ReadHandle<BoundTable> {
     this.#write('delete', this.keyOf('delete', key), [])
   }
 
-  #newRow(call: WriteVerb, row: unknown, values: Record<string, SqlValue>): string[] {
+  #newRow(call: WriteMethod, row: unknown, values: Record<string, SqlValue>): string[] {
     const names = this.copy(call, row, values)
     if (names.length === 0) throw this.misuse(call, 'needs at least one column.')
     for (const name of this.#declared.keyColumns)
@@ -181,18 +181,18 @@ class TableHandle extends ReadHandle<BoundTable> {
     return names
   }
 
-  #change(verb: 'update' | 'add', key: unknown, changes: unknown): void {
-    const values = this.keyOf(verb, key)
-    const names = this.copy(verb, changes, values)
+  #change(method: 'update' | 'add', key: unknown, changes: unknown): void {
+    const values = this.keyOf(method, key)
+    const names = this.copy(method, changes, values)
     for (const name of this.#declared.keyColumns)
       if (names.includes(name))
-        throw this.misuse(verb, `cannot change the key column '${name}'. Omit it, or delete the row and insert a new one.`)
-    if (verb === 'add') this.#checkAmounts(verb, values, names)
-    if (names.length > 0) this.#write(verb, values, names)
-    else this.#access.count(true)
+        throw this.misuse(method, `cannot change the key column '${name}'. Omit it, or delete the row and insert a new one.`)
+    if (method === 'add') this.#checkAmounts(method, values, names)
+    if (names.length > 0) this.#write(method, values, names)
+    else this.#access.countCall(true)
   }
 
-  #checkAmounts(call: WriteVerb, values: Row, names: readonly string[]): void {
+  #checkAmounts(call: WriteMethod, values: Row, names: readonly string[]): void {
     for (const name of names) {
       const amount = values[name]
       const isNumber = typeof amount === 'string' ? /^-?\d+(\.\d+)?$/.test(amount) : typeof amount === 'bigint' || Number.isFinite(amount)
@@ -200,11 +200,11 @@ class TableHandle extends ReadHandle<BoundTable> {
     }
   }
 
-  #write(verb: WriteVerb, values: Row, names: readonly string[], add?: readonly string[], insertOnly?: readonly string[]): void {
-    this.#access.count(true)
-    if (this.#declared.options.readOnly === true) throw this.misuse(verb, 'is not allowed, because the table is declared readOnly.')
+  #write(method: WriteMethod, values: Row, names: readonly string[], add?: readonly string[], insertOnly?: readonly string[]): void {
+    this.#access.countCall(true)
+    if (this.#declared.options.readOnly === true) throw this.misuse(method, 'is not allowed, because the table is declared readOnly.')
     const table = this.#table
-    this.#access.write({ shape: shapeOf(table, verb, names, add, insertOnly), values, id: idOf(table, table.key, values) })
+    this.#access.write({ shape: shapeOf(table, method, names, add, insertOnly), values, id: idOf(table, table.key, values) })
   }
 }
 

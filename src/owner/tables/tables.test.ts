@@ -2,21 +2,21 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
-import { afterTest, heard, started, temporaryFolder } from '../../../test/support/apps.ts'
+import { afterTest, collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
-import { rounds } from '../../../test/support/sample.ts'
-import { Verbs } from '../../databases/sqlite/methods/methods.ts'
+import { repeatCount } from '../../../test/support/sample.ts'
+import { DatabaseMethods } from '../../databases/sqlite/methods/methods.ts'
 import { accept, command, defineApp, table } from '../../index.ts'
-import { BatchSigns } from '../batch/heartbeat.ts'
+import { BatchHeartbeat } from '../batch/heartbeat.ts'
 import { count, type Item, items, startItems, tablesOn } from './test-support/conformance.ts'
 
 describe('on SQLite', () => tablesOn('sqlite'))
 
 /** Returns a function that lists the statements on the app's tables since its last call. */
 function statements(): () => string[] {
-  const run = vi.spyOn(Verbs.prototype, 'run')
+  const run = vi.spyOn(DatabaseMethods.prototype, 'run')
   afterTest(() => run.mockRestore())
-  return () => run.mock.calls.splice(0).flatMap(([verb]) => (verb.verb === 'sql' ? [] : [`${verb.verb} ${verb.table}`]))
+  return () => run.mock.calls.splice(0).flatMap(([call]) => (call.method === 'sql' ? [] : [`${call.method} ${call.table}`]))
 }
 
 describe('a segment', () => {
@@ -36,7 +36,7 @@ describe('a segment', () => {
         },
       })
     const commands = [named('a'), named('b')] as const
-    const app = await started(defineApp({ name: 'two', dataDir: temporaryFolder(), commands }))
+    const app = await startForTest(defineApp({ name: 'two', dataDir: temporaryFolder(), commands }))
     const sent = statements()
     const outcomes = await Promise.all([1, 1, 2, 1, 2, 3].map((id, place) => app.submit(commands[place % 2 === 0 ? 0 : 1], id)))
     expect(outcomes).toMatchObject([0, 1, 0, 2, 1, 0].map((result) => ({ result })))
@@ -70,7 +70,7 @@ describe('a segment', () => {
         return accept((await item.get(1))?.n)
       },
     })
-    const app = await started(defineApp({ name: 'mixed', dataDir: temporaryFolder(), commands: [add, triple] }))
+    const app = await startForTest(defineApp({ name: 'mixed', dataDir: temporaryFolder(), commands: [add, triple] }))
     const outcomes = await Promise.all([app.submit(add, null), app.submit(triple, null), app.submit(add, null)])
     expect(outcomes).toMatchObject([{ result: 0 }, { result: 6 }, { result: 6 }])
   })
@@ -88,7 +88,7 @@ describe('a segment', () => {
         return decision as never
       },
     })
-    const app = await started(defineApp({ name: 'retry', dataDir: temporaryFolder(), commands: [add] }))
+    const app = await startForTest(defineApp({ name: 'retry', dataDir: temporaryFolder(), commands: [add] }))
     const [first, second, other] = [
       ['a', true],
       ['a', false],
@@ -129,8 +129,8 @@ describe('a run', () => {
       timeoutMs: 10_000,
       run: (context) => sleep(60).then(() => count(context.tables, context) as never),
     })
-    const app = await started(defineApp({ name: 'hang', dataDir: temporaryFolder(), commands: [hang, slow] }))
-    const retries = heard('headrace:retry')
+    const app = await startForTest(defineApp({ name: 'hang', dataDir: temporaryFolder(), commands: [hang, slow] }))
+    const retries = collectEvents('headrace:retry')
     const outcomes = await Promise.all([app.submit(slow, 1), app.submit(hang, 2), app.submit(slow, 3)])
     expect(outcomes).toMatchObject([{ result: 0 }, { status: 'failed', code: 'handler-timeout' }, { result: 1 }])
     expect(signals.map(({ aborted }) => aborted)).toEqual([true, true])
@@ -153,7 +153,7 @@ describe('a run', () => {
         } catch {}
       }
     }
-    const [last, ...loops] = (await shop.batch(...Array.from({ length: rounds({ some: 4, all: 40 }) }, () => loop), count)).reverse()
+    const [last, ...loops] = (await shop.batch(...Array.from({ length: repeatCount({ some: 4, all: 40 }) }, () => loop), count)).reverse()
     expect([last, new Set(loops)]).toEqual([0, new Set([expect.stringMatching(/^table-limit/)])])
     expect(callsAtTurn).toBeGreaterThan(0)
     expect(callsAtTurn).toBeLessThan(10_000)
@@ -161,10 +161,10 @@ describe('a run', () => {
 
   it('has a heartbeat of its own each time that it computes', async () => {
     const shop = await startItems('sqlite')
-    const alive = vi.spyOn(BatchSigns.prototype, 'alive')
+    const alive = vi.spyOn(BatchHeartbeat.prototype, 'alive')
     afterTest(() => alive.mockRestore())
-    const look: Step = async ({ item }) => (await item.get(1)) && accept(alive.mock.calls.length)
-    expect(new Set(await shop.batch(look, look, look)).size).toBe(3)
+    const read: Step = async ({ item }) => (await item.get(1)) && accept(alive.mock.calls.length)
+    expect(new Set(await shop.batch(read, read, read)).size).toBe(3)
   })
 
   it('fails alone when it loops on a large find', async () => {

@@ -5,8 +5,8 @@
  */
 import type { Row } from '../../databases/contract.ts'
 import { type Predicted, unknown } from '../../databases/table-contract.ts'
-import { type BoundTable, idOf, type Link } from './bound-tables.ts'
-import { isCertain, merged, type Shape, send, type Write } from './writes.ts'
+import { type BoundTable, idOf, type ForeignKeyLink } from './bound-tables.ts'
+import { isCertain, mergeWrites, type WriteShape, sendWrites, type Write } from './writes.ts'
 
 export class WriteLog {
   #writes: Write[] = []
@@ -15,29 +15,29 @@ export class WriteLog {
 
   push(write: Write): void {
     const { shape, id } = write
-    if (shape.spreads !== null) this.#mergeable.clear()
-    const places = entryOf(this.#mergeable, shape.table, () => new Map<string, number>())
-    if (id === null) places.clear()
-    else if (!shape.isMergeable || !isCertain(write)) places.delete(id)
+    if (shape.sideEffectFallback !== null) this.#mergeable.clear()
+    const indexes = entryOf(this.#mergeable, shape.table, () => new Map<string, number>())
+    if (id === null) indexes.clear()
+    else if (!shape.isMergeable || !isCertain(write)) indexes.delete(id)
     else {
-      const place = places.get(id)
-      const both = place === undefined ? null : merged(this.#writes[place] as Write, write)
+      const index = indexes.get(id)
+      const both = index === undefined ? null : mergeWrites(this.#writes[index] as Write, write)
       if (both !== null) {
-        this.#writes[place as number] = both
+        this.#writes[index as number] = both
         return
       }
-      places.set(id, this.#writes.length)
+      indexes.set(id, this.#writes.length)
     }
     this.#writes.push(write)
   }
 
   /** Starts all statements at once, and empties the log. A database runs its statements in the order of the calls. */
   send(): Promise<unknown>[] {
-    const plan = new Plan()
+    const plan = new StatementPlan()
     for (const write of this.#writes) plan.add(write)
     this.#writes = []
     this.#mergeable.clear()
-    return plan.statements.map(({ shape, rows }) => send(shape, rows))
+    return plan.statements.map(({ shape, rows }) => sendWrites(shape, rows))
   }
 }
 
@@ -82,44 +82,44 @@ interface Reference {
 }
 
 /** Puts each write into the last statement of its shape, unless the write must follow that statement or a later one. */
-class Plan {
-  readonly statements: { readonly shape: Shape; readonly rows: Row[] }[] = []
-  readonly #lastOfShape = new Map<Shape, number>()
+class StatementPlan {
+  readonly statements: { readonly shape: WriteShape; readonly rows: Row[] }[] = []
+  readonly #lastOfShape = new Map<WriteShape, number>()
   readonly #tables = new Map<BoundTable, TableUse>()
-  readonly #links = new Map<Link, { readonly child: LastUse; readonly parent: LastUse }>()
+  readonly #links = new Map<ForeignKeyLink, { readonly child: LastUse; readonly parent: LastUse }>()
   /** The last statement that may have changed any row. */
   #barrier = -1
 
   add(write: Write): void {
     const { shape, values, id } = write
     const references = shape.createsRows ? this.#referencesOf(write) : []
-    let place = this.#lastOfShape.get(shape) ?? -1
-    let after = this.#mustFollow(write, place)
+    let index = this.#lastOfShape.get(shape) ?? -1
+    let after = this.#mustFollow(write, index)
     for (const reference of references) after = Math.max(after, reference.other.of(reference.id))
-    if (place <= after) {
-      place = this.statements.push({ shape, rows: [] }) - 1
-      this.#lastOfShape.set(shape, place)
+    if (index <= after) {
+      index = this.statements.push({ shape, rows: [] }) - 1
+      this.#lastOfShape.set(shape, index)
     }
-    this.statements[place]?.rows.push(values)
+    this.statements[index]?.rows.push(values)
     const use = this.#useOf(shape.table)
-    use.rows.note(id, place)
-    if (shape.createsRows) use.created = place
-    if (shape.isRelated) use.related = place
-    if (shape.spreads !== null) this.#barrier = place
-    for (const reference of references) reference.own.note(reference.id, place)
+    use.rows.note(id, index)
+    if (shape.createsRows) use.created = index
+    if (shape.isRelated) use.related = index
+    if (shape.sideEffectFallback !== null) this.#barrier = index
+    for (const reference of references) reference.own.note(reference.id, index)
   }
 
   /** Returns the last statement that the write must follow. `candidate` is the last statement of its shape. */
   #mustFollow({ shape, id }: Write, candidate: number): number {
-    if (shape.spreads !== null) return this.statements.length - 1
-    const { table, verb, createsRows, isRelated } = shape
+    if (shape.sideEffectFallback !== null) return this.statements.length - 1
+    const { table, method, createsRows, isRelated } = shape
     const own = this.#useOf(table)
     // Two inserts of one key fail whether they share a statement or not.
-    let after = Math.max(this.#barrier, verb === 'insert' && candidate === own.rows.any ? -1 : own.rows.of(id))
+    let after = Math.max(this.#barrier, method === 'insert' && candidate === own.rows.any ? -1 : own.rows.of(id))
     if (!createsRows && !isRelated) return after
     // New rows keep their order, because the database may number them. Deletes cannot get in each other's way.
     if (isRelated || own.created !== candidate) after = Math.max(after, own.created)
-    if (verb !== 'delete' || own.related !== candidate) after = Math.max(after, own.related)
+    if (method !== 'delete' || own.related !== candidate) after = Math.max(after, own.related)
     for (const { child, parent } of table.links) {
       const other = this.#useOf(child === table ? parent : child)
       after = Math.max(after, other.related, isRelated ? other.created : -1)
@@ -144,14 +144,14 @@ class Plan {
 }
 
 /** Returns the key of the parent that a new child row refers to, or null if it refers to none. */
-function parentKeyOf({ child, columns, parentColumns }: Link, values: Row): Record<string, Predicted> | null {
+function parentKeyOf({ child, columns, parentColumns }: ForeignKeyLink, values: Row): Record<string, Predicted> | null {
   const key: Record<string, Predicted> = {}
-  for (const [place, name] of columns.entries()) {
+  for (const [index, name] of columns.entries()) {
     const column = child.computed.includes(name) ? undefined : child.schema.columns.get(name)
-    const given = values[name]
-    const stored = column === undefined ? unknown : given === undefined ? column.defaultValue : column.store(given)
+    const value = values[name]
+    const stored = column === undefined ? unknown : value === undefined ? column.defaultValue : column.store(value)
     if (stored === null) return null
-    key[parentColumns[place] ?? ''] = stored
+    key[parentColumns[index] ?? ''] = stored
   }
   return key
 }

@@ -4,14 +4,14 @@ import { type ColumnSchema, type NonNull, type Predicted, unknown } from '../../
 import type { Fallback } from '../costs/accounting.ts'
 import type { BoundTable, PredictedRow } from './bound-tables.ts'
 
-export type WriteVerb = 'insert' | 'update' | 'add' | 'upsert' | 'delete'
+export type WriteMethod = 'insert' | 'update' | 'add' | 'upsert' | 'delete'
 
 /** All that writes of one statement have in common. There is one object for each shape in a segment. */
-export interface Shape {
+export interface WriteShape {
   readonly table: BoundTable
-  readonly verb: WriteVerb
+  readonly method: WriteMethod
   /** The columns that the write gives, other than the key. */
-  readonly given: readonly ColumnSchema[]
+  readonly columns: readonly ColumnSchema[]
   /** The columns that are set in an existing row. */
   readonly set: readonly ColumnSchema[]
   /** The columns that are added to in an existing row. */
@@ -21,13 +21,13 @@ export interface Shape {
   /** True if the write deletes a row, or changes a column of a unique index or a foreign key. */
   readonly isRelated: boolean
   /** Set if the write may change any row of any table. */
-  readonly spreads: Fallback | null
+  readonly sideEffectFallback: Fallback | null
   /** True if the database need not see each version of the row. */
   readonly isMergeable: boolean
 }
 
 export interface Write {
-  readonly shape: Shape
+  readonly shape: WriteShape
   /** Includes the key. */
   readonly values: Row
   /** The `idOf` of the key. */
@@ -35,18 +35,18 @@ export interface Write {
 }
 
 /** The arguments that each shape was made for. A table has few shapes, and comparing them is faster than building a key. */
-const shapes = new WeakMap<BoundTable, { shape: Shape; names: readonly string[]; add: readonly string[] }[]>()
+const shapes = new WeakMap<BoundTable, { shape: WriteShape; names: readonly string[]; add: readonly string[] }[]>()
 const none: readonly string[] = []
 
 /** `names` are columns of the table. `add` and `insertOnly` are the options of an upsert. */
-export function shapeOf(table: BoundTable, verb: WriteVerb, names: readonly string[], add = none, insertOnly = none): Shape {
+export function shapeOf(table: BoundTable, method: WriteMethod, names: readonly string[], add = none, insertOnly = none): WriteShape {
   const known = shapes.get(table) ?? []
   for (const each of known) {
     const { shape } = each
-    if (shape.verb === verb && areEqual(each.names, names) && areEqual(each.add, add) && areEqual(shape.insertOnly, insertOnly))
+    if (shape.method === method && areEqual(each.names, names) && areEqual(each.add, add) && areEqual(shape.insertOnly, insertOnly))
       return shape
   }
-  const shape = newShape(table, verb, names, add, insertOnly)
+  const shape = newShape(table, method, names, add, insertOnly)
   known.push({ shape, names, add: [...add] })
   shapes.set(table, known)
   return shape
@@ -54,46 +54,50 @@ export function shapeOf(table: BoundTable, verb: WriteVerb, names: readonly stri
 
 function areEqual(a: readonly string[], b: readonly string[]): boolean {
   if (a.length !== b.length) return false
-  for (let place = 0; place < a.length; place++) if (a[place] !== b[place]) return false
+  for (let index = 0; index < a.length; index++) if (a[index] !== b[index]) return false
   return true
 }
 
 function newShape(
   table: BoundTable,
-  verb: WriteVerb,
+  method: WriteMethod,
   names: readonly string[],
   add: readonly string[],
   insertOnly: readonly string[],
-): Shape {
+): WriteShape {
   const { schema, key } = table
-  const given = names.filter((name) => !key.includes(name)).map((name) => schema.columns.get(name) as ColumnSchema)
-  const added = verb === 'add' ? given : given.filter(({ name }) => add.includes(name))
-  const kept = [...add, ...insertOnly, ...schema.primaryKey]
-  const set = verb === 'update' ? given : verb === 'upsert' ? given.filter(({ name }) => !kept.includes(name)) : []
-  const isRelated = verb === 'delete' || [...set, ...added].some((column) => column.isRelated)
-  const spreads = table.anyWriteSpreads ?? (isRelated ? table.relatedWriteSpreads : null)
+  const columns = names.filter((name) => !key.includes(name)).map((name) => schema.columns.get(name) as ColumnSchema)
+  const added = method === 'add' ? columns : columns.filter(({ name }) => add.includes(name))
+  const unchanged = [...add, ...insertOnly, ...schema.primaryKey]
+  const set = method === 'update' ? columns : method === 'upsert' ? columns.filter(({ name }) => !unchanged.includes(name)) : []
+  const isRelated = method === 'delete' || [...set, ...added].some((column) => column.isRelated)
+  const sideEffectFallback = table.anyWriteFallback ?? (isRelated ? table.relatedWriteFallback : null)
   const isMergeable =
-    verb !== 'insert' && !isRelated && spreads === null && schema.sideEffects === null && !given.some((each) => each.isChecked)
+    method !== 'insert' &&
+    !isRelated &&
+    sideEffectFallback === null &&
+    schema.sideEffects === null &&
+    !columns.some((each) => each.isChecked)
   return {
     table,
-    verb,
-    given,
+    method,
+    columns,
     set,
     added,
     insertOnly: [...insertOnly],
-    createsRows: verb === 'insert' || verb === 'upsert',
+    createsRows: method === 'insert' || method === 'upsert',
     isRelated,
-    spreads,
+    sideEffectFallback,
     isMergeable,
   }
 }
 
 /** Returns the row after the write, or null if there is none. */
 export function rowAfter({ shape, values }: Write, before: PredictedRow | null): PredictedRow | null {
-  const { table, verb } = shape
-  if (verb === 'delete' || (before === null && !shape.createsRows)) return null
+  const { table, method } = shape
+  if (method === 'delete' || (before === null && !shape.createsRows)) return null
   const row: Record<string, Predicted> = {}
-  if (before === null || verb === 'insert') {
+  if (before === null || method === 'insert') {
     for (const column of table.schema.columns.values())
       row[column.name] = Object.hasOwn(values, column.name) ? column.store(values[column.name] as SqlValue) : column.defaultValue
   } else {
@@ -116,9 +120,9 @@ function sumOf(column: ColumnSchema, value: Predicted | undefined, amount: NonNu
 }
 
 /** True if the database is certain to take each value of the write. */
-export function isCertain({ shape: { verb, given, added }, values }: Write): boolean {
+export function isCertain({ shape: { method, columns, added }, values }: Write): boolean {
   const isAmount = ({ name, type }: ColumnSchema): boolean => (type.arithmetic?.amount(values[name] as NonNull) ?? unknown) !== unknown
-  return added.every(isAmount) && (verb === 'add' || given.every((column) => column.store(values[column.name] as SqlValue) !== unknown))
+  return added.every(isAmount) && (method === 'add' || columns.every((column) => column.store(values[column.name] as SqlValue) !== unknown))
 }
 
 /**
@@ -127,14 +131,14 @@ export function isCertain({ shape: { verb, given, added }, values }: Write): boo
  */
 export function forAbsentRow(write: Write): Write | null {
   const { shape, values, id } = write
-  if (shape.verb === 'upsert') return { shape: shapeOf(shape.table, 'insert', Object.keys(values)), values, id }
-  return shape.verb === 'insert' || !isCertain(write) ? write : null
+  if (shape.method === 'upsert') return { shape: shapeOf(shape.table, 'insert', Object.keys(values)), values, id }
+  return shape.method === 'insert' || !isCertain(write) ? write : null
 }
 
 /** Returns one write with the effect of two certain, mergeable writes to the same row, or null if there is none. */
-export function merged(earlier: Write, later: Write): Write | null {
+export function mergeWrites(earlier: Write, later: Write): Write | null {
   const { shape, id } = later
-  if (shape.verb === 'update' && earlier.shape.verb === 'update') {
+  if (shape.method === 'update' && earlier.shape.method === 'update') {
     if (shape === earlier.shape) return later
     const values = { ...earlier.values, ...later.values }
     return { shape: shapeOf(shape.table, 'update', Object.keys(values)), values, id }
@@ -154,12 +158,12 @@ export function merged(earlier: Write, later: Write): Write | null {
 }
 
 /** Sends writes of one shape as one statement. */
-export function send({ table, verb, added, insertOnly }: Shape, rows: readonly Row[]): Promise<unknown> {
+export function sendWrites({ table, method, added, insertOnly }: WriteShape, rows: readonly Row[]): Promise<unknown> {
   const { database, key } = table
   const { name } = table.schema
   // Ids from `nextId` must be accepted by an identity column.
   const identity = { setsIdentity: key.length === 1 && table.schema.sequences?.has(key[0] as string) === true }
-  switch (verb) {
+  switch (method) {
     case 'insert':
       return database.insertMany(name, rows, { ...identity, onConflict: 'fail' })
     case 'update':

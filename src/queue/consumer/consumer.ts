@@ -10,14 +10,14 @@ import { type QueueLease, type QueueTopic, type Sharing, sharedPartition } from 
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { late, within } from '../../std/async/timeout.ts'
-import { untilBeatMs } from '../../std/async/aligned-timer.ts'
+import { timedOut, withTimeout } from '../../std/async/timeout.ts'
+import { untilNextTickMs } from '../../std/async/aligned-timer.ts'
 import { Dispatcher } from './dispatcher.ts'
-import { enginePauses } from './lease-calls.ts'
+import { engineBackoff } from './lease-calls.ts'
 import { type ConsumerLimits, consumerLimitTable } from '../options.ts'
-import { PartitionRun } from './partition-consumer.ts'
+import { PartitionConsumer } from './partition-consumer.ts'
 import type { BatchHandler, ConsumerCounts } from './partition-options.ts'
-import { Share } from './partition-assignment.ts'
+import { PartitionAssignment } from './partition-assignment.ts'
 import { Stragglers } from './stragglers.ts'
 
 export interface ConsumptionStats extends Readonly<ConsumerCounts> {
@@ -49,15 +49,15 @@ export class Consumption implements AsyncDisposable {
   readonly #options: ConsumptionOptions
   readonly #dispatcher: Dispatcher
   readonly #counts: ConsumerCounts = { handled: 0, retried: 0, dead: 0, lost: 0 }
-  readonly #runs = new Set<PartitionRun>()
+  readonly #partitionConsumers = new Set<PartitionConsumer>()
   readonly #stragglers = new Stragglers()
-  readonly #life = new Lifetime()
+  readonly #lifetime = new Lifetime()
   /** Resolves when it is closed, and none of its handlers runs any more. */
   readonly ended: Promise<void>
 
   constructor(options: ConsumptionOptions) {
     this.#options = options
-    this.#dispatcher = new Dispatcher(options.limits.concurrency, this.#life)
+    this.#dispatcher = new Dispatcher(options.limits.concurrency, this.#lifetime)
     // Messages may come before the engine has said how many consumers there are.
     this.#limitRate(1)
     this.ended = this.#consume()
@@ -66,16 +66,16 @@ export class Consumption implements AsyncDisposable {
   /** Starts no handler and takes nothing until `resume`; keeps its partitions. Handlers that run go on. */
   pause(): void {
     this.#dispatcher.pause()
-    for (const run of this.#runs) run.interrupt()
+    for (const run of this.#partitionConsumers) run.interruptFetch()
   }
 
   resume(): void {
     this.#dispatcher.resume()
-    for (const run of this.#runs) run.nudge()
+    for (const run of this.#partitionConsumers) run.resumeFetching()
   }
 
   stats(): ConsumptionStats {
-    const partitions = [...this.#runs].map((run) => run.state).sort((a, b) => last(a.partition) - last(b.partition))
+    const partitions = [...this.#partitionConsumers].map((run) => run.state).sort((a, b) => sortKeyOf(a.partition) - sortKeyOf(b.partition))
     return { ...this.#counts, paused: this.#dispatcher.paused, partitions }
   }
 
@@ -85,7 +85,7 @@ export class Consumption implements AsyncDisposable {
    * back. What was not begun goes to whoever takes them next.
    */
   close(): Promise<void> {
-    return this.#life.close(() => this.#close())
+    return this.#lifetime.close(() => this.#close())
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -93,104 +93,108 @@ export class Consumption implements AsyncDisposable {
   }
 
   async #close(): Promise<void> {
-    for (const run of this.#runs) run.stop()
-    if ((await within(this.ended, this.#options.limits.drainTimeoutMs)) === late) for (const run of this.#runs) run.abandon()
+    for (const run of this.#partitionConsumers) run.stop()
+    if ((await withTimeout(this.ended, this.#options.limits.drainTimeoutMs)) === timedOut)
+      for (const run of this.#partitionConsumers) run.abandon()
   }
 
   async #consume(): Promise<void> {
-    await this.#repeat(async () => {
+    await this.#repeatUntilClosed(async () => {
       // One that is lost has handlers to wait for. Nothing there has an order that two could break.
-      const hasShared = [...this.#runs].some(({ partition, isLost }) => partition === sharedPartition && !isLost)
-      if (!hasShared) this.#begin(await this.#lease(sharedPartition).catch((error: unknown) => this.#keepAll(error)))
-      if (!this.#life.isOver) await this.#share()
+      const hasShared = [...this.#partitionConsumers].some(({ partition, isLost }) => partition === sharedPartition && !isLost)
+      if (!hasShared)
+        this.#startPartition(await this.#acquireLease(sharedPartition).catch((error: unknown) => this.#cancelHandoversAndThrow(error)))
+      if (!this.#lifetime.isClosed) await this.#rebalance()
     })
-    await this.#life.settled()
+    await this.#lifetime.settled()
   }
 
   /** Again and again until the consumer is closed. */
-  async #repeat(look: () => Promise<void>): Promise<void> {
+  async #repeatUntilClosed(rebalance: () => Promise<void>): Promise<void> {
     const { limits, random, onError } = this.#options
-    const { baseMs, maxMs } = enginePauses(limits)
-    for (let failures = 0; !this.#life.isOver; ) {
+    const { baseMs, maxMs } = engineBackoff(limits)
+    for (let failures = 0; !this.#lifetime.isClosed; ) {
       let pauseMs: number
       try {
-        await look()
+        await rebalance()
         failures = 0
-        pauseMs = this.#untilNextLookMs()
+        pauseMs = this.#nextRebalanceDelayMs()
       } catch (error) {
-        const why = headraceErrorOf(error, 'internal')
-        if (why.code === 'queue-closed') return
-        onError(why)
+        const failure = headraceErrorOf(error, 'internal')
+        if (failure.code === 'queue-closed') return
+        onError(failure)
         pauseMs = backoffMs(failures++, baseMs, maxMs, random)
       }
-      await pause(pauseMs, this.#life.signal)
+      await pause(pauseMs, this.#lifetime.signal)
     }
   }
 
   /** Consumers look together where that saves calls. Elsewhere they look apart, as often, so that two seldom ask for one lease at once. */
-  #untilNextLookMs(): number {
+  #nextRebalanceDelayMs(): number {
     const { topic, limits, random } = this.#options
-    return topic.sharing === undefined ? limits.shareEveryMs * (0.5 + random() / 2) : untilBeatMs(limits.shareEveryMs * 0.75)
+    return topic.sharing === undefined ? limits.shareEveryMs * (0.5 + random() / 2) : untilNextTickMs(limits.shareEveryMs * 0.75)
   }
 
   /** Where the engine does not tell what is free, every partition may be. */
-  async #sharing(): Promise<Sharing> {
+  async #readSharing(): Promise<Sharing> {
     const { topic, group } = this.#options
     return topic.sharing?.(group) ?? { consumers: await topic.consumers(group), free: [...Array(topic.partitions).keys()] }
   }
 
   /** Gives back the partitions that belong to others by now, those with the least to finish first, and takes what is free. */
-  async #share(): Promise<void> {
+  async #rebalance(): Promise<void> {
     const { topic, random } = this.#options
-    const { consumers: counted, free } = await this.#sharing().catch((error: unknown) => this.#keepAll(error))
-    const consumers = Math.max(1, counted)
+    const { consumers: consumerCount, free } = await this.#readSharing().catch((error: unknown) => this.#cancelHandoversAndThrow(error))
+    const consumers = Math.max(1, consumerCount)
     this.#limitRate(consumers)
-    const share = new Share(topic.partitions, consumers)
-    const inOrder = [...this.#runs].sort((a, b) => a.readinessToGo - b.readinessToGo || b.state.held - a.state.held)
-    const excess = share.excess(inOrder.map(({ partition }) => partition))
+    const assignment = new PartitionAssignment(topic.partitions, consumers)
+    const inOrder = [...this.#partitionConsumers].sort((a, b) => a.releasePriority - b.releasePriority || b.state.held - a.state.held)
+    const excess = assignment.excess(inOrder.map(({ partition }) => partition))
     const now = performance.now()
     for (const run of inOrder) run.review(consumers, excess, now)
     // As many at once as it may have; then others in the place of those that are taken.
     const first = Math.floor(random() * free.length)
     const untried = new Set([...free.slice(first), ...free.slice(0, first)])
-    while (!this.#life.isOver) {
-      const held = [...this.#runs].map((run) => run.partition)
-      const asked: number[] = []
+    while (!this.#lifetime.isClosed) {
+      const held = [...this.#partitionConsumers].map((run) => run.partition)
+      const requested: number[] = []
       for (const partition of untried) {
-        if (held.includes(partition) || !share.allows([...held, ...asked], partition)) continue
-        asked.push(partition)
+        if (held.includes(partition) || !assignment.allows([...held, ...requested], partition)) continue
+        requested.push(partition)
         untried.delete(partition)
       }
-      if (asked.length === 0) return
+      if (requested.length === 0) return
       // All of them, also when one fails: a lease that came after the end would not be given back.
-      const answers = await Promise.allSettled(asked.map(async (partition) => this.#begin(await this.#lease(partition))))
-      for (const answer of answers) if (answer.status === 'rejected') throw answer.reason
+      const results = await Promise.allSettled(
+        requested.map(async (partition) => this.#startPartition(await this.#acquireLease(partition))),
+      )
+      for (const result of results) if (result.status === 'rejected') throw result.reason
     }
   }
 
   /** The look has failed, so nobody is known who would take anything over: a partition that was to go goes on. */
-  #keepAll(error: unknown): never {
-    for (const run of this.#runs) run.review(1, [], performance.now())
+  #cancelHandoversAndThrow(error: unknown): never {
+    for (const run of this.#partitionConsumers) run.review(1, [], performance.now())
     throw error
   }
 
   #limitRate(consumers: number): void {
     const { callsPerSecondMax } = this.#options.limits
-    if (callsPerSecondMax < consumerLimitTable.callsPerSecondMax.max) this.#dispatcher.limit(callsPerSecondMax / consumers)
+    if (callsPerSecondMax < consumerLimitTable.callsPerSecondMax.max) this.#dispatcher.setRateLimit(callsPerSecondMax / consumers)
   }
 
-  #lease(partition: number): Promise<QueueLease | null> {
+  #acquireLease(partition: number): Promise<QueueLease | null> {
     const { topic, group, limits } = this.#options
     return topic.lease({ group, partition, ttlMs: limits.leaseTtlMs })
   }
 
-  #begin(lease: QueueLease | null): void {
-    if (lease !== null) detach(this.#life.keep(this.#run(lease)))
+  #startPartition(lease: QueueLease | null): void {
+    if (lease !== null) detach(this.#lifetime.track(this.#runPartition(lease)))
   }
 
-  async #run(lease: QueueLease): Promise<void> {
-    const { topic, limits, prefetch, handler, random, engineLife, onError } = this.#options
-    const run = new PartitionRun({
+  async #runPartition(lease: QueueLease): Promise<void> {
+    const { topic, limits, prefetch, handler, random, engineLife: engineLifetime, onError } = this.#options
+    const run = new PartitionConsumer({
       topic,
       lease,
       limits,
@@ -200,19 +204,19 @@ export class Consumption implements AsyncDisposable {
       counts: this.#counts,
       stragglers: this.#stragglers,
       random,
-      engineLife,
+      engineLifetime,
       onError,
     })
-    this.#runs.add(run)
-    if (this.#life.isOver) run.stop()
+    this.#partitionConsumers.add(run)
+    if (this.#lifetime.isClosed) run.stop()
     try {
       await run.run()
     } finally {
-      this.#runs.delete(run)
+      this.#partitionConsumers.delete(run)
     }
-    await run.handlersEnded()
+    await run.waitForHandlers()
   }
 }
 
 /** The shared partition stands behind the others. */
-const last = (partition: number): number => (partition === sharedPartition ? Number.POSITIVE_INFINITY : partition)
+const sortKeyOf = (partition: number): number => (partition === sharedPartition ? Number.POSITIVE_INFINITY : partition)

@@ -9,12 +9,12 @@ import { Deque } from '../../std/collections/deque.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 
 /** What became of a call of the handler: it runs, it is over already, or there was nothing to call it for. */
-export type Started = 'running' | 'ended' | 'nothing'
+export type StartResult = 'running' | 'ended' | 'nothing'
 
 /** A partition with messages that may go to the handler. */
 export interface Startable {
-  /** Starts one call of the handler. One that runs is told by `ended` when it is over. */
-  start(): Started
+  /** Starts one call of the handler. One that runs is told by `releaseSlot` when it is over. */
+  start(): StartResult
 }
 
 /** How much of the time without a call may be made up for at once, in milliseconds: timers are no more exact. */
@@ -24,23 +24,23 @@ const sliceMs = 25
 
 export class Dispatcher {
   readonly #ready = new Deque<Startable>()
-  readonly #waiting = new Set<Startable>()
-  readonly #life: Lifetime
-  #free: number
+  readonly #enqueued = new Set<Startable>()
+  readonly #lifetime: Lifetime
+  #freeSlots: number
   #paused = false
-  #starting = false
+  #isDispatching = false
   #hasSuspect = false
   /** Time between two calls, in milliseconds; 0 for none. */
   #intervalMs = 0
-  #nextAt = 0
+  #nextCallAt = 0
   #hasTimer = false
   #sliceEndsAt = 0
-  #awaitsTurn = false
-  readonly #suspects: (() => void)[] = []
+  #awaitsEventLoop = false
+  readonly #suspectWaiters: (() => void)[] = []
 
-  constructor(concurrency: number, life: Lifetime) {
-    this.#life = life
-    this.#free = concurrency
+  constructor(concurrency: number, lifetime: Lifetime) {
+    this.#lifetime = lifetime
+    this.#freeSlots = concurrency
   }
 
   get paused(): boolean {
@@ -49,40 +49,40 @@ export class Dispatcher {
 
   /** No handler can begin, whatever its rate allows. */
   get isBusy(): boolean {
-    return this.#paused || this.#free === 0
+    return this.#paused || this.#freeSlots === 0
   }
 
   /** The partition has something to start. */
-  ready(partition: Startable): void {
-    if (!this.#waiting.has(partition)) {
-      this.#waiting.add(partition)
+  markReady(partition: Startable): void {
+    if (!this.#enqueued.has(partition)) {
+      this.#enqueued.add(partition)
       this.#ready.push(partition)
     }
-    this.#start()
+    this.#dispatch()
   }
 
   /** A call has ended. */
-  ended(): void {
-    this.#free += 1
-    this.#start()
+  releaseSlot(): void {
+    this.#freeSlots += 1
+    this.#dispatch()
   }
 
-  /** True when a suspect may run now. Otherwise `again` is called when it may be worth another question. */
-  admitSuspect(again: () => void): boolean {
+  /** True when a suspect may run now. Otherwise `retry` is called when it may be worth another question. */
+  admitSuspect(retry: () => void): boolean {
     const isFree = !this.#hasSuspect
     if (isFree) this.#hasSuspect = true
-    else this.#suspects.push(again)
+    else this.#suspectWaiters.push(retry)
     return isFree
   }
 
-  suspectEnded(): void {
+  releaseSuspect(): void {
     this.#hasSuspect = false
     // All of them ask again: the partition of one may be lost by now.
-    for (const again of this.#suspects.splice(0)) again()
+    for (const retry of this.#suspectWaiters.splice(0)) retry()
   }
 
   /** Bounds the rate of calls from now on. */
-  limit(perSecond: number): void {
+  setRateLimit(perSecond: number): void {
     this.#intervalMs = 1_000 / perSecond
   }
 
@@ -92,52 +92,52 @@ export class Dispatcher {
 
   resume(): void {
     this.#paused = false
-    this.#start()
+    this.#dispatch()
   }
 
-  #start(): void {
+  #dispatch(): void {
     // What is started may come back here at once: the loop that runs goes on with it.
-    if (this.#starting) return
-    this.#starting = true
+    if (this.#isDispatching) return
+    this.#isDispatching = true
     try {
       while (!this.isBusy && this.#ready.length > 0) {
         const now = performance.now()
-        if (!this.#isTime(now) || !this.#isInSlice(now)) return
+        if (!this.#isRateAllowed(now) || !this.#isInSlice(now)) return
         const partition = this.#ready.shift() as Startable
-        this.#waiting.delete(partition)
-        this.#free -= 1
+        this.#enqueued.delete(partition)
+        this.#freeSlots -= 1
         const started = partition.start()
-        if (started !== 'running') this.#free += 1
-        if (started !== 'nothing') this.ready(partition)
+        if (started !== 'running') this.#freeSlots += 1
+        if (started !== 'nothing') this.markReady(partition)
         if (started !== 'nothing' && this.#intervalMs > 0)
-          this.#nextAt = Math.max(this.#nextAt, performance.now() - burstMs) + this.#intervalMs
+          this.#nextCallAt = Math.max(this.#nextCallAt, performance.now() - burstMs) + this.#intervalMs
       }
     } finally {
-      this.#starting = false
+      this.#isDispatching = false
     }
   }
 
   /** A slice begins at once if the event loop has turned since the last one began. */
   #isInSlice(now: number): boolean {
     if (now < this.#sliceEndsAt) return true
-    if (this.#awaitsTurn) return false
-    this.#awaitsTurn = true
+    if (this.#awaitsEventLoop) return false
+    this.#awaitsEventLoop = true
     this.#sliceEndsAt = now + sliceMs
     setImmediate(() => {
-      this.#awaitsTurn = false
-      this.#start()
+      this.#awaitsEventLoop = false
+      this.#dispatch()
     })
     return true
   }
 
-  #isTime(now: number): boolean {
-    const leftMs = this.#nextAt - now
+  #isRateAllowed(now: number): boolean {
+    const leftMs = this.#nextCallAt - now
     if (this.#intervalMs === 0 || leftMs <= 0) return true
     if (this.#hasTimer) return false
     this.#hasTimer = true
-    this.#life.after(leftMs, 'idle', () => {
+    this.#lifetime.after(leftMs, 'idle', () => {
       this.#hasTimer = false
-      this.#start()
+      this.#dispatch()
     })
     return false
   }

@@ -117,12 +117,12 @@ for (const [name, site] of Object.entries(sites)) {
         }
         expect(broken.slice(0, 5), again).toEqual([])
         expect(next, again).toEqual(sent)
-        const buried = sent.flatMap((count, key) =>
+        const expectedDead = sent.flatMap((count, key) =>
           Array.from({ length: count }, (_, n) => n).flatMap((n) => (failuresOf(key, n) > retries ? [`${key}-${n}`] : [])),
         )
-        expect(buried.length).toBeGreaterThan(0)
-        const letters = await topic.deadLetters({ limit: 10_000 })
-        expect(letters.map(({ message }) => message.id).sort(), again).toEqual(buried.sort())
+        expect(expectedDead.length).toBeGreaterThan(0)
+        const deadLetters = await topic.deadLetters({ limit: 10_000 })
+        expect(deadLetters.map(({ message }) => message.id).sort(), again).toEqual(expectedDead.sort())
         // What RabbitMQ was told last it may forget: it answers no acknowledgement.
         if (queue.engine.capabilities.expires) expect(repeated, again).toBe(0)
       } finally {

@@ -6,41 +6,41 @@
  * counts as failed. Code that goes on regardless runs beside the next try; what
  * it writes is refused where an inbox guards the database.
  */
-import { answerLimit } from '../../std/async/io-timeout.ts'
+import { ioTimeout } from '../../std/async/io-timeout.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
-import { bounded } from '../../std/async/timeout.ts'
+import { withCancellation } from '../../std/async/timeout.ts'
 import type { MessageHeaders, QueueLease } from '../contract.ts'
-import type { Item } from './key-lanes.ts'
+import type { LaneItem } from './key-lanes.ts'
 import type { Delivery } from '../message.ts'
-import type { Reporter } from '../status/status-writer.ts'
+import type { StatusWriter } from '../status/status-writer.ts'
 
 export class HandlerCall {
   readonly #timeoutMs: number
-  readonly #lost: AbortSignal
-  readonly #engineLife: Lifetime
+  readonly #leaseLost: AbortSignal
+  readonly #engineLifetime: Lifetime
   #controller: AbortController | null = null
   /** Why its time is over: a signal that is made afterwards says so, too. */
-  #late: HeadraceError | null = null
+  #timeoutError: HeadraceError | null = null
   #hasEnded = false
 
-  constructor(timeoutMs: number, lost: AbortSignal, engineLife: Lifetime) {
+  constructor(timeoutMs: number, lost: AbortSignal, engineLifetime: Lifetime) {
     this.#timeoutMs = timeoutMs
-    this.#lost = lost
-    this.#engineLife = engineLife
+    this.#leaseLost = lost
+    this.#engineLifetime = engineLifetime
   }
 
   get signal(): AbortSignal {
     if (this.#controller === null) {
       this.#controller = new AbortController()
-      if (this.#late !== null || this.#lost.aborted) this.#controller.abort(this.#late ?? this.#lost.reason)
+      if (this.#timeoutError !== null || this.#leaseLost.aborted) this.#controller.abort(this.#timeoutError ?? this.#leaseLost.reason)
     }
     return this.#controller.signal
   }
 
   /** Its message may be with another try by now, or at its end. */
-  get isOver(): boolean {
-    return this.#hasEnded || this.#late !== null || this.#lost.aborted
+  get isFinished(): boolean {
+    return this.#hasEnded || this.#timeoutError !== null || this.#leaseLost.aborted
   }
 
   /** The handler has answered. */
@@ -49,46 +49,46 @@ export class HandlerCall {
   }
 
   /** What the handler answers. Rejects with what it throws, or with 'handler-timeout'. A lost partition is told by the signal alone: the handler ends by itself. */
-  within(running: Promise<unknown>): Promise<unknown> {
-    return bounded(
+  withTimeout(running: Promise<unknown>): Promise<unknown> {
+    return withCancellation(
       running,
-      (cut) => this.#watch(cut),
-      () => this.#timeOut(),
+      (onTimeout) => this.#startTimeout(onTimeout),
+      () => this.#throwTimeout(),
     )
   }
 
-  #watch(cut: () => void): () => void {
-    let forget: (() => void) | undefined
-    const lose = (): void => {
+  #startTimeout(onTimeout: () => void): () => void {
+    let unregister: (() => void) | undefined
+    const onLeaseLost = (): void => {
       // A handler that never ends must not keep the process of a closed queue alive.
-      forget = this.#engineLife.atClose(endLimit)
-      this.#controller?.abort(this.#lost.reason)
+      unregister = this.#engineLifetime.onClose(cancelTimeout)
+      this.#controller?.abort(this.#leaseLost.reason)
     }
-    const end = (): void => {
-      endLimit()
-      forget?.()
-      this.#lost.removeEventListener('abort', lose)
+    const cleanUp = (): void => {
+      cancelTimeout()
+      unregister?.()
+      this.#leaseLost.removeEventListener('abort', onLeaseLost)
     }
-    const endLimit = answerLimit(this.#timeoutMs, () => {
-      end()
-      cut()
+    const cancelTimeout = ioTimeout(this.#timeoutMs, () => {
+      cleanUp()
+      onTimeout()
     })
-    this.#lost.addEventListener('abort', lose)
-    return end
+    this.#leaseLost.addEventListener('abort', onLeaseLost)
+    return cleanUp
   }
 
-  #timeOut(): never {
-    this.#late = new HeadraceError(
+  #throwTimeout(): never {
+    this.#timeoutError = new HeadraceError(
       'handler-timeout',
       `The handler did not finish within ${this.#timeoutMs} ms. Add timeouts to the calls that it awaits, or raise handlerTimeoutMs.`,
     )
-    this.#controller?.abort(this.#late)
-    throw this.#late
+    this.#controller?.abort(this.#timeoutError)
+    throw this.#timeoutError
   }
 }
 
 /** A message as its handler sees it. */
-export class Handed implements Delivery {
+export class HandlerDelivery implements Delivery {
   readonly topic: string
   readonly group: string
   readonly partition: number
@@ -103,9 +103,9 @@ export class Handed implements Delivery {
   readonly attempt: number
   readonly redriven: number
   readonly #call: HandlerCall
-  readonly #reporter: Reporter | null
+  readonly #statusWriter: StatusWriter | null
 
-  constructor(topic: string, lease: QueueLease, { message, value, attempts, reporter }: Item, call: HandlerCall) {
+  constructor(topic: string, lease: QueueLease, { message, value, attempts, statusWriter }: LaneItem, call: HandlerCall) {
     this.topic = topic
     this.group = lease.group
     this.partition = lease.partition
@@ -120,21 +120,21 @@ export class Handed implements Delivery {
     this.attempt = attempts + 1
     this.redriven = message.redriven
     this.#call = call
-    this.#reporter = reporter
+    this.#statusWriter = statusWriter
   }
 
   /** An earlier try has done the work of this message, and its result is to stay. */
-  static wasDone(delivery: Delivery): void {
-    if (#reporter in delivery && delivery.#reporter !== null) delivery.#reporter.wasDone = true
+  static markAlreadyDone(delivery: Delivery): void {
+    if (#statusWriter in delivery && delivery.#statusWriter !== null) delivery.#statusWriter.wasDone = true
   }
 
   /** Made when somebody looks at it; it works without its delivery. */
   get progress(): (value: unknown) => void {
-    const reporter = this.#reporter
+    const statusWriter = this.#statusWriter
     const call = this.#call
     return (value) => {
       // A late report would take the place of the result.
-      if (!call.isOver) reporter?.progress(value)
+      if (!call.isFinished) statusWriter?.progress(value)
     }
   }
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { captureWarnings } from '../../../test/support/warnings.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { tellError } from './handler-failure.ts'
+import { notifyError } from './handler-failure.ts'
 
 test.each([
   ['without onError', undefined],
@@ -13,6 +13,6 @@ test.each([
   ],
 ])('the warning of a queue begins no line with a text that it quotes, %s', async (_when, onError) => {
   const warnings = captureWarnings(/\[2J/)
-  tellError(onError, new HeadraceError('handler-failed', 'a\nb\u001b[2J'))
+  notifyError(onError, new HeadraceError('handler-failed', 'a\nb\u001b[2J'))
   await expect.poll(() => warnings, { interval: 1 }).toEqual([expect.stringContaining('a\\nb\\u001b[2J')])
 })

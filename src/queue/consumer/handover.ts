@@ -11,63 +11,63 @@ import { detach } from '../../std/async/detach.ts'
 
 export interface HandoverHost {
   /** The calls of the handler that run. */
-  calls(): readonly Promise<void>[]
+  runningCalls(): readonly Promise<void>[]
   hasReady(): boolean
   /** No handler is free. */
   isBusy(): boolean
-  goOn(): void
+  resume(): void
   stop(): void
 }
 
 /** How long the other keys of a partition wait for its handlers to end the first time, in milliseconds. */
-const leaveMsMax = 1_000
+const drainMsMax = 1_000
 /** The same in a consumer that is busy. */
-const busyLeaveMsMax = 5_000
+const busyDrainMsMax = 5_000
 
 export class Handover {
   readonly #host: HandoverHost
-  #leavingSince: number | null = null
-  #isStaying = false
-  #stays = 0
+  #drainingSince: number | null = null
+  #isPostponed = false
+  #postponements = 0
 
   constructor(host: HandoverHost) {
     this.#host = host
   }
 
-  get isLeaving(): boolean {
-    return this.#leavingSince !== null
+  get isDraining(): boolean {
+    return this.#drainingSince !== null
   }
 
-  get isStaying(): boolean {
-    return this.#isStaying
+  get isPostponed(): boolean {
+    return this.#isPostponed
   }
 
   /** Called now and then, with whether the partition is more than the share of its consumer. */
   review(isExcess: boolean, now: number): void {
-    if (!isExcess || this.#isStaying) return this.#keep()
-    this.#leavingSince ??= now
-    const calls = this.#host.calls()
+    if (!isExcess || this.#isPostponed) return this.#cancel()
+    this.#drainingSince ??= now
+    const calls = this.#host.runningCalls()
     if (calls.length === 0) return this.#host.stop()
-    const waitMs = (this.#host.isBusy() ? busyLeaveMsMax : leaveMsMax) * 2 ** this.#stays
-    if (now - this.#leavingSince < waitMs || !this.#host.hasReady()) return
-    this.#stays += 1
-    this.#isStaying = true
+    const waitMs = (this.#host.isBusy() ? busyDrainMsMax : drainMsMax) * 2 ** this.#postponements
+    if (now - this.#drainingSince < waitMs || !this.#host.hasReady()) return
+    this.#postponements += 1
+    this.#isPostponed = true
     detach(
       Promise.allSettled(calls).then(() => {
-        this.#isStaying = false
+        this.#isPostponed = false
       }),
     )
-    this.#keep()
+    this.#cancel()
   }
 
   /** Its consumer has no more than its share: the next handover begins with the shortest wait. */
-  forgetStays(): void {
-    this.#stays = 0
+  resetBackoff(): void {
+    this.#postponements = 0
   }
 
-  #keep(): void {
-    if (!this.isLeaving) return
-    this.#leavingSince = null
-    this.#host.goOn()
+  #cancel(): void {
+    if (!this.isDraining) return
+    this.#drainingSince = null
+    this.#host.resume()
   }
 }

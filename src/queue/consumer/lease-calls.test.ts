@@ -6,9 +6,9 @@ import type { ConsumerLimits } from '../options.ts'
 
 it('gives each acknowledgement of a drain its tries, and those that came meanwhile none of their own', async () => {
   const done = [{} as MessagePosition]
-  let tries = 0
+  let attempts = 0
   const acknowledge = async (): Promise<void> => {
-    if (++tries === 1) calls.acknowledge(done)
+    if (++attempts === 1) calls.acknowledge(done)
     throw new HeadraceError('engine-unavailable')
   }
   const calls = new LeaseCalls({
@@ -17,11 +17,11 @@ it('gives each acknowledgement of a drain its tries, and those that came meanwhi
     random: () => 0,
     stop: AbortSignal.abort(),
     lost: new AbortController().signal,
-    lose: () => {},
+    onLost: () => {},
   })
   for (const expected of [4, 8]) {
     calls.acknowledge(done)
     await calls.settled()
-    expect(tries).toBe(expected)
+    expect(attempts).toBe(expected)
   }
 })

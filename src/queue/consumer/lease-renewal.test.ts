@@ -1,24 +1,24 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { type QueueLease, sharedPartition } from '../contract.ts'
-import { type KeptLease, keepLease } from './lease-renewal.ts'
+import { type LeaseRenewal, startLeaseRenewal } from './lease-renewal.ts'
 
 const ttlMs = 300
 
 describe('a lease that is kept', () => {
   let now: number
-  let told: string[]
-  let kept: KeptLease
-  let answer: () => Promise<boolean>
+  let events: string[]
+  let renewal: LeaseRenewal
+  let extend: () => Promise<boolean>
   let record: () => Promise<boolean>
 
   const keep = (partition: number): void => {
-    const lease = { partition, extend: () => answer(), record: () => record() } as unknown as QueueLease
-    const tell = (what: string) => () => void told.push(what)
-    kept = keepLease(lease, ttlMs, tell('lost'), tell('held'))
+    const lease = { partition, extend: () => extend(), record: () => record() } as unknown as QueueLease
+    const recordEvent = (what: string) => () => void events.push(what)
+    renewal = startLeaseRenewal(lease, ttlMs, recordEvent('lost'), recordEvent('held'))
   }
   /** Lets the lease be extended after so long. */
-  const beatAfter = async (ms: number): Promise<void> => {
+  const tickAfter = async (ms: number): Promise<void> => {
     now += ms
     vi.advanceTimersToNextTimer()
     await new Promise(setImmediate)
@@ -26,57 +26,57 @@ describe('a lease that is kept', () => {
 
   beforeEach(() => {
     now = 1_000
-    told = []
-    answer = async () => true
-    record = answer
+    events = []
+    extend = async () => true
+    record = extend
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
     vi.spyOn(performance, 'now').mockImplementation(() => now)
     vi.spyOn(Date, 'now').mockImplementation(() => now)
   })
   afterEach(() => {
-    kept.stop()
+    renewal.stop()
     vi.useRealTimers()
     vi.restoreAllMocks()
   })
 
   it('gives out nothing in order before the engine has said again that it is held: it may have come late', async () => {
-    let say = (_: boolean): void => {}
-    answer = () =>
+    let resolveExtend = (_: boolean): void => {}
+    extend = () =>
       new Promise((resolve) => {
-        say = resolve
+        resolveExtend = resolve
       })
     record = async () => true
     keep(0)
-    expect(kept.isSure).toBe(false)
+    expect(renewal.isConfirmedHeld).toBe(false)
     await new Promise(setImmediate)
-    say(true)
+    resolveExtend(true)
     await new Promise(setImmediate)
-    expect(told).toEqual(['held'])
-    expect(kept.isSure).toBe(true)
+    expect(events).toEqual(['held'])
+    expect(renewal.isConfirmedHeld).toBe(true)
   })
 
   it('asks again soon when the engine could not answer: messages wait for it', async () => {
     let calls = 0
-    answer = async () => {
+    extend = async () => {
       calls += 1
       if (calls === 1) throw new HeadraceError('engine-timeout', 'The server did not answer.')
       return true
     }
     keep(0)
     // Each look lets the timers go on, too.
-    await expect.poll(() => told[0]).toBe('held')
-    expect(kept.isSure).toBe(true)
+    await expect.poll(() => events[0]).toBe('held')
+    expect(renewal.isConfirmedHeld).toBe(true)
   })
 
   it('leaves the engine time to answer after a pause of the process that ends just before a beat', async () => {
     keep(0)
     await new Promise(setImmediate)
-    answer = () => new Promise(() => {})
-    await beatAfter(993)
-    await beatAfter(7)
-    expect(told).not.toContain('lost')
-    await beatAfter(100)
-    expect(told).toContain('lost')
+    extend = () => new Promise(() => {})
+    await tickAfter(993)
+    await tickAfter(7)
+    expect(events).not.toContain('lost')
+    await tickAfter(100)
+    expect(events).toContain('lost')
   })
 
   for (const [held, expected] of [
@@ -85,43 +85,43 @@ describe('a lease that is kept', () => {
   ] as const) {
     it(`is ${expected} after a pause of the process when the engine says so, and gives out nothing in order before`, async () => {
       keep(0)
-      await beatAfter(100)
-      expect(kept.isSure).toBe(true)
-      let say = (_: boolean): void => {}
-      answer = () =>
+      await tickAfter(100)
+      expect(renewal.isConfirmedHeld).toBe(true)
+      let resolveExtend = (_: boolean): void => {}
+      extend = () =>
         new Promise((resolve) => {
-          say = resolve
+          resolveExtend = resolve
         })
-      told = []
-      await beatAfter(100 * ttlMs)
-      expect(told).toEqual([])
-      expect(kept.isSure).toBe(false)
-      say(held)
+      events = []
+      await tickAfter(100 * ttlMs)
+      expect(events).toEqual([])
+      expect(renewal.isConfirmedHeld).toBe(false)
+      resolveExtend(held)
       await new Promise(setImmediate)
-      expect(told).toEqual([expected])
-      expect(kept.isSure).toBe(held)
+      expect(events).toEqual([expected])
+      expect(renewal.isConfirmedHeld).toBe(held)
     })
   }
 
   it('gives out nothing in order after the machine slept, which only the wall clock shows, until the engine has answered', async () => {
     keep(0)
-    await beatAfter(100)
+    await tickAfter(100)
     vi.spyOn(Date, 'now').mockReturnValue(Date.now() + 3_600_000)
-    told = []
-    expect(kept.isSure).toBe(false)
+    events = []
+    expect(renewal.isConfirmedHeld).toBe(false)
     await new Promise(setImmediate)
-    expect(told).toEqual(['held'])
-    expect(kept.isSure).toBe(true)
+    expect(events).toEqual(['held'])
+    expect(renewal.isConfirmedHeld).toBe(true)
   })
 
   it('is extended at the same moments as a lease that came later', async () => {
     const extendedAt: number[] = []
-    answer = async () => extendedAt.push(now) > 0
+    extend = async () => extendedAt.push(now) > 0
     const pass = (ms: number): void => {
       for (const end = now + ms; now < end; vi.advanceTimersByTime(1)) now += 1
     }
     keep(sharedPartition)
-    const first = kept
+    const first = renewal
     pass(40)
     keep(sharedPartition)
     pass(200)
@@ -131,19 +131,19 @@ describe('a lease that is kept', () => {
 
   it('is not extended once it is lost: others must get the partition', async () => {
     keep(sharedPartition)
-    answer = async () => false
-    await beatAfter(100)
-    expect(told).toEqual(['lost'])
+    extend = async () => false
+    await tickAfter(100)
+    expect(events).toEqual(['lost'])
     expect(vi.getTimerCount()).toBe(0)
   })
 
   it('is lost after a pause of the process when the engine keeps no record for it, whatever is said without asking', async () => {
     keep(0)
-    await beatAfter(100)
-    told = []
+    await tickAfter(100)
+    events = []
     record = () => Promise.reject(new HeadraceError('lease-lost'))
-    await beatAfter(100 * ttlMs)
-    expect(told).toEqual(['lost'])
+    await tickAfter(100 * ttlMs)
+    expect(events).toEqual(['lost'])
   })
 
   it.each([0, 1, 50, 99])('is lost when it ends and not at the next beat, if it came %i ms after a beat', async (offsetMs) => {
@@ -151,8 +151,8 @@ describe('a lease that is kept', () => {
     const endsAt = now + ttlMs
     keep(0)
     await new Promise(setImmediate)
-    answer = () => new Promise(() => {})
-    for (; !told.includes('lost') && now < endsAt + ttlMs; vi.advanceTimersByTime(1)) now += 1
+    extend = () => new Promise(() => {})
+    for (; !events.includes('lost') && now < endsAt + ttlMs; vi.advanceTimersByTime(1)) now += 1
     expect(now - endsAt).toBe(1)
   })
 
@@ -160,26 +160,26 @@ describe('a lease that is kept', () => {
     now += 50
     keep(0)
     await new Promise(setImmediate)
-    answer = () => new Promise(() => {})
-    for (const ms of [50, 100, 100]) await beatAfter(ms)
-    await beatAfter(1_000)
-    expect(told).not.toContain('lost')
+    extend = () => new Promise(() => {})
+    for (const ms of [50, 100, 100]) await tickAfter(ms)
+    await tickAfter(1_000)
+    expect(events).not.toContain('lost')
   })
 
   it('is lost when the engine has not answered for as long as it lasts; without an order only when the engine says so', async () => {
     for (const partition of [0, sharedPartition]) {
       keep(partition)
-      answer = () => Promise.reject(new HeadraceError('engine-unavailable'))
-      for (let beat = 0; beat < 3; beat++) await beatAfter(100)
-      expect(told).toEqual([])
-      await beatAfter(100)
-      expect(told).toEqual(partition === 0 ? ['lost'] : [])
-      kept.stop()
-      told = []
+      extend = () => Promise.reject(new HeadraceError('engine-unavailable'))
+      for (let tick = 0; tick < 3; tick++) await tickAfter(100)
+      expect(events).toEqual([])
+      await tickAfter(100)
+      expect(events).toEqual(partition === 0 ? ['lost'] : [])
+      renewal.stop()
+      events = []
     }
     keep(sharedPartition)
-    answer = () => Promise.reject(new HeadraceError('lease-lost'))
-    await beatAfter(100)
-    expect(told).toEqual(['lost'])
+    extend = () => Promise.reject(new HeadraceError('lease-lost'))
+    await tickAfter(100)
+    expect(events).toEqual(['lost'])
   })
 })

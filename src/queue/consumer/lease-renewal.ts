@@ -1,11 +1,11 @@
 /** Keeping the lease of a partition while its messages are handled. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { untilBeatMs } from '../../std/async/aligned-timer.ts'
+import { untilNextTickMs } from '../../std/async/aligned-timer.ts'
 import { type QueueLease, sharedPartition } from '../contract.ts'
 
 /** Whether a call of the lease says that it is gone: whatever else fails may be tried again under it. */
-export function endsLease(error: unknown): boolean {
+export function isLeaseEndedError(error: unknown): boolean {
   return HeadraceError.is(error) && ['lease-lost', 'fenced', 'queue-closed'].includes(error.code)
 }
 
@@ -15,15 +15,15 @@ export function isFenced(error: unknown, epoch: number): error is HeadraceError 
 }
 
 /** When the engine could not answer whether a lease is held, and messages wait for that. */
-const askAgainMs = 200
+const renewRetryMs = 200
 
-export interface KeptLease {
+export interface LeaseRenewal {
   /**
    * Whether messages that were taken may be given out. Not in an ordered partition
    * whose lease may have run out, as after the process stood still: somebody
    * else may be further. The next answer of the engine tells.
    */
-  readonly isSure: boolean
+  readonly isConfirmedHeld: boolean
   /** Before what the engine keeps under no lease. Asks it if the lease may have run out; rejects with 'lease-lost'. */
   confirm(): Promise<void>
   stop(): void
@@ -36,85 +36,85 @@ export interface KeptLease {
  * long as the lease lasts, somebody else may get the partition. Where messages have
  * an order, the lease is then lost as well, and the work stops before harm is done.
  */
-export function keepLease(lease: QueueLease, ttlMs: number, onLost: () => void, onHeld: () => void = () => {}): KeptLease {
+export function startLeaseRenewal(lease: QueueLease, ttlMs: number, onLost: () => void, onHeld: () => void = () => {}): LeaseRenewal {
   const isOrdered = lease.partition !== sharedPartition
-  const everyMs = ttlMs / 3
+  const intervalMs = ttlMs / 3
   /** When the call was made that the engine has answered last; before that, when the lease came. */
-  let heldAt = performance.now()
+  let renewedAt = performance.now()
   /** The same on the wall clock: the other one stands still while the machine sleeps. */
-  let heldAtWall = Date.now()
+  let renewedAtWall = Date.now()
   /** The lease may have come long after the engine gave it: the process stood still in between. */
   let isConfirmed = !isOrdered
-  const isSilent = (): boolean => isOrdered && performance.now() - heldAt > ttlMs
-  const isSure = (): boolean => isConfirmed && !isSilent()
+  const isRenewalOverdue = (): boolean => isOrdered && performance.now() - renewedAt > ttlMs
+  const isConfirmedHeld = (): boolean => isConfirmed && !isRenewalOverdue()
   const extend = async (): Promise<boolean> => {
     // RabbitMQ extends a lease without a word to the broker, which may have given it away meanwhile. A record it has to keep.
-    if (!isSure()) await lease.record([])
+    if (!isConfirmedHeld()) await lease.record([])
     return lease.extend()
   }
-  const life = new Lifetime(() => new HeadraceError('lease-lost', 'The lease of this partition has ended.'))
-  const lose = (): void => {
-    if (life.isOver) return
-    life.end()
+  const lifetime = new Lifetime(() => new HeadraceError('lease-lost', 'The lease of this partition has ended.'))
+  const markLost = (): void => {
+    if (lifetime.isClosed) return
+    lifetime.end()
     onLost()
   }
-  let cancelSoon = (): void => {}
-  const ask = (): void => {
-    const [askedAt, askedAtWall] = [performance.now(), Date.now()]
+  let cancelRetry = (): void => {}
+  const renew = (): void => {
+    const [sentAt, sentAtWall] = [performance.now(), Date.now()]
     extend().then(
       (held) => {
-        if (!held) return lose()
-        if (askedAt >= heldAt) [heldAt, heldAtWall] = [askedAt, askedAtWall]
+        if (!held) return markLost()
+        if (sentAt >= renewedAt) [renewedAt, renewedAtWall] = [sentAt, sentAtWall]
         isConfirmed = true
-        if (!life.isOver) onHeld()
+        if (!lifetime.isClosed) onHeld()
       },
       (error: unknown) => {
-        cancelSoon()
-        if (endsLease(error)) lose()
+        cancelRetry()
+        if (isLeaseEndedError(error)) markLost()
         // Messages wait for the answer.
-        else if (!isSure()) cancelSoon = life.after(Math.min(everyMs, askAgainMs), 'busy', ask)
+        else if (!isConfirmedHeld()) cancelRetry = lifetime.after(Math.min(intervalMs, renewRetryMs), 'busy', renew)
       },
     )
   }
   /** A clock that was set looks the same, so the engine is asked, and nothing is lost by this alone. */
-  const mayHaveSlept = (): boolean => isOrdered && Date.now() - heldAtWall > ttlMs
-  let beatAt = heldAt
-  let wokeAt = Number.NEGATIVE_INFINITY
+  const mayHaveSlept = (): boolean => isOrdered && Date.now() - renewedAtWall > ttlMs
+  let lastTickAt = renewedAt
+  let resumedAt = Number.NEGATIVE_INFINITY
   /** After a pause of the process, answers may have come that are not read yet. */
-  const hasPaused = (now: number): boolean => now - beatAt > everyMs * 1.5
-  const isExpired = (now: number): boolean => !hasPaused(now) && now - wokeAt >= everyMs && isSilent()
+  const hasPaused = (now: number): boolean => now - lastTickAt > intervalMs * 1.5
+  const isExpired = (now: number): boolean => !hasPaused(now) && now - resumedAt >= intervalMs && isRenewalOverdue()
   /** Loses the lease at its end, if that comes before the next beat. A timer may fire early, so this sets the next one. */
-  const watchEnd = (): void => {
+  const watchExpiry = (): void => {
     const now = performance.now()
-    const leftMs = heldAt + ttlMs - now
-    if (isExpired(now)) lose()
-    else if (isOrdered && leftMs >= 0 && leftMs < everyMs) life.after(Math.floor(leftMs) + 1, 'busy', watchEnd)
+    const leftMs = renewedAt + ttlMs - now
+    if (isExpired(now)) markLost()
+    else if (isOrdered && leftMs >= 0 && leftMs < intervalMs) lifetime.after(Math.floor(leftMs) + 1, 'busy', watchExpiry)
   }
-  const beat = (): void => {
-    life.after(untilBeatMs(everyMs), 'busy', beat)
+  const tick = (): void => {
+    lifetime.after(untilNextTickMs(intervalMs), 'busy', tick)
     const now = performance.now()
     // The next beat may follow at once.
-    if (hasPaused(now)) wokeAt = now
-    beatAt = now
+    if (hasPaused(now)) resumedAt = now
+    lastTickAt = now
     if (mayHaveSlept()) isConfirmed = false
-    watchEnd()
-    if (!life.isOver) ask()
+    watchExpiry()
+    if (!lifetime.isClosed) renew()
   }
-  life.after(untilBeatMs(everyMs), 'busy', beat)
-  if (!isConfirmed) ask()
+  lifetime.after(untilNextTickMs(intervalMs), 'busy', tick)
+  if (!isConfirmed) renew()
   return {
-    get isSure() {
-      if (!isSure()) return false
+    get isConfirmedHeld() {
+      if (!isConfirmedHeld()) return false
       if (!mayHaveSlept()) return true
       isConfirmed = false
-      if (!life.isOver) ask()
+      if (!lifetime.isClosed) renew()
       return false
     },
     async confirm() {
-      const mayBeOver = performance.now() - heldAt > ttlMs || Date.now() - heldAtWall > ttlMs
-      if (!life.isOver && mayBeOver && !(await extend())) lose()
-      life.check()
+      const mayBeExpired = performance.now() - renewedAt > ttlMs || Date.now() - renewedAtWall > ttlMs
+      if (!lifetime.isClosed && mayBeExpired && !(await extend())) markLost()
+      lifetime.throwIfClosed()
     },
-    stop: () => life.end(),
+    stop: () => lifetime.end(),
   }
 }

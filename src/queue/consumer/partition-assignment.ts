@@ -8,27 +8,27 @@
  */
 import { sharedPartition } from '../contract.ts'
 
-export class Share {
-  readonly #each: number
-  readonly #firstSpare: number
+export class PartitionAssignment {
+  readonly #perConsumer: number
+  readonly #firstRemainder: number
 
   constructor(partitions: number, consumers: number) {
-    this.#each = Math.floor(partitions / consumers)
-    this.#firstSpare = this.#each * consumers
+    this.#perConsumer = Math.floor(partitions / consumers)
+    this.#firstRemainder = this.#perConsumer * consumers
   }
 
   /** Whether a consumer that has these partitions may take one more. */
   allows(held: readonly number[], partition: number): boolean {
-    const isSpare = partition >= this.#firstSpare
-    const alike = held.filter((each) => each !== sharedPartition && each >= this.#firstSpare === isSpare)
-    return alike.length < (isSpare ? 1 : this.#each)
+    const isRemainder = partition >= this.#firstRemainder
+    const sameKind = held.filter((each) => each !== sharedPartition && each >= this.#firstRemainder === isRemainder)
+    return sameKind.length < (isRemainder ? 1 : this.#perConsumer)
   }
 
   /** The partitions to give back, of those held; the first ones are kept. */
   excess(held: readonly number[]): number[] {
-    const kept: number[] = []
-    const left: number[] = []
-    for (const partition of held) (partition === sharedPartition || this.allows(kept, partition) ? kept : left).push(partition)
-    return left
+    const retained: number[] = []
+    const surplus: number[] = []
+    for (const partition of held) (partition === sharedPartition || this.allows(retained, partition) ? retained : surplus).push(partition)
+    return surplus
   }
 }

@@ -17,7 +17,7 @@ export interface ConsumerCounts {
   lost: number
 }
 
-export interface RunOptions {
+export interface PartitionConsumerOptions {
   readonly topic: QueueTopic
   readonly lease: QueueLease
   readonly limits: ConsumerLimits
@@ -29,6 +29,6 @@ export interface RunOptions {
   readonly stragglers: Stragglers
   readonly random: () => number
   /** Ends when the engine is closed: no timer is of use after that. */
-  readonly engineLife: Lifetime
+  readonly engineLifetime: Lifetime
   readonly onError: (error: HeadraceError) => void
 }

@@ -12,11 +12,11 @@
  */
 
 /** Weight of the newest measurement in the running averages. */
-const weight = 0.2
+const smoothingWeight = 0.2
 /** Rates are measured over at least this long, in milliseconds. */
 const sampleMs = 20
 /** What is kept of the size by a take that came in time. */
-const ease = 0.95
+const decay = 0.95
 
 export interface PrefetchBounds {
   readonly min: number
@@ -25,42 +25,42 @@ export interface PrefetchBounds {
 
 export class PrefetchTuner {
   readonly #bounds: PrefetchBounds
-  readonly #fixed: number | undefined
+  readonly #fixedSize: number | undefined
   #takeMs = 1
-  #perMs = 0
-  #done = 0
-  #raised = 0
-  #since: number
+  #handledPerMs = 0
+  #handledInSample = 0
+  #boostedSize = 0
+  #sampleStartedAt: number
 
-  constructor(bounds: PrefetchBounds, fixed: number | undefined, now: number) {
+  constructor(bounds: PrefetchBounds, fixedSize: number | undefined, now: number) {
     this.#bounds = bounds
-    this.#fixed = fixed
-    this.#since = now
+    this.#fixedSize = fixedSize
+    this.#sampleStartedAt = now
   }
 
   /** Messages of the partition to have in memory. */
   get size(): number {
-    if (this.#fixed !== undefined) return this.#fixed
-    return Math.min(this.#bounds.max, Math.max(this.#littles, Math.ceil(this.#raised)))
+    if (this.#fixedSize !== undefined) return this.#fixedSize
+    return Math.min(this.#bounds.max, Math.max(this.#littlesLawSize, Math.ceil(this.#boostedSize)))
   }
 
-  /** A take that found messages took this long; `late` when the handlers had nothing left to do. */
-  took(ms: number, late: boolean): void {
-    this.#takeMs += (ms - this.#takeMs) * weight
-    this.#raised = late ? this.size * 2 : this.#raised * ease
+  /** A take that found messages took this long; `wasStarved` when the handlers had nothing left to do. */
+  recordTake(ms: number, wasStarved: boolean): void {
+    this.#takeMs += (ms - this.#takeMs) * smoothingWeight
+    this.#boostedSize = wasStarved ? this.size * 2 : this.#boostedSize * decay
   }
 
   /** Messages were handled. */
-  handled(count: number, now: number): void {
-    this.#done += count
-    const ms = now - this.#since
+  recordHandled(count: number, now: number): void {
+    this.#handledInSample += count
+    const ms = now - this.#sampleStartedAt
     if (ms < sampleMs) return
-    this.#perMs += (this.#done / ms - this.#perMs) * weight
-    this.#done = 0
-    this.#since = now
+    this.#handledPerMs += (this.#handledInSample / ms - this.#handledPerMs) * smoothingWeight
+    this.#handledInSample = 0
+    this.#sampleStartedAt = now
   }
 
-  get #littles(): number {
-    return Math.floor(2 * this.#perMs * this.#takeMs) + this.#bounds.min
+  get #littlesLawSize(): number {
+    return Math.floor(2 * this.#handledPerMs * this.#takeMs) + this.#bounds.min
   }
 }

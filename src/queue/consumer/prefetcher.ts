@@ -12,12 +12,12 @@ import { detach } from '../../std/async/detach.ts'
 import { Wakeup } from '../../std/async/wakeup.ts'
 import { type QueueLease, type QueueMessage, sharedPartition } from '../contract.ts'
 import type { Dispatcher } from './dispatcher.ts'
-import { type Item, type KeyLanes, type Taken, triesOf } from './key-lanes.ts'
+import { type LaneItem, type KeyLanes, type LaneBatch, attemptCountsOf } from './key-lanes.ts'
 import type { LeaseCalls } from './lease-calls.ts'
 import type { ConsumerLimits } from '../options.ts'
 import { PrefetchTuner } from './prefetch-tuning.ts'
 
-export interface IntakeOptions {
+export interface PrefetcherOptions {
   readonly lease: QueueLease
   readonly limits: ConsumerLimits
   /** Messages in memory; undefined finds it by measurement. */
@@ -34,69 +34,74 @@ const takeMessagesMax = 5_000
 /** How long it waits when nothing came and nothing is here, in milliseconds: the room stays as it is, and each take costs the engine. */
 const idleWaitMs = 3_600_000
 /** How long messages wait for a handler, or the intake for room, before something is done about it, in milliseconds. */
-const patienceMs = 500
+const stallMs = 500
 /** A handler that is free again within this time ends the sparing, in milliseconds. */
-const promptMs = 100
+const quickHandlerMs = 100
 
-export class Intake {
+export class Prefetcher {
   readonly tuner: PrefetchTuner
-  readonly #options: IntakeOptions
+  readonly #options: PrefetcherOptions
   readonly #isShared: boolean
   readonly #prefetchMin: number
   readonly #wakeup = new Wakeup()
   /** Since when it waits for room; null while it does not. */
-  #waitsSince: number | null = null
+  #waitingSince: number | null = null
   /** Ends the take that waits. */
-  #wanted = new AbortController()
+  #takeController = new AbortController()
   /** Messages in memory, where slow keys need more than the tuner finds. */
-  #widened = 0
+  #widenedSize = 0
   /** Since when messages were seen to wait, and none has begun. */
   #unservedSince: number | null = null
   /** While it is sparing: when it began to wait for a handler. */
-  #sparingSince: number | null = null
+  #onDemandSince: number | null = null
   /** Gives up the handler that is kept free for the next take. */
-  #reserved: (() => void) | null = null
+  #releaseReservation: (() => void) | null = null
 
-  constructor(options: IntakeOptions) {
+  constructor(options: PrefetcherOptions) {
     const { lease, limits, prefetch } = options
     this.#options = options
     this.#isShared = lease.partition === sharedPartition
     // What one consumer has in memory no other can do: without a key, only what can begin at once.
-    const spare = this.#isShared ? 1 : 2
-    this.#prefetchMin = Math.min(limits.prefetchMax, Math.max(limits.concurrency, limits.batch) * spare)
+    const factor = this.#isShared ? 1 : 2
+    this.#prefetchMin = Math.min(limits.prefetchMax, Math.max(limits.concurrency, limits.batch) * factor)
     this.tuner = new PrefetchTuner({ min: this.#prefetchMin, max: limits.prefetchMax }, prefetch, performance.now())
-    options.stop.addEventListener('abort', () => this.#wanted.abort(null))
+    options.stop.addEventListener('abort', () => this.#takeController.abort(null))
   }
 
   async run(admit: (messages: readonly QueueMessage[]) => void): Promise<void> {
     const { lease, limits, dispatcher, lanes, calls, stop } = this.#options
-    let full = false
+    let wasFull = false
     let isIdle = false
     for (let failures = 0; !stop.aborted; ) {
-      const isReserved = this.#reserved !== null
-      const room = isReserved ? limits.batch : this.#room
-      if (room <= 0 || lanes.parked >= limits.parkedMax || dispatcher.paused) {
-        this.#waitsSince = performance.now()
+      const isReserved = this.#releaseReservation !== null
+      const capacity = isReserved ? limits.batch : this.#capacity
+      if (capacity <= 0 || lanes.parked >= limits.parkedMax || dispatcher.paused) {
+        this.#waitingSince = performance.now()
         this.#endReservation(false)
         await this.#wakeup.wait({ signal: stop })
-        this.#waitsSince = null
+        this.#waitingSince = null
         continue
       }
       const start = performance.now()
       try {
-        const patientMs: number = isIdle ? idleWaitMs : takeWaitMs
-        const waitMs = isReserved ? 0 : patientMs
-        const messages = await lease.take({ messagesMax: room, bytesMax: limits.prefetchBytesMax, waitMs, signal: this.#wanted.signal })
+        const longPollMs: number = isIdle ? idleWaitMs : takeWaitMs
+        const waitMs = isReserved ? 0 : longPollMs
+        const messages = await lease.take({
+          messagesMax: capacity,
+          bytesMax: limits.prefetchBytesMax,
+          waitMs,
+          signal: this.#takeController.signal,
+        })
         // Only a take that need not wait for messages tells what a take costs, and whether it came too late.
-        if (full && messages.length > 0) this.tuner.took(performance.now() - start, lanes.held === 0)
-        full = messages.length === room && !isReserved
+        if (wasFull && messages.length > 0) this.tuner.recordTake(performance.now() - start, lanes.held === 0)
+        wasFull = messages.length === capacity && !isReserved
         isIdle = messages.length === 0 && lanes.held === 0
         failures = 0
         if (messages.length > 0) admit(messages)
         if (isReserved) this.#endReservation(messages.length > 0)
       } catch (error) {
         this.#endReservation(false)
-        if (calls.goesOn(error) && !stop.aborted) await calls.rest(failures++)
+        if (calls.handleError(error) && !stop.aborted) await calls.backOff(failures++)
       }
     }
     this.#endReservation(false)
@@ -105,15 +110,15 @@ export class Intake {
   /** Ends the take that waits for messages. */
   interrupt(): void {
     if (this.#options.stop.aborted) return
-    this.#wanted.abort(null)
-    this.#wanted = new AbortController()
+    this.#takeController.abort(null)
+    this.#takeController = new AbortController()
   }
 
   /** Called now and then, with the number of consumers of the group. */
   review(consumers: number, now: number): void {
     if (this.#options.stop.aborted) return
     if (!this.#isShared) return this.#widen(now)
-    if (consumers > 1) this.#giveBack(now)
+    if (consumers > 1) this.#putBackStalled(now)
     this.putBackOverdue()
   }
 
@@ -123,66 +128,66 @@ export class Intake {
   }
 
   /** A message has begun. Called for each one. */
-  served(): void {
+  markServed(): void {
     this.#unservedSince = null
   }
 
-  /** A handler is free, and no message is here. True when it is to be kept free for a take: `end` is called after that. */
-  reserve(end: () => void): boolean {
-    if (this.#sparingSince === null || this.#reserved !== null) return false
-    if (performance.now() - this.#sparingSince < promptMs) this.#sparingSince = null
-    else this.#reserved = end
+  /** A handler is free, and no message is here. True when it is to be kept free for a take: `release` is called after that. */
+  reserve(release: () => void): boolean {
+    if (this.#onDemandSince === null || this.#releaseReservation !== null) return false
+    if (performance.now() - this.#onDemandSince < quickHandlerMs) this.#onDemandSince = null
+    else this.#releaseReservation = release
     this.#wakeup.wake()
-    return this.#reserved !== null
+    return this.#releaseReservation !== null
   }
 
   /** A take that waits for room, or for the end of a pause, may go on. Called for each message. */
   refill(): void {
-    if (this.#waitsSince !== null && this.#room > 0) this.#wakeup.wake()
+    if (this.#waitingSince !== null && this.#capacity > 0) this.#wakeup.wake()
   }
 
   #endReservation(hasFound: boolean): void {
-    const end = this.#reserved
-    if (end === null) return
-    this.#reserved = null
-    this.#sparingSince = hasFound ? performance.now() : null
-    end()
+    const release = this.#releaseReservation
+    if (release === null) return
+    this.#releaseReservation = null
+    this.#onDemandSince = hasFound ? performance.now() : null
+    release()
     this.refill()
   }
 
   #widen(now: number): void {
     const { lanes, limits, prefetch, dispatcher } = this.#options
-    if (lanes.held <= this.tuner.size / 2) this.#widened = 0
-    if (prefetch !== undefined || lanes.hasReady || dispatcher.isBusy || now - (this.#waitsSince ?? now) < patienceMs) return
+    if (lanes.held <= this.tuner.size / 2) this.#widenedSize = 0
+    if (prefetch !== undefined || lanes.hasReady || dispatcher.isBusy || now - (this.#waitingSince ?? now) < stallMs) return
     // Twice what is worth a take.
-    this.#widened = Math.min(limits.prefetchMax, lanes.held * 4)
+    this.#widenedSize = Math.min(limits.prefetchMax, lanes.held * 4)
     this.refill()
   }
 
-  #giveBack(now: number): void {
+  #putBackStalled(now: number): void {
     const { lanes, dispatcher } = this.#options
     this.#unservedSince = lanes.hasReady && dispatcher.isBusy ? (this.#unservedSince ?? now) : null
-    if (this.#unservedSince === null || now - this.#unservedSince < patienceMs) return
-    this.#sparingSince = this.#unservedSince
+    if (this.#unservedSince === null || now - this.#unservedSince < stallMs) return
+    this.#onDemandSince = this.#unservedSince
     this.interrupt()
     // A second death goes on record only with a try: the next one makes a dead letter.
     this.#putBackWaiting(({ interrupted, crashes }) => !interrupted || crashes === 0)
   }
 
-  #putBackWaiting(goes: (item: Item) => boolean): void {
+  #putBackWaiting(shouldPutBack: (item: LaneItem) => boolean): void {
     const { lanes, calls } = this.#options
-    const waiting: Taken[] = []
+    const waiting: LaneBatch[] = []
     while (lanes.hasReady) waiting.push(...lanes.take(1))
     for (const taken of waiting) {
-      if (taken.items.every(goes)) detach(calls.keep(this.#putBack(taken)))
+      if (taken.items.every(shouldPutBack)) detach(calls.track(this.#putBack(taken)))
       else lanes.putBack(taken)
     }
   }
 
-  async #putBack(taken: Taken): Promise<void> {
+  async #putBack(taken: LaneBatch): Promise<void> {
     const { lease, lanes, calls } = this.#options
-    const [item] = taken.items as [Item]
-    await calls.insist(() => lease.putBack(item.message, triesOf(item), 0))
+    const [item] = taken.items as [LaneItem]
+    await calls.retry(() => lease.putBack(item.message, attemptCountsOf(item), 0))
     lanes.finish(taken)
     this.refill()
   }
@@ -193,12 +198,12 @@ export class Intake {
    * only those wait that are handled while a take is on its way: where handlers
    * are slow, none, and a handler that is free is worth a take.
    */
-  get #room(): number {
+  get #capacity(): number {
     const { lanes, limits } = this.#options
-    if (this.#sparingSince !== null) return 0
-    const size = Math.max(this.tuner.size, lanes.characters < limits.prefetchBytesMax ? this.#widened : 0)
-    const room = Math.min(size - lanes.held, takeMessagesMax)
-    const enough = this.#isShared ? Math.max(1, (size - this.#prefetchMin) / 2) : size / 2
-    return room >= Math.min(enough, takeMessagesMax) ? room : 0
+    if (this.#onDemandSince !== null) return 0
+    const size = Math.max(this.tuner.size, lanes.bodyCharacters < limits.prefetchBytesMax ? this.#widenedSize : 0)
+    const capacity = Math.min(size - lanes.held, takeMessagesMax)
+    const worthTaking = this.#isShared ? Math.max(1, (size - this.#prefetchMin) / 2) : size / 2
+    return capacity >= Math.min(worthTaking, takeMessagesMax) ? capacity : 0
   }
 }

@@ -106,8 +106,8 @@ for (const engine of engines) {
       const queue = site.queue()
       const topic = `killed-${engine}`
       const id = (index: number): string => `${engine}-${index}`
-      const numberIn = (said: string): number => Number(said.slice(engine.length + 1))
-      const isOurs = (said: string): boolean => said.startsWith(`${engine}-`)
+      const numberIn = (messageId: string): number => Number(messageId.slice(engine.length + 1))
+      const isOurs = (messageId: string): boolean => messageId.startsWith(`${engine}-`)
       const total = 240
       try {
         await queue.declare(topic, { partitions: 2 })
@@ -118,7 +118,7 @@ for (const engine of engines) {
         for (const at of [20, 90, 160]) {
           const worker = await QueueWorker.start(options)
           // Its work is written and not committed.
-          await worker.seen(({ inside }) => inside !== undefined && numberIn(inside) >= at)
+          await worker.waitForLine(({ inside }) => inside !== undefined && numberIn(inside) >= at)
           await worker.kill()
         }
         await QueueWorker.start(options)
@@ -145,14 +145,14 @@ for (const engine of engines) {
         const options: WorkerOptions = { ...site.options(), topic, partitions: 1, ttlMs, ...(fault === undefined ? {} : { fault }) }
         const old = await QueueWorker.start(options)
         await queue.producer.publish(topic, 1, { id, key: 'k', headers: { stall: '200' } })
-        const { epoch = 0 } = await old.seen(({ begun }) => begun === id)
+        const { epoch = 0 } = await old.waitForLine(({ begun }) => begun === id)
         old.stop()
         const next = await QueueWorker.start(options)
-        const taken = await next.seen(({ begun }) => begun === id)
+        const taken = await next.waitForLine(({ begun }) => begun === id)
         expect(taken.epoch).toBeGreaterThan(epoch)
-        await next.seen(({ done }) => done === id)
-        old.goOn()
-        const end = await old.seen(({ done, failed }) => done === id || failed === id)
+        await next.waitForLine(({ done }) => done === id)
+        old.resume()
+        const end = await old.waitForLine(({ done, failed }) => done === id || failed === id)
         return { count: (await site.ledger()).get(id) ?? 0, error: end.error }
       } finally {
         await queue.close()

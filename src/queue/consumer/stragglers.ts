@@ -5,9 +5,9 @@
  */
 import { detach } from '../../std/async/detach.ts'
 import type { QueueMessage } from '../contract.ts'
-import { itemsOf, type Taken } from './key-lanes.ts'
+import { itemsOf, type LaneBatch } from './key-lanes.ts'
 
-const placedKey = ({ partition, key }: QueueMessage): string => `${partition} ${key}`
+const partitionedKeyOf = ({ partition, key }: QueueMessage): string => `${partition} ${key}`
 
 export class Stragglers {
   readonly #calls = new Map<string, Promise<void>>()
@@ -16,8 +16,8 @@ export class Stragglers {
     return this.#calls.size === 0
   }
 
-  add(call: Promise<void>, taken: readonly Taken[]): void {
-    const keys = itemsOf(taken).flatMap(({ message }) => (message.partition < 0 ? [] : [placedKey(message)]))
+  add(call: Promise<void>, taken: readonly LaneBatch[]): void {
+    const keys = itemsOf(taken).flatMap(({ message }) => (message.partition < 0 ? [] : [partitionedKeyOf(message)]))
     const ended = call.finally(() => {
       for (const key of keys) this.#calls.delete(key)
     })
@@ -26,8 +26,8 @@ export class Stragglers {
   }
 
   /** True when these messages must wait; `resume` is then called when they need not any more. */
-  holdsBack({ items }: Taken, resume: () => void): boolean {
-    const call = items[0] === undefined ? undefined : this.#calls.get(placedKey(items[0].message))
+  deferIfRunning({ items }: LaneBatch, resume: () => void): boolean {
+    const call = items[0] === undefined ? undefined : this.#calls.get(partitionedKeyOf(items[0].message))
     detach(call?.then(resume))
     return call !== undefined
   }

@@ -28,7 +28,7 @@ export interface Refusal {
   readonly diedAt: number
 }
 
-export interface Refused<Item> {
+export interface RefusedItem<Item> {
   readonly item: Item
   readonly refusal: Refusal
 }
@@ -39,12 +39,12 @@ export interface DeadItem extends Pick<FeedItem, 'topic' | 'key' | 'id'>, Refusa
   readonly position: number
 }
 
-export interface Page<Item> {
+export interface FeedPage<Item> {
   readonly items: readonly Item[]
   /** True when the feed has not come to its end: the next page may have items, even if this one has none. */
-  readonly more: boolean
+  readonly hasMore: boolean
   /** From when another relay may get these items, in milliseconds of `performance.now()`. Without it: never. */
-  readonly until?: number
+  readonly validUntil?: number
 }
 
 export interface Feed<Item extends FeedItem> {
@@ -52,11 +52,11 @@ export interface Feed<Item extends FeedItem> {
    * The first items that wait, in order within each topic, but none of the topics that are
    * passed over. The feed bounds their number. An item comes again until it is forgotten or set aside.
    */
-  page(passedOver: readonly string[]): Promise<Page<Item>>
+  readPage(skippedTopics: readonly string[]): Promise<FeedPage<Item>>
   /** Their queue has them. */
-  forget(items: readonly Item[]): Promise<void>
+  remove(items: readonly Item[]): Promise<void>
   /** Keeps them durably with their reasons. No page has them any more, after a restart neither. */
-  setAside(refused: readonly Refused<Item>[]): Promise<void>
+  moveToDeadLetters(refused: readonly RefusedItem<Item>[]): Promise<void>
   /** Longest time between two pages, in milliseconds; `isBusy` while items are on their way. Without it the relay waits until it is woken. */
   pollMs?(isBusy: boolean): number
 }

@@ -26,17 +26,17 @@
  * Since the inbox writes first, it finds out that the database is away or read-only
  * before the handler can have caused that. Then the message waits, and loses no try.
  */
-import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import type { Database, Row, SqlValue } from '../../databases/contract.ts'
-import { isOfTemporaryFile, isShutOut } from '../../databases/failure-contract.ts'
+import { isTemporaryFileError, isConnectionRejected } from '../../databases/failure-contract.ts'
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isInstance } from '../../std/errors/thrown.ts'
 import { FencedError } from '../../lock/contract.ts'
 import { sharedPartition } from '../contract.ts'
-import { outages } from '../consumer/handler-failure.ts'
-import { Handed } from '../consumer/handler-call.ts'
-import { jobOf, workName } from '../job-identity.ts'
+import { outageErrors } from '../consumer/handler-failure.ts'
+import { HandlerDelivery } from '../consumer/handler-call.ts'
+import { jobOf, dedupeKey } from '../job-identity.ts'
 import type { Delivery } from '../message.ts'
 import { scriptsOf } from '../../connections/migration-scripts.ts'
 import { inboxTables } from '../../connections/user-tables/inbox-outbox.ts'
@@ -96,7 +96,7 @@ class MessageInbox implements Inbox {
   /** The epoch that this inbox has raised each scope to, or is raising it to. */
   readonly #claims = new Map<string, { readonly epoch: number; readonly done: Promise<void> }>()
   /** Begins anywhere, so that processes with few messages each do their part, too. */
-  #sincePruned = Math.floor(Math.random() * pruneEvery)
+  #messagesSincePrune = Math.floor(Math.random() * pruneEvery)
 
   constructor(options: InboxOptions) {
     checkNames('createInbox', options, ['engine', 'transact', 'retentionMs'])
@@ -104,10 +104,10 @@ class MessageInbox implements Inbox {
     if (sharedLock[engine] === undefined)
       throw new HeadraceError('option-invalid', `The engine of an inbox must be one of: ${Object.keys(sharedLock).join(', ')}.`)
     if (typeof transact !== 'function') throw new HeadraceError('option-invalid', 'transact must be a function that runs a transaction.')
-    checkWhole('retentionMs', retentionMs, 1_000, Number.MAX_SAFE_INTEGER)
+    checkInteger('retentionMs', retentionMs, 1_000, Number.MAX_SAFE_INTEGER)
     this.#transact = transact
     this.#retentionMs = retentionMs
-    this.#ownerQuery = template(`select epoch from ${ownerTable} where scope = `, sharedLock[engine])
+    this.#ownerQuery = sqlTemplate(`select epoch from ${ownerTable} where scope = `, sharedLock[engine])
   }
 
   once<T>(handler: (delivery: Delivery<T>, database: Database) => unknown): (delivery: Delivery<T>) => Promise<unknown> {
@@ -119,32 +119,32 @@ class MessageInbox implements Inbox {
     handler: (deliveries: readonly Delivery<T>[], database: Database) => unknown,
   ): (deliveries: readonly Delivery<T>[]) => Promise<unknown> {
     return async (deliveries) => {
-      await Promise.all(deliveries.filter(isOrdered).map((delivery) => this.#claim(delivery))).catch(throwBeforeWork)
+      await Promise.all(deliveries.filter(isOrdered).map((delivery) => this.#claimEpoch(delivery))).catch(rethrowBeforeHandler)
       let isCalled = false
       const work = (): Promise<unknown> =>
         this.#transact(async (database) => {
-          const fresh = await this.#begin(database, deliveries)
+          const fresh = await this.#recordFresh(database, deliveries)
           if (fresh.length === 0) return undefined
           isCalled = true
           return handler(fresh, database)
-        }).catch((error: unknown) => (isCalled ? throwInWork(error) : throwBeforeWork(error)))
+        }).catch((error: unknown) => (isCalled ? rethrowFromHandler(error) : rethrowBeforeHandler(error)))
       // Once more: now it can see what the other consumer has done.
-      const result = await work().catch((error: unknown) => (isInstance(error, DoneMeanwhile) ? work() : Promise.reject(error)))
-      this.#sincePruned += deliveries.length
+      const result = await work().catch((error: unknown) => (isInstance(error, ConcurrentlyHandledError) ? work() : Promise.reject(error)))
+      this.#messagesSincePrune += deliveries.length
       // Nobody waits for it, and the next one makes good what this one leaves.
-      if (this.#sincePruned >= pruneEvery) this.prune().catch(() => {})
+      if (this.#messagesSincePrune >= pruneEvery) this.prune().catch(() => {})
       return result
     }
   }
 
   async fresh<D extends Delivery>(database: Database, deliveries: readonly D[]): Promise<D[]> {
     // In this transaction: another one may have to wait until this one is over.
-    for (const [scope, epoch] of epochsOf(deliveries)) await raise(database, scope, epoch).catch(throwBeforeWork)
-    return this.#begin(database, deliveries).catch(throwBeforeWork)
+    for (const [scope, epoch] of epochsOf(deliveries)) await raiseEpoch(database, scope, epoch).catch(rethrowBeforeHandler)
+    return this.#recordFresh(database, deliveries).catch(rethrowBeforeHandler)
   }
 
   /** Writes down those that are not done yet. Their epoch has been raised. */
-  async #begin<D extends Delivery>(database: Database, deliveries: readonly D[]): Promise<D[]> {
+  async #recordFresh<D extends Delivery>(database: Database, deliveries: readonly D[]): Promise<D[]> {
     for (const [scope, epoch] of epochsOf(deliveries)) {
       const [row] = await database.sql<Row & { readonly epoch: SqlValue }>(this.#ownerQuery, scope)
       // The next lease raises it again.
@@ -159,25 +159,25 @@ class MessageInbox implements Inbox {
     })
     for (const { mark } of known) {
       const done = byMark.get(mark)
-      if (done !== undefined) Handed.wasDone(done)
+      if (done !== undefined) HandlerDelivery.markAlreadyDone(done)
       byMark.delete(mark)
     }
     const at = Date.now()
     const rows = [...byMark.keys()].map((mark) => ({ mark, at }))
     await database.insertMany(table, rows).catch((error: unknown) => {
-      throw HeadraceError.is(error) && isTaken(error) ? new DoneMeanwhile(error) : error
+      throw HeadraceError.is(error) && isUniqueViolation(error) ? new ConcurrentlyHandledError(error) : error
     })
     return [...byMark.values()]
   }
 
   async prune(): Promise<number> {
-    this.#sincePruned = 0
+    this.#messagesSincePrune = 0
     const cutoff = Date.now() - this.#retentionMs
     let pruned = 0
     for (let dropped = pruneRowsMax; dropped === pruneRowsMax; pruned += dropped) {
       dropped = await this.#transact(async (database) => {
         const rows = await database.sql<Row & { readonly mark: string }>(
-          template(`select mark from ${table} where at < `, ` order by at limit ${pruneRowsMax}`),
+          sqlTemplate(`select mark from ${table} where at < `, ` order by at limit ${pruneRowsMax}`),
           cutoff,
         )
         return rows.length === 0
@@ -193,13 +193,13 @@ class MessageInbox implements Inbox {
   }
 
   /** Raises the epoch of the partition, once for each lease. */
-  #claim(delivery: Delivery): Promise<void> {
+  #claimEpoch(delivery: Delivery): Promise<void> {
     const { epoch } = delivery
     const scope = scopeOf(delivery)
     const known = this.#claims.get(scope)
     if (known?.epoch === epoch) return known.done
     if (known !== undefined && known.epoch > epoch) throw new FencedError(scope, epoch, known.epoch)
-    const done = this.#transact((database) => raise(database, scope, epoch))
+    const done = this.#transact((database) => raiseEpoch(database, scope, epoch))
     const claim = { epoch, done }
     this.#claims.set(scope, claim)
     done.catch(() => {
@@ -215,36 +215,36 @@ class MessageInbox implements Inbox {
  * middle. The row is locked only to be changed: where many begin at once, each
  * would wait for the others.
  */
-async function raise(database: Database, scope: string, epoch: number): Promise<void> {
-  const look = async (lock: boolean): Promise<number> => {
+async function raiseEpoch(database: Database, scope: string, epoch: number): Promise<void> {
+  const readEpoch = async (lock: boolean): Promise<number> => {
     const [row] = await database.selectIn<Row & { readonly epoch: SqlValue }>(ownerTable, 'scope', [scope], { lock })
     return Number(row?.epoch ?? 0)
   }
-  let highest = await look(false)
+  let highest = await readEpoch(false)
   if (highest === 0) {
     await database.insertMany(ownerTable, [{ scope, epoch }], { onConflict: 'ignore' })
-    highest = await look(false)
+    highest = await readEpoch(false)
   }
-  if (highest < epoch) highest = await look(true)
+  if (highest < epoch) highest = await readEpoch(true)
   if (highest > epoch) throw new FencedError(scope, epoch, highest)
   if (highest < epoch) await database.updateMany(ownerTable, 'scope', [{ scope, epoch }])
 }
 
-const away: readonly ErrorCode[] = ['engine-unavailable', 'engine-timeout', 'transaction-timeout', 'disk-full']
+const outageCodes: readonly ErrorCode[] = ['engine-unavailable', 'engine-timeout', 'transaction-timeout', 'disk-full']
 
-function throwBeforeWork(error: unknown): never {
-  if (HeadraceError.is(error) && (away.includes(error.code) || isShutOut(error))) outages.add(error)
+function rethrowBeforeHandler(error: unknown): never {
+  if (HeadraceError.is(error) && (outageCodes.includes(error.code) || isConnectionRejected(error))) outageErrors.add(error)
   throw error
 }
 
 /** The small row of the inbox may fit into a database whose tables cannot grow. */
-function throwInWork(error: unknown): never {
-  if (HeadraceError.is(error) && error.code === 'disk-full' && !isOfTemporaryFile(error)) outages.add(error)
+function rethrowFromHandler(error: unknown): never {
+  if (HeadraceError.is(error) && error.code === 'disk-full' && !isTemporaryFileError(error)) outageErrors.add(error)
   throw error
 }
 
 /** Two consumers had a message at once, and the transaction of the other one was first. */
-class DoneMeanwhile extends HeadraceError {
+class ConcurrentlyHandledError extends HeadraceError {
   constructor(cause: HeadraceError) {
     super(
       'sql-conflict',
@@ -255,15 +255,15 @@ class DoneMeanwhile extends HeadraceError {
 }
 
 /** SQLSTATE class 23: a constraint, and the table has only its key. */
-const isTaken = ({ details }: HeadraceError): boolean => String(details?.['sqlState']).startsWith('23')
+const isUniqueViolation = ({ details }: HeadraceError): boolean => String(details?.['sqlState']).startsWith('23')
 
 const isOrdered = ({ partition }: Delivery): boolean => partition !== sharedPartition
 const scopeOf = ({ topic, group, partition }: Delivery): string => `${topic}/${group}/${partition}`
 const epochsOf = (deliveries: readonly Delivery[]): Map<string, number> =>
   new Map(deliveries.filter(isOrdered).map((delivery) => [scopeOf(delivery), delivery.epoch]))
-const markOf = (delivery: Delivery): string => `${scopeOf(delivery)}/${workName(delivery.id, jobOf(delivery))}`
+const markOf = (delivery: Delivery): string => `${scopeOf(delivery)}/${dedupeKey(delivery.id, jobOf(delivery))}`
 
 /** A statement put together from constants, as the tag of a template gets it. */
-export function template(...parts: readonly string[]): TemplateStringsArray {
+export function sqlTemplate(...parts: readonly string[]): TemplateStringsArray {
   return Object.assign([...parts], { raw: parts }) as unknown as TemplateStringsArray
 }

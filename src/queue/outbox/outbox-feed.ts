@@ -9,20 +9,20 @@
  * there is of a release that gave rows up for reasons that pass: such a row waits.
  */
 import { asciiEncoding } from '../../connections/postgres/encoding.ts'
-import { closedSql } from '../../connections/postgres/row-security.ts'
+import { inaccessibleTablesSql } from '../../connections/postgres/row-security.ts'
 import { refuseRowSecurity } from '../../connections/postgres/schema.ts'
 import type { Database, Row, SqlValue } from '../../databases/contract.ts'
-import type { DeadItem, Feed, FeedItem, Page, Refusal, Refused } from './feed-contract.ts'
-import { template, type Transact } from './inbox.ts'
+import type { DeadItem, Feed, FeedItem, FeedPage, Refusal, RefusedItem } from './feed-contract.ts'
+import { sqlTemplate, type Transact } from './inbox.ts'
 import { isPostgres, RelayLease } from './relay-lease.ts'
 
 export const outboxTable = 'message_outbox'
 
 /** How long a relay that finds no rows trusts that none are hidden from it, in milliseconds. */
-const trustMs = 60_000
+const rowSecurityCheckMs = 60_000
 
-const isDead = "refused like '{%'"
-const selectDue = `select n, topic, id, key_text, headers, body, published_at from ${outboxTable} where (refused is null or not (${isDead})) and (available_at is null or available_at <= `
+const isDeadSql = "refused like '{%'"
+const selectDueSql = `select n, topic, id, key_text, headers, body, published_at from ${outboxTable} where (refused is null or not (${isDeadSql})) and (available_at is null or available_at <= `
 
 interface OutboxRow extends Row {
   readonly n: SqlValue
@@ -50,9 +50,9 @@ export class OutboxFeed implements Feed<OutboxItem> {
   readonly #limits: OutboxLimits
   readonly #lease: RelayLease
   /** By `performance.now()`. */
-  #trustedUntil = 0
+  #nextRowSecurityCheckAt = 0
   /** Rows that were published. */
-  forgotten = 0
+  publishedCount = 0
 
   constructor(transact: Transact, limits: OutboxLimits) {
     this.#transact = transact
@@ -60,27 +60,27 @@ export class OutboxFeed implements Feed<OutboxItem> {
     this.#lease = new RelayLease(limits.leaseTtlMs)
   }
 
-  async page(passedOver: readonly string[]): Promise<Page<OutboxItem>> {
-    const between = passedOver.map((_, index) => (index === 0 ? ') and topic not in (' : ', '))
-    const statement = template(selectDue, ...between, `) order by n limit ${this.#limits.batch}`)
-    const until = performance.now() + this.#lease.heldMsMin
+  async readPage(skippedTopics: readonly string[]): Promise<FeedPage<OutboxItem>> {
+    const separators = skippedTopics.map((_, index) => (index === 0 ? ') and topic not in (' : ', '))
+    const statement = sqlTemplate(selectDueSql, ...separators, `) order by n limit ${this.#limits.batch}`)
+    const validUntil = performance.now() + this.#lease.heldMsMin
     const rows = await this.#transact(async (database) => {
-      if (!(await this.#lease.hold(database))) return []
-      const due = await database.sql<OutboxRow>(statement, Date.now(), ...passedOver)
-      if (due.length === 0 && performance.now() >= this.#trustedUntil) await this.#refuseHidden(database)
+      if (!(await this.#lease.acquire(database))) return []
+      const due = await database.sql<OutboxRow>(statement, Date.now(), ...skippedTopics)
+      if (due.length === 0 && performance.now() >= this.#nextRowSecurityCheckAt) await this.#checkRowSecurity(database)
       return due
     })
-    return { items: rows.map(itemOf), more: rows.length === this.#limits.batch, until }
+    return { items: rows.map(itemOf), hasMore: rows.length === this.#limits.batch, validUntil }
   }
 
-  async forget(items: readonly OutboxItem[]): Promise<void> {
+  async remove(items: readonly OutboxItem[]): Promise<void> {
     const numbers = items.map(({ n }) => n)
     await this.#transact((database) => database.deleteIn(outboxTable, 'n', numbers))
-    this.forgotten += items.length
+    this.publishedCount += items.length
   }
 
-  async setAside(refused: readonly Refused<OutboxItem>[]): Promise<void> {
-    const rows = refused.map(({ item, refusal }) => ({ n: item.n, refused: asciiEncoding.json(JSON.stringify(refusal)) }))
+  async moveToDeadLetters(refused: readonly RefusedItem<OutboxItem>[]): Promise<void> {
+    const rows = refused.map(({ item, refusal }) => ({ n: item.n, refused: asciiEncoding.encodeJson(JSON.stringify(refusal)) }))
     await this.#transact((database) => database.updateMany(outboxTable, 'n', rows))
   }
 
@@ -99,9 +99,9 @@ export class OutboxFeed implements Feed<OutboxItem> {
     }
   }
 
-  async dead(after: number, limit: number): Promise<DeadItem[]> {
-    const statement = template(
-      `select n, topic, id, key_text, refused from ${outboxTable} where ${isDead} and n > `,
+  async listDeadLetters(after: number, limit: number): Promise<DeadItem[]> {
+    const statement = sqlTemplate(
+      `select n, topic, id, key_text, refused from ${outboxTable} where ${isDeadSql} and n > `,
       ` order by n limit ${limit}`,
     )
     const rows = await this.#transact((database) => database.sql<OutboxRow>(statement, after))
@@ -115,19 +115,20 @@ export class OutboxFeed implements Feed<OutboxItem> {
   }
 
   redrive(n: number): Promise<boolean> {
-    return this.#ifDead(n, (database) => database.updateMany(outboxTable, 'n', [{ n, refused: null }]))
+    return this.#changeDeadLetter(n, (database) => database.updateMany(outboxTable, 'n', [{ n, refused: null }]))
   }
 
   drop(n: number): Promise<boolean> {
-    return this.#ifDead(n, (database) => database.deleteIn(outboxTable, 'n', [n]))
+    return this.#changeDeadLetter(n, (database) => database.deleteIn(outboxTable, 'n', [n]))
   }
 
-  async #refuseHidden(database: Database): Promise<void> {
-    if (await isPostgres(database)) refuseRowSecurity('PostgreSQL', (await database.sql(template(closedSql([outboxTable]))))[0]?.['hidden'])
-    this.#trustedUntil = performance.now() + trustMs
+  async #checkRowSecurity(database: Database): Promise<void> {
+    if (await isPostgres(database))
+      refuseRowSecurity('PostgreSQL', (await database.sql(sqlTemplate(inaccessibleTablesSql([outboxTable]))))[0]?.['hidden'])
+    this.#nextRowSecurityCheckAt = performance.now() + rowSecurityCheckMs
   }
 
-  #ifDead(n: number, change: (database: Database) => Promise<unknown>): Promise<boolean> {
+  #changeDeadLetter(n: number, change: (database: Database) => Promise<unknown>): Promise<boolean> {
     return this.#transact(async (database) => {
       const [row] = await database.selectIn<{ readonly refused: string | null }>(outboxTable, 'n', [n], { lock: true })
       if (row?.refused?.startsWith('{') !== true) return false

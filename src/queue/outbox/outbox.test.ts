@@ -110,15 +110,15 @@ it('goes on with the other partitions behind an append that found one full, and 
   const [full, free] = [0, 1].map((partition) => [...'abcdefgh'].find((key) => partitionOf(key, 2) === partition) ?? '')
   const messages = [...Array.from({ length: 1_001 }, () => full), free].map((key = '', message) => ({ topic: 't', key, message }))
   await transact((database) => addToOutbox(database, messages))
-  const tried = new Set<string>()
+  const attempted = new Set<string>()
   const append = async (call: readonly NewMessage[]): Promise<Appended[]> => {
-    for (const { body } of call) tried.add(body)
+    for (const { body } of call) attempted.add(body)
     return call.map(({ partition }) => (partition === 0 ? 'full' : 'kept'))
   }
   const engine = { open: async () => ({ partitions: 2, append }) } as unknown as QueueEngine
   await using relay = startOutboxRelay({ engine, transact, batch: 2_000 })
   await expect.poll(() => relay.published, quickly).toBe(1)
-  expect(tried.has('1000')).toBe(false)
+  expect(attempted.has('1000')).toBe(false)
 })
 
 it('begins no further append of a page when its lease may be over', async () => {
@@ -190,8 +190,8 @@ it('reaches a topic behind so many full ones that the pause of one is always ove
 it('tries a topic again whose pause ends while the relay reads', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'headrace-test-held-'))
   const shop = sqliteTransactions({ file: join(directory, 'shop.sqlite'), schema: outboxSchema.sqlite })
-  const answers: Appended[] = ['full', 'kept']
-  const engine = { open: async () => ({ partitions: 1, append: async () => answers.splice(0, 1) }) } as unknown as QueueEngine
+  const results: Appended[] = ['full', 'kept']
+  const engine = { open: async () => ({ partitions: 1, append: async () => results.splice(0, 1) }) } as unknown as QueueEngine
   // Slower than the first pause of a topic.
   const transact: Transact = (run) => pause(30).then(() => shop.transact(run))
   await shop.transact((database) => addToOutbox(database, [{ topic: 't', message: 1 }]))
@@ -232,11 +232,11 @@ it('goes on with other topics while one refuses every append, and tells of that 
   })
   const messages = ['deleted', 'deleted', 'payments'].map((topic) => ({ topic, message: 1 }))
   await transact((database) => addToOutbox(database, messages))
-  const told: string[] = []
-  const relay = startOutboxRelay({ engine: { open } as QueueEngine, transact, batch: 1, onError: ({ code }) => told.push(code) })
+  const errorCodes: string[] = []
+  const relay = startOutboxRelay({ engine: { open } as QueueEngine, transact, batch: 1, onError: ({ code }) => errorCodes.push(code) })
   try {
     await expect.poll(() => relay.published, { interval: 5 }).toBe(1)
-    expect(told).toEqual(['topic-unknown'])
+    expect(errorCodes).toEqual(['topic-unknown'])
   } finally {
     await relay.close()
     close()

@@ -9,7 +9,7 @@
  * as a transaction about that key does anyway: the numbers of its messages then
  * become visible in their order.
  */
-import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { scriptsOf } from '../../connections/migration-scripts.ts'
 import type { Database } from '../../databases/contract.ts'
 import { detach } from '../../std/async/detach.ts'
@@ -17,13 +17,13 @@ import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError, headraceErrorOf } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { checkQueueName, type QueueEngine, type QueueTopic } from '../contract.ts'
-import { tellError } from '../consumer/handler-failure.ts'
+import { notifyError } from '../consumer/handler-failure.ts'
 import type { DeadItem } from './feed-contract.ts'
 import type { InboxEngine, Transact } from './inbox.ts'
 import { newMessage, type PublishOptions } from '../message.ts'
 import { queueLimitTable } from '../options.ts'
 import { OutboxFeed, type OutboxItem, outboxTable as table } from './outbox-feed.ts'
-import { Outlet } from './relay-appender.ts'
+import { RelayAppender } from './relay-appender.ts'
 import { Relay } from './relay.ts'
 import { outboxTables } from '../../connections/user-tables/inbox-outbox.ts'
 
@@ -75,41 +75,41 @@ export function startOutboxRelay(options: RelayOptions): OutboxRelay {
 }
 
 export class OutboxRelay implements AsyncDisposable {
-  readonly #life = new Lifetime()
+  readonly #lifetime = new Lifetime()
   readonly #feed: OutboxFeed
   readonly #relay: Relay<OutboxItem>
 
   constructor(options: RelayOptions) {
     checkNames('startOutboxRelay', options, ['engine', 'transact', 'batch', 'pollMs', 'leaseTtlMs', 'onError'])
     const { engine, transact, batch = 500, pollMs = 25, leaseTtlMs = 10_000, onError } = options
-    checkWhole('batch', batch, 1, 10_000)
-    checkWhole('pollMs', pollMs, 1, 60_000)
-    checkWhole('leaseTtlMs', leaseTtlMs, 100, 3_600_000)
+    checkInteger('batch', batch, 1, 10_000)
+    checkInteger('pollMs', pollMs, 1, 60_000)
+    checkInteger('leaseTtlMs', leaseTtlMs, 100, 3_600_000)
     this.#feed = new OutboxFeed(transact, { batch, pollMs, leaseTtlMs })
     this.#relay = new Relay<OutboxItem>(
       this.#feed,
-      (closed) => new Outlet({ refusal: refusalOfName, open: (name) => openTopic(engine, name) }, closed),
+      (closed) => new RelayAppender({ validateName: topicNameError, open: (name) => openTopic(engine, name) }, closed),
       {
-        held: (topic, cause) => {
+        onTopicBlocked: (topic, cause) => {
           if (cause.code === 'queue-closed') detach(this.close())
           else
-            tellError(
+            notifyError(
               onError,
               new HeadraceError(cause.code, `${cause.message} The messages of '${topic}' stay queued in ${table}.`, { cause }),
             )
         },
-        setAside: (count, { item, refusal }) => {
+        onDeadLetters: (count, { item, refusal }) => {
           const message = `${refusal.message} Messages of '${item.topic}' became dead letters in ${table} (${count}): see deadLetters() of the relay.`
-          tellError(onError, new HeadraceError(refusal.code as ErrorCode, message))
+          notifyError(onError, new HeadraceError(refusal.code as ErrorCode, message))
         },
-        failed: (error) => tellError(onError, error),
+        onFeedError: (error) => notifyError(onError, error),
       },
     )
   }
 
   /** Messages that this relay has published. */
   get published(): number {
-    return this.#feed.forgotten
+    return this.#feed.publishedCount
   }
 
   /** A transaction with messages has committed: look at once. */
@@ -122,8 +122,8 @@ export class OutboxRelay implements AsyncDisposable {
     checkNames('deadLetters', options, ['after', 'limit'])
     const { after = 0, limit = 100 } = options
     checkPosition('after', after)
-    checkWhole('limit', limit, 1, listMax)
-    return this.#feed.dead(after, limit)
+    checkInteger('limit', limit, 1, listMax)
+    return this.#feed.listDeadLetters(after, limit)
   }
 
   /** Lets a message that was set aside be published again, under its id. False when there is none at this position. */
@@ -142,7 +142,7 @@ export class OutboxRelay implements AsyncDisposable {
 
   /** Ends after what is under way. */
   close(): Promise<void> {
-    return this.#life.close(async () => {
+    return this.#lifetime.close(async () => {
       await this.#relay.close()
       await this.#feed.release()
     })
@@ -154,11 +154,11 @@ export class OutboxRelay implements AsyncDisposable {
 }
 
 function checkPosition(name: string, position: number): void {
-  checkWhole(name, position, 0, Number.MAX_SAFE_INTEGER)
+  checkInteger(name, position, 0, Number.MAX_SAFE_INTEGER)
 }
 
 /** A topic that nobody has declared may be declared later, unless no topic can have its name. */
-function refusalOfName(name: string): HeadraceError | null {
+function topicNameError(name: string): HeadraceError | null {
   try {
     checkQueueName('topic', name)
     return null

@@ -5,168 +5,181 @@
  * arrive twice. So that this has an end, a message that is refused is left out from then on,
  * and after any other failure an append has one message, and each further one twice as many.
  */
-import { tell } from '../../std/diagnostics.ts'
+import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError, headraceErrorOf } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
 import {
   type Appended,
-  isBlamed,
-  isOfOneMessage,
+  isCausedBy,
+  isMessageSpecific,
   type MessageHeaders,
   type NewMessage,
   type QueueTopic,
   reasonCharactersMax,
   topicFull,
 } from '../contract.ts'
-import type { FeedItem, Refused } from './feed-contract.ts'
-import { publication } from '../message.ts'
+import type { FeedItem, RefusedItem } from './feed-contract.ts'
+import { withJobIdentity } from '../message.ts'
 import { queueLimitTable } from '../options.ts'
-import { placeOf } from '../partition.ts'
+import { partitionOfMessage } from '../partition.ts'
 
 export type OpenTopic = Pick<QueueTopic, 'partitions' | 'isFirstFormat' | 'reusesIds' | 'append'>
 
 /** Where items go. */
-export interface Topics {
+export interface TopicResolver {
   /** Why nothing can ever go to a topic of this name; null when something may. */
-  refusal(name: string): HeadraceError | null
+  validateName(name: string): HeadraceError | null
   /** Asked again after it has thrown, and after an append has failed for a reason that does not pass by itself. */
   open(name: string): Promise<OpenTopic>
 }
 
 /** What became of some items of a topic. */
-export interface Sent<Item> {
+export interface SendResult<Item> {
   readonly published: Item[]
-  readonly refused: Refused<Item>[]
+  readonly refused: RefusedItem<Item>[]
   /** Why the others wait; null when nothing keeps them from the next page. */
-  obstacle: HeadraceError | null
+  blockedBy: HeadraceError | null
 }
 
 const appendMessagesMax = queueLimitTable.appendMessagesMax.default
 const appendBytesMax = queueLimitTable.appendBytesMax.default
 
 /** What is known of a topic that was opened. */
-interface Way {
+interface TopicState {
   /** Null when it is to be opened again. */
   topic: OpenTopic | null
   /** Messages of the next append. */
   messagesMax: number
 }
 
-interface Letter<Item> {
+interface PreparedItem<Item> {
   readonly item: Item
   readonly message: NewMessage
   readonly bytes: number
 }
 
 /** What a relay sends through. */
-export interface Sender<Item> {
+export interface RelaySender<Item> {
   /** One call for a topic at a time. Never rejects. */
-  send(topic: string, items: readonly Item[], until?: number): Promise<Sent<Item>>
+  send(topic: string, items: readonly Item[], until?: number): Promise<SendResult<Item>>
 }
 
-export class Outlet {
-  readonly #topics: Topics
+export class RelayAppender {
+  readonly #topics: TopicResolver
   readonly #closed: AbortSignal
-  readonly #ways = new Map<string, Way>()
+  readonly #states = new Map<string, TopicState>()
 
-  constructor(topics: Topics, closed: AbortSignal) {
+  constructor(topics: TopicResolver, closed: AbortSignal) {
     this.#topics = topics
     this.#closed = closed
   }
 
-  /** As of a `Sender`. Only the first append begins after `until` of the items' page. */
-  async send<Item extends FeedItem>(name: string, items: readonly Item[], until = Number.POSITIVE_INFINITY): Promise<Sent<Item>> {
-    const sent: Sent<Item> = { published: [], refused: [], obstacle: null }
-    const refusal = this.#topics.refusal(name)
-    if (refusal !== null) return { ...sent, refused: items.map((item) => refusedFor(item, refusal)) }
-    const way = this.#ways.get(name) ?? { topic: null, messagesMax: appendMessagesMax }
+  /** As of a `RelaySender`. Only the first append begins after `until` of the items' page. */
+  async send<Item extends FeedItem>(name: string, items: readonly Item[], until = Number.POSITIVE_INFINITY): Promise<SendResult<Item>> {
+    const outcome: SendResult<Item> = { published: [], refused: [], blockedBy: null }
+    const refusal = this.#topics.validateName(name)
+    if (refusal !== null) return { ...outcome, refused: items.map((item) => toRefusedItem(item, refusal)) }
+    const state = this.#states.get(name) ?? { topic: null, messagesMax: appendMessagesMax }
     try {
-      way.topic ??= await this.#topics.open(name)
-      this.#ways.set(name, way)
-      await this.#append(name, way.topic, way, lettersOf(items, way.topic, sent), sent, until)
+      state.topic ??= await this.#topics.open(name)
+      this.#states.set(name, state)
+      await this.#append(name, state.topic, state, prepareItems(items, state.topic, outcome), outcome, until)
     } catch (error) {
-      sent.obstacle = headraceErrorOf(error, 'engine-failed')
-      way.messagesMax = 1
-      if (!sent.obstacle.retryable) way.topic = null
+      outcome.blockedBy = headraceErrorOf(error, 'engine-failed')
+      state.messagesMax = 1
+      if (!outcome.blockedBy.retryable) state.topic = null
     }
-    return sent
+    return outcome
   }
 
-  async #append<Item>(name: string, topic: OpenTopic, way: Way, all: Letter<Item>[], sent: Sent<Item>, until: number): Promise<void> {
-    let letters = all
+  async #append<Item>(
+    name: string,
+    topic: OpenTopic,
+    state: TopicState,
+    all: PreparedItem<Item>[],
+    outcome: SendResult<Item>,
+    until: number,
+  ): Promise<void> {
+    let prepared = all
     // After the close, or after `until`, another relay may publish them: here they would come again, behind newer ones.
-    while (letters.length > 0 && !this.#closed.aborted) {
-      const call = nextCall(letters, way)
+    while (prepared.length > 0 && !this.#closed.aborted) {
+      const batch = nextBatch(prepared, state)
       const start = performance.now()
       try {
-        const answers = await topic.append(call.map(({ message }) => message))
-        const kept = call.filter((_, index) => isKept(answers[index]))
-        for (const { item } of kept) sent.published.push(item)
-        letters = letters.slice(call.length)
-        if (kept.length < call.length) {
-          sent.obstacle = topicFull(name)
+        const results = await topic.append(batch.map(({ message }) => message))
+        const stored = batch.filter((_, index) => isStored(results[index]))
+        for (const { item } of stored) outcome.published.push(item)
+        prepared = prepared.slice(batch.length)
+        if (stored.length < batch.length) {
+          outcome.blockedBy = topicFull(name)
           // Later letters of a full partition must not pass those that wait.
-          const full = new Set(call.filter((_, index) => !isKept(answers[index])).map(({ message }) => message.partition))
-          letters = letters.filter(({ message }) => !full.has(message.partition))
+          const full = new Set(batch.filter((_, index) => !isStored(results[index])).map(({ message }) => message.partition))
+          prepared = prepared.filter(({ message }) => !full.has(message.partition))
         }
-        way.messagesMax = Math.min(appendMessagesMax, way.messagesMax * 2)
-        tell('headrace:queue-publish', () => {
-          const duplicates = answers.filter((answer) => answer === 'duplicate').length
-          const waitMs = kept.length === 0 ? null : performance.now() - start
-          return { topic: name, event: 'kept', messages: kept.length, duplicates, waitMs, code: null }
+        state.messagesMax = Math.min(appendMessagesMax, state.messagesMax * 2)
+        publish('headrace:queue-publish', () => {
+          const duplicates = results.filter((result) => result === 'duplicate').length
+          const waitMs = stored.length === 0 ? null : performance.now() - start
+          return { topic: name, event: 'kept', messages: stored.length, duplicates, waitMs, code: null }
         })
       } catch (error) {
-        const why = headraceErrorOf(error, 'engine-failed')
-        const culprit = culpritOf(call, why)
-        if (culprit === undefined) throw why
-        sent.refused.push(refusedFor(culprit.item, why))
-        letters.splice(letters.indexOf(culprit), 1)
+        const failure = headraceErrorOf(error, 'engine-failed')
+        const rejected = findRejectedItem(batch, failure)
+        if (rejected === undefined) throw failure
+        outcome.refused.push(toRefusedItem(rejected.item, failure))
+        prepared.splice(prepared.indexOf(rejected), 1)
       }
       if (performance.now() > until) return
     }
   }
 }
 
-const isKept = (answer: Appended | undefined): boolean => answer === 'kept' || answer === 'duplicate'
+const isStored = (result: Appended | undefined): boolean => result === 'kept' || result === 'duplicate'
 
 /** The items as messages, but for those that can be none: these are refused. */
-function lettersOf<Item extends FeedItem>(items: readonly Item[], topic: OpenTopic, { refused }: Sent<Item>): Letter<Item>[] {
-  const letters: Letter<Item>[] = []
+function prepareItems<Item extends FeedItem>(
+  items: readonly Item[],
+  topic: OpenTopic,
+  { refused }: SendResult<Item>,
+): PreparedItem<Item>[] {
+  const prepared: PreparedItem<Item>[] = []
   for (const item of items) {
     const { key, id, body, at, serial = '' } = item
     try {
       const headers = JSON.parse(item.headers) as MessageHeaders
       if (headers === null || typeof headers !== 'object') throw new TypeError('they are not an object')
-      const message = { partition: placeOf(key, topic, headers), key, id, headers, body, publishedAt: at, availableAt: null }
-      letters.push({
+      const message = { partition: partitionOfMessage(key, topic, headers), key, id, headers, body, publishedAt: at, availableAt: null }
+      prepared.push({
         item,
-        message: publication(message, topic, `${at}-${serial}`),
+        message: withJobIdentity(message, topic, `${at}-${serial}`),
         bytes: Buffer.byteLength(body),
       })
     } catch (error) {
-      refused.push(refusedFor(item, new HeadraceError('message-invalid', `The headers of '${id}' are not valid: ${errorMessage(error)}`)))
+      refused.push(
+        toRefusedItem(item, new HeadraceError('message-invalid', `The headers of '${id}' are not valid: ${errorMessage(error)}`)),
+      )
     }
   }
-  return letters
+  return prepared
 }
 
 /** The first letters that go in one append: one at least. */
-function nextCall<Item>(letters: readonly Letter<Item>[], { messagesMax }: Way): Letter<Item>[] {
+function nextBatch<Item>(prepared: readonly PreparedItem<Item>[], { messagesMax }: TopicState): PreparedItem<Item>[] {
   let sum = 0
-  const end = letters.findIndex(({ bytes }, index) => {
+  const end = prepared.findIndex(({ bytes }, index) => {
     sum += bytes
     return index > 0 && (index >= messagesMax || sum > appendBytesMax)
   })
-  return letters.slice(0, end === -1 ? letters.length : end)
+  return prepared.slice(0, end === -1 ? prepared.length : end)
 }
 
 /** The one letter that an append was refused for. Where that is in doubt, the smaller appends after a failure tell. */
-function culpritOf<Item>(call: readonly Letter<Item>[], why: HeadraceError): Letter<Item> | undefined {
-  const suspects = call.length === 1 && isOfOneMessage(why) ? call : call.filter(({ message }) => isBlamed(message, why))
-  return suspects.length === 1 ? suspects[0] : undefined
+function findRejectedItem<Item>(batch: readonly PreparedItem<Item>[], failure: HeadraceError): PreparedItem<Item> | undefined {
+  const candidates = batch.length === 1 && isMessageSpecific(failure) ? batch : batch.filter(({ message }) => isCausedBy(message, failure))
+  return candidates.length === 1 ? candidates[0] : undefined
 }
 
-export const refusedFor = <Item>(item: Item, why: HeadraceError): Refused<Item> => ({
+export const toRefusedItem = <Item>(item: Item, failure: HeadraceError): RefusedItem<Item> => ({
   item,
-  refusal: { code: why.code, message: errorMessage(why, reasonCharactersMax), diedAt: Date.now() },
+  refusal: { code: failure.code, message: errorMessage(failure, reasonCharactersMax), diedAt: Date.now() },
 })

@@ -31,7 +31,7 @@ function relay(aheadMs = 0) {
     async holds(): Promise<boolean> {
       const time = Date.now()
       vi.setSystemTime(time + machine.aheadMs)
-      return shop.transact((database) => lease.hold(database)).finally(() => vi.setSystemTime(time))
+      return shop.transact((database) => lease.acquire(database)).finally(() => vi.setSystemTime(time))
     },
     release: () => shop.transact((database) => lease.release(database)),
   }

@@ -10,7 +10,7 @@
  */
 import type { Database, Row, SqlValue } from '../../databases/contract.ts'
 import { clientName } from '../../std/os/client-name.ts'
-import { Silence } from '../../std/async/heartbeat-age.ts'
+import { HeartbeatAge } from '../../std/async/heartbeat-age.ts'
 
 const ownerTable = 'message_outbox_owner'
 /** Some databases tell their time in whole seconds. */
@@ -24,76 +24,78 @@ interface OwnerRow extends Row {
 export class RelayLease {
   readonly #name = clientName()
   readonly #ttlMs: number
-  readonly #silence = new Silence<string>()
+  readonly #heartbeatAge = new HeartbeatAge<string>()
   /** The silence after which the lease of another relay is over, in milliseconds. */
-  #silenceMsMax = 0
+  #heartbeatAgeMsMax = 0
   /** What this relay wrote last, and when by `performance.now()`. The transaction may have failed. */
-  #written = { untilMs: 0, at: 0 }
+  #lastWrite = { untilMs: 0, at: 0 }
 
   constructor(ttlMs: number) {
     this.#ttlMs = ttlMs
   }
 
-  /** For how long the lease lasts at least, in milliseconds from a call of `hold` that answers true. */
+  /** For how long the lease lasts at least, in milliseconds from a call of `acquire` that answers true. */
   get heldMsMin(): number {
     return this.#ttlMs / 2
   }
 
   /** Takes or extends the lease in this transaction. False while another relay has it. */
-  async hold(database: Database): Promise<boolean> {
+  async acquire(database: Database): Promise<boolean> {
     await database.insertMany(ownerTable, [{ scope: 'relay', owner: this.#name, until_ms: 0 }], { onConflict: 'ignore' })
-    const row = await lockedRow(database)
+    const row = await lockOwnerRow(database)
     // After the wait for the row: its owner may have extended it meanwhile.
     const now = performance.now()
     const untilMs = Number(row?.until_ms ?? 0)
     const isOwn = row?.owner === this.#name
     if (untilMs !== 0) {
-      if (!isOwn && !(await this.#isOver(database, `${row?.owner} ${untilMs}`, untilMs, now))) return false
-      if (isOwn && untilMs === this.#written.untilMs && now - this.#written.at < this.#ttlMs / 2) return true
+      if (!isOwn && !(await this.#isExpired(database, `${row?.owner} ${untilMs}`, untilMs, now))) return false
+      if (isOwn && untilMs === this.#lastWrite.untilMs && now - this.#lastWrite.at < this.#ttlMs / 2) return true
     }
-    const [own, shared] = [Date.now(), await timeOf(database)]
+    const [localTime, databaseTime] = [Date.now(), await readDatabaseTime(database)]
     // With this clock's milliseconds, no two signs of one second are the same.
-    const end = Math.max(own, shared - (shared % clockStepMs) + (own % clockStepMs)) + this.#ttlMs
+    const end = Math.max(localTime, databaseTime - (databaseTime % clockStepMs) + (localTime % clockStepMs)) + this.#ttlMs
     // The sign has to change, also when the clock was set back.
-    this.#written = { untilMs: end === untilMs ? end + 1 : end, at: now }
-    await database.updateMany(ownerTable, 'scope', [{ scope: 'relay', owner: this.#name, until_ms: this.#written.untilMs }])
+    this.#lastWrite = { untilMs: end === untilMs ? end + 1 : end, at: now }
+    await database.updateMany(ownerTable, 'scope', [{ scope: 'relay', owner: this.#name, until_ms: this.#lastWrite.untilMs }])
     return true
   }
 
   async release(database: Database): Promise<void> {
-    if ((await lockedRow(database))?.owner === this.#name) await database.updateMany(ownerTable, 'scope', [{ scope: 'relay', until_ms: 0 }])
+    if ((await lockOwnerRow(database))?.owner === this.#name)
+      await database.updateMany(ownerTable, 'scope', [{ scope: 'relay', until_ms: 0 }])
   }
 
   /** Reads the database's clock once for each sign. */
-  async #isOver(database: Database, sign: string, untilMs: number, now: number): Promise<boolean> {
-    const silenceMs = this.#silence.look(sign, now)
-    if (silenceMs === 0) {
+  async #isExpired(database: Database, heartbeat: string, untilMs: number, now: number): Promise<boolean> {
+    const ageMs = this.#heartbeatAge.observe(heartbeat, now)
+    if (ageMs === 0) {
       // This holds when the clock cannot be read.
-      this.#silenceMsMax = this.#ttlMs
-      const time = Math.min(Date.now(), await timeOf(database))
-      this.#silenceMsMax = Math.min(this.#ttlMs, untilMs + clockStepMs - time)
+      this.#heartbeatAgeMsMax = this.#ttlMs
+      const time = Math.min(Date.now(), await readDatabaseTime(database))
+      this.#heartbeatAgeMsMax = Math.min(this.#ttlMs, untilMs + clockStepMs - time)
     }
-    return silenceMs > this.#silenceMsMax
+    return ageMs > this.#heartbeatAgeMsMax
   }
 }
 
 /** Whether it is PostgreSQL, which alone tells its time with an offset. A relay is not told which database it has. */
-export const isPostgres = async (database: Database): Promise<boolean> => /[+-]\d\d(:\d\d)? *$/.test(await toldTime(database))
+export const isPostgres = async (database: Database): Promise<boolean> => /[+-]\d\d(:\d\d)? *$/.test(await readTimestampText(database))
 
 /** Every database knows these words. */
-async function toldTime(database: Database): Promise<string> {
+async function readTimestampText(database: Database): Promise<string> {
   const [row] = await database.sql<{ readonly told: string }>`select cast(current_timestamp as char(40)) as told`
   return String(row?.told)
 }
 
 /** The database's time, in milliseconds since 1970; 0 when it is not told in the form of ISO 8601. */
-async function timeOf(database: Database): Promise<number> {
+async function readDatabaseTime(database: Database): Promise<number> {
   // SQLite and Headrace's sessions of MySQL tell UTC, without an offset.
-  const [, day, time, hours = '+00', minutes = ':00'] = /^(\S+) ([\d:.]+)([+-]\d\d)?(:\d\d)? *$/.exec(await toldTime(database)) ?? []
+  const [, day, time, hours = '+00', minutes = ':00'] =
+    /^(\S+) ([\d:.]+)([+-]\d\d)?(:\d\d)? *$/.exec(await readTimestampText(database)) ?? []
   return Date.parse(`${day}T${time}${hours}${minutes}`) || 0
 }
 
-async function lockedRow(database: Database): Promise<OwnerRow | undefined> {
+async function lockOwnerRow(database: Database): Promise<OwnerRow | undefined> {
   const [row] = await database.selectIn<OwnerRow>(ownerTable, 'scope', ['relay'], { lock: true })
   return row
 }

@@ -10,39 +10,39 @@ import { type Appended, type NewMessage, queueClosed } from '../contract.ts'
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import type { QueueClient } from './client.ts'
-import { Placing } from './sequencing.ts'
-import { appendedOf, rowOf } from './rows.ts'
+import { Sequencer } from './sequencing.ts'
+import { appendedOf, messageToRow } from './rows.ts'
 
-interface Call {
+interface AppendCall {
   readonly messages: readonly NewMessage[]
   readonly partitions: ReadonlySet<number>
-  readonly answer: Deferred<Appended[]>
+  readonly result: Deferred<Appended[]>
 }
 
 /** Messages of calls that go together in one transaction: larger ones are worth a connection of their own, on another core of the server. */
 const messagesMax = 1_000
 /** Transactions on their way at once. */
-const sideBySideMax = 4
+const concurrencyMax = 4
 
 export class QueueAppends {
-  readonly placing: Placing
+  readonly sequencer: Sequencer
   readonly #client: QueueClient
   readonly #topic: number
-  readonly #busy = new Set<number>()
-  #calls: Call[] = []
+  readonly #busyPartitions = new Set<number>()
+  #calls: AppendCall[] = []
   #running = 0
   #scheduled = false
 
   constructor(client: QueueClient, topic: number) {
     this.#client = client
     this.#topic = topic
-    this.placing = new Placing(client, topic)
+    this.sequencer = new Sequencer(client, topic)
   }
 
   append(messages: readonly NewMessage[]): Promise<Appended[]> {
     if (this.#client.closed) return Promise.reject(queueClosed())
     if (messages.length === 0) return Promise.resolve([])
-    const call = { messages, partitions: new Set(messages.map(({ partition }) => partition)), answer: deferred<Appended[]>() }
+    const call = { messages, partitions: new Set(messages.map(({ partition }) => partition)), result: deferred<Appended[]>() }
     this.#calls.push(call)
     if (!this.#scheduled) {
       this.#scheduled = true
@@ -52,15 +52,15 @@ export class QueueAppends {
         this.#start()
       })
     }
-    return call.answer.promise
+    return call.result.promise
   }
 
   #start(): void {
-    while (this.#calls.length > 0 && this.#running < sideBySideMax) {
+    while (this.#calls.length > 0 && this.#running < concurrencyMax) {
       // What an earlier call waits for, a later one waits for too.
-      const blocked = new Set(this.#busy)
-      const group: Call[] = []
-      const left: Call[] = []
+      const blocked = new Set(this.#busyPartitions)
+      const group: AppendCall[] = []
+      const remaining: AppendCall[] = []
       let count = 0
       for (const call of this.#calls) {
         const fits = count === 0 || count + call.messages.length <= messagesMax
@@ -68,32 +68,36 @@ export class QueueAppends {
           group.push(call)
           count += call.messages.length
         } else {
-          left.push(call)
+          remaining.push(call)
           for (const partition of call.partitions) blocked.add(partition)
         }
       }
       if (group.length === 0) return
-      this.#calls = left
+      this.#calls = remaining
       detach(this.#send(group))
     }
   }
 
-  async #send(group: readonly Call[]): Promise<void> {
+  async #send(group: readonly AppendCall[]): Promise<void> {
     const partitions = [...new Set(group.flatMap((call) => [...call.partitions]))]
-    for (const partition of partitions) this.#busy.add(partition)
+    for (const partition of partitions) this.#busyPartitions.add(partition)
     this.#running += 1
     try {
-      const rows = group.flatMap(({ messages }) => messages.map((message) => rowOf(message, this.#client.encoding)))
-      const answers = await this.placing.append(this.#client.calls.append, [this.#topic, partitions, JSON.stringify(rows)], partitions)
+      const rows = group.flatMap(({ messages }) => messages.map((message) => messageToRow(message, this.#client.encoding)))
+      const resultRows = await this.sequencer.append(
+        this.#client.statements.append,
+        [this.#topic, partitions, JSON.stringify(rows)],
+        partitions,
+      )
       let next = 0
-      for (const { messages, answer } of group) {
-        answer.resolve(messages.map(() => appendedOf(answers[next++]?.['state'])))
+      for (const { messages, result } of group) {
+        result.resolve(messages.map(() => appendedOf(resultRows[next++]?.['state'])))
       }
     } catch (error) {
-      for (const { answer } of group) answer.reject(error)
+      for (const { result } of group) result.reject(error)
     } finally {
       this.#running -= 1
-      for (const partition of partitions) this.#busy.delete(partition)
+      for (const partition of partitions) this.#busyPartitions.delete(partition)
       this.#start()
     }
   }

@@ -16,12 +16,12 @@ import { noResult, type Result } from '../../connections/postgres/pipeline.ts'
 import { ConnectionPool } from '../../connections/postgres/pool.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 import { refuseRowSecurity } from '../../connections/postgres/schema.ts'
-import { placeOf, placeSql, type SchemaOptions, setUpSql } from '../../connections/postgres/shared-tables.ts'
+import { sharedLocationOf, sharedLocationSql, type SchemaOptions, setUpSql } from '../../connections/postgres/shared-tables.ts'
 import { lastVersion, versionRefusal } from '../../connections/migration-steps.ts'
 import { queueClosed } from '../contract.ts'
-import { type QueueCalls, queueCalls } from './statements.ts'
-import { leaseOver, queueTables, quoted, sharedQueue } from './sql.ts'
-import { firstFormatVersion, queueSetUpLocks, setUpBlocked } from './upgrade.ts'
+import { type QueueStatements, queueStatements } from './statements.ts'
+import { leaseLostSqlState, queueTables, quoteIdentifier, sharedQueueTables } from './sql.ts'
+import { firstFormatVersion, queueSetUpLocks, setUpBlockedSqlState } from './upgrade.ts'
 import { Watchers } from './watchers.ts'
 
 export interface QueueClientOptions {
@@ -35,7 +35,7 @@ export interface QueueClientOptions {
 
 export type QueueRow = Readonly<Record<string, string | number | boolean | null>>
 
-interface QueueAnswer {
+interface QueueResult {
   readonly rows: QueueRow[]
   readonly changed: number
 }
@@ -51,14 +51,14 @@ interface StatementOptions {
 /** How long an upgrade may take, in milliseconds: it copies every message. */
 const upgradeTimeoutMs = 600_000
 /** How long consumers that find nothing trust that no rows are hidden from them, in milliseconds. */
-const trustMs = 5_000
+const rowSecurityCheckMs = 5_000
 /** The server ends its work when the client is gone. Before PostgreSQL 14, and on Windows, it cannot: there the upgrade goes on to its end. */
-const watchClient = `do $$ begin set local client_connection_check_interval = 100;
+const clientCheckSql = `do $$ begin set local client_connection_check_interval = 100;
 exception when undefined_object or invalid_parameter_value then null; end $$;`
 
 export class QueueClient {
   readonly #options: QueueClientOptions
-  readonly #life = new Lifetime(queueClosed)
+  readonly #lifetime = new Lifetime(queueClosed)
   readonly #upgrading = new AbortController()
   readonly #watchers: Watchers
   /** Each is made at its first use, which reads the certificates. */
@@ -66,25 +66,25 @@ export class QueueClient {
   #listenPool: ConnectionPool | null = null
   #ready: Promise<void> | null = null
   #firstFormatTopics = 0
-  #trustedUntil = 0
+  #nextRowSecurityCheckAt = 0
   #schema = 'public'
   #encoding: ServerEncoding | null = null
-  #calls = queueCalls(this.#schema)
+  #statements = queueStatements(this.#schema)
 
   constructor(options: QueueClientOptions) {
     this.#options = options
-    this.#watchers = new Watchers(this.#life, options.timeoutMs, () => {
-      this.#listenPool ??= this.#open('listen', 1)
-      return this.#listenPool.take()
+    this.#watchers = new Watchers(this.#lifetime, options.timeoutMs, () => {
+      this.#listenPool ??= this.#openPool('listen', 1)
+      return this.#listenPool.acquire()
     })
   }
 
   get closed(): boolean {
-    return this.#life.isOver
+    return this.#lifetime.isClosed
   }
 
-  get life(): Lifetime {
-    return this.#life
+  get lifetime(): Lifetime {
+    return this.#lifetime
   }
 
   get timeoutMs(): number {
@@ -92,8 +92,8 @@ export class QueueClient {
   }
 
   /** They name the schema of the tables, which is known once `setUp` has resolved. */
-  get calls(): QueueCalls {
-    return this.#calls
+  get statements(): QueueStatements {
+    return this.#statements
   }
 
   /** The encoding of the database. It is known once `setUp` has resolved. */
@@ -107,28 +107,28 @@ export class QueueClient {
   }
 
   /** One statement; its rows, and how many it changed. `next` follows on the same connection: if both are answered, the server lived on between them. */
-  async query(text: string, values: readonly unknown[] = [], next?: string): Promise<QueueAnswer> {
+  async query(text: string, values: readonly unknown[] = [], next?: string): Promise<QueueResult> {
     await this.setUp()
-    return this.#within(text, values, { next })
+    return this.#execute(text, values, { next })
   }
 
   /** A statement that only reads. No such statement fails on the old primary of a switchover, so the server is asked what it is. */
-  async read(text: string, values: readonly (string | number)[] = []): Promise<QueueAnswer> {
+  async read(text: string, values: readonly (string | number)[] = []): Promise<QueueResult> {
     await this.setUp()
-    return this.#within(text, values, { reads: true })
+    return this.#execute(text, values, { reads: true })
   }
 
   /** Throws 'engine-refused' when row-level security may be the reason why rows are missing. */
-  async refuseHidden(): Promise<void> {
-    refuseRowSecurity('PostgreSQL', (await this.#within(this.calls.hidden, [])).rows[0]?.['hidden'])
+  async checkRowSecurity(): Promise<void> {
+    refuseRowSecurity('PostgreSQL', (await this.#execute(this.statements.hidden, [])).rows[0]?.['hidden'])
   }
 
-  /** As `refuseHidden`, once in a while for all who wait. A look that fails tells nothing. */
-  async refuseHiddenWhenDue(): Promise<void> {
-    if (performance.now() < this.#trustedUntil) return
-    this.#trustedUntil = performance.now() + trustMs
-    const hidden = (await this.#within(this.calls.hidden, []).catch(() => null))?.rows[0]?.['hidden']
-    if (typeof hidden === 'string') this.#trustedUntil = 0
+  /** As `checkRowSecurity`, once in a while for all who wait. A look that fails tells nothing. */
+  async checkRowSecurityIfDue(): Promise<void> {
+    if (performance.now() < this.#nextRowSecurityCheckAt) return
+    this.#nextRowSecurityCheckAt = performance.now() + rowSecurityCheckMs
+    const hidden = (await this.#execute(this.statements.hidden, []).catch(() => null))?.rows[0]?.['hidden']
+    if (typeof hidden === 'string') this.#nextRowSecurityCheckAt = 0
     refuseRowSecurity('PostgreSQL', hidden)
   }
 
@@ -138,12 +138,12 @@ export class QueueClient {
   }
 
   endUpgrade(): void {
-    this.#life.after(this.#options.timeoutMs, 'idle', () => this.#upgrading.abort())
+    this.#lifetime.after(this.#options.timeoutMs, 'idle', () => this.#upgrading.abort())
   }
 
   /** Waits for the statements that are on their way. */
   close(): Promise<void> {
-    return this.#life.close(async () => {
+    return this.#lifetime.close(async () => {
       this.#upgrading.abort()
       await Promise.all([this.#callPool?.close(), this.#listenPool?.close()])
     })
@@ -151,9 +151,9 @@ export class QueueClient {
 
   /** Finds, makes or upgrades the tables, once. */
   setUp(): Promise<void> {
-    if (this.#life.isOver) return Promise.reject(queueClosed())
+    if (this.#lifetime.isClosed) return Promise.reject(queueClosed())
     if (this.#ready === null) {
-      const ready = this.#start()
+      const ready = this.#setUpTables()
       this.#ready = ready
       ready.catch(() => {
         // The next call tries again.
@@ -163,40 +163,44 @@ export class QueueClient {
     return this.#ready
   }
 
-  async #start(): Promise<void> {
+  async #setUpTables(): Promise<void> {
     const { schemas, setUp, timeoutMs } = this.#options
-    const place = placeOf(sharedQueue, schemas, (await this.#within(placeSql(sharedQueue, schemas), [])).rows[0])
+    const place = sharedLocationOf(
+      sharedQueueTables,
+      schemas,
+      (await this.#execute(sharedLocationSql(sharedQueueTables, schemas), [])).rows[0],
+    )
     const { schema, isMade } = place
     this.#schema = schema
-    this.#calls = queueCalls(schema)
+    this.#statements = queueStatements(schema)
     const tables = queueTables(schema)
-    if (isMade) await this.refuseHidden()
-    const found = isMade ? await this.#version() : null
+    if (isMade) await this.checkRowSecurity()
+    const found = isMade ? await this.#readVersion() : null
     if (found === lastVersion(tables)) return
     if (found === null && !setUp)
       throw new HeadraceError(
         'tables-missing',
         `PostgreSQL has no tables for queues in the schema ${schema}: run postgresQueueSql('${schema}') in a migration, or leave setUp on.`,
       )
-    const outdated = (cause?: unknown) => versionRefusal(tables, 'PostgreSQL', found ?? 0, { details: { found: found ?? 0 }, cause })
-    if (!setUp || (found ?? 0) > lastVersion(tables)) throw outdated()
+    const versionError = (cause?: unknown) => versionRefusal(tables, 'PostgreSQL', found ?? 0, { details: { found: found ?? 0 }, cause })
+    if (!setUp || (found ?? 0) > lastVersion(tables)) throw versionError()
     const workMs = found === null ? timeoutMs : upgradeTimeoutMs
     try {
       // Several statements in one text are one transaction.
-      await this.#within(
-        `set transaction isolation level read committed; set local statement_timeout = ${timeoutMs}; ${watchClient} ${queueSetUpLocks(quoted(schema))}
-        set local statement_timeout = ${workMs}; set local lock_timeout = ${timeoutMs}; ${setUpSql(sharedQueue, schemas, place)}`,
+      await this.#execute(
+        `set transaction isolation level read committed; set local statement_timeout = ${timeoutMs}; ${clientCheckSql} ${queueSetUpLocks(quoteIdentifier(schema))}
+        set local statement_timeout = ${workMs}; set local lock_timeout = ${timeoutMs}; ${setUpSql(sharedQueueTables, schemas, place)}`,
         null,
         { timeoutMs: timeoutMs + workMs, signal: found === null ? undefined : this.#upgrading.signal },
       )
     } catch (error) {
-      throw found !== null && HeadraceError.is(error) && error.code === 'engine-refused' ? outdated(error) : error
+      throw found !== null && HeadraceError.is(error) && error.code === 'engine-refused' ? versionError(error) : error
     }
-    await this.#version()
+    await this.#readVersion()
   }
 
-  async #version(): Promise<number> {
-    const { rows } = await this.#within(this.calls.tables, []).catch((error: unknown) => {
+  async #readVersion(): Promise<number> {
+    const { rows } = await this.#execute(this.statements.tables, []).catch((error: unknown) => {
       if (!HeadraceError.is(error) || error.code !== 'engine-timeout') throw error
       throw new HeadraceError(
         'engine-timeout',
@@ -210,48 +214,53 @@ export class QueueClient {
     return version === firstFormatVersion ? 0 : version
   }
 
-  async #within(text: string, values: readonly unknown[] | null, options: StatementOptions = {}): Promise<QueueAnswer> {
+  async #execute(text: string, values: readonly unknown[] | null, options: StatementOptions = {}): Promise<QueueResult> {
     const { next, reads, timeoutMs = this.#options.timeoutMs, signal } = options
-    this.#life.check()
-    this.#callPool ??= this.#open('calls', this.#options.connectionsMax)
+    this.#lifetime.throwIfClosed()
+    this.#callPool ??= this.#openPool('calls', this.#options.connectionsMax)
     let connection: PostgresConnection | undefined
     const abort = (): void => connection?.destroy()
     signal?.addEventListener('abort', abort)
     try {
-      connection = await this.#callPool.take()
+      connection = await this.#callPool.acquire()
       if (signal?.aborted === true) throw queueClosed()
       this.#encoding ??= await encodingOf(connection, timeoutMs)
       let result: Result | undefined
       if (values === null) result = (await connection.script(text, 'statement', timeoutMs)).at(-1) ?? noResult
       else if (reads)
-        result = (await connection.read([{ text, values: values.map(String), keep: false, rows: true }], 'statement', timeoutMs))?.[0]
+        result = (await connection.read([{ text, values: values.map(String), cacheable: false, rows: true }], 'statement', timeoutMs))?.[0]
       else result = await connection.query(text, values, 'statement', timeoutMs)
       if (next !== undefined) await connection.script(next, 'statement', timeoutMs)
       if (result !== undefined) return { rows: result.rows as QueueRow[], changed: result.rowCount ?? 0 }
     } catch (error) {
-      throw this.#life.isOver || signal?.aborted === true ? queueClosed() : this.#explained(error as HeadraceError)
+      throw this.#lifetime.isClosed || signal?.aborted === true ? queueClosed() : this.#translateError(error as HeadraceError)
     } finally {
       signal?.removeEventListener('abort', abort)
       connection?.release()
     }
     // Its server has turned read-only, and the connection is closed. A new one is trusted, so this ends.
-    return this.#within(text, values, options)
+    return this.#execute(text, values, options)
   }
 
-  #open(what: string, max: number): ConnectionPool {
+  #openPool(purpose: string, max: number): ConnectionPool {
     const { settings, timeoutMs } = this.#options
     return ConnectionPool.open(
-      { ...settings(), application_name: `${sharedQueue.sessions}${what}:${clientName().slice(-12)}`, statement_timeout: timeoutMs, max },
+      {
+        ...settings(),
+        application_name: `${sharedQueueTables.sessions}${purpose}:${clientName().slice(-12)}`,
+        statement_timeout: timeoutMs,
+        max,
+      },
       { name: 'queue', connectTimeoutMs: timeoutMs, statementsMax: 0 },
     )
   }
 
   /** What the states of the queue's own functions and tables mean. */
-  #explained(known: HeadraceError): HeadraceError {
-    const error = known.cause
+  #translateError(original: HeadraceError): HeadraceError {
+    const error = original.cause
     const code = sqlState(error)
-    if (code === leaseOver) return new HeadraceError('lease-lost', 'The lease has ended.')
-    if (code === setUpBlocked)
+    if (code === leaseLostSqlState) return new HeadraceError('lease-lost', 'The lease has ended.')
+    if (code === setUpBlockedSqlState)
       return new HeadraceError(
         'engine-timeout',
         `The queue tables of PostgreSQL cannot be set up now: the call waited ${this.#options.timeoutMs} ms for ${errorMessage(error)}. Try again.`,
@@ -272,6 +281,6 @@ export class QueueClient {
         `PostgreSQL lacks tables or functions of the queue in the schema ${this.#schema}: run postgresQueueSql('${this.#schema}') in a migration. If they were moved, restart this program.`,
         { cause: error },
       )
-    return known
+    return original
   }
 }

@@ -2,18 +2,19 @@
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { deferred } from '../../std/async/deferred.ts'
-import { insist, isPassing } from '../../std/async/retry.ts'
-import { late, within } from '../../std/async/timeout.ts'
+import { retry, isRetryable } from '../../std/async/retry.ts'
+import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import type { QueueLease } from '../contract.ts'
-import { meddled } from '../test-support/protocol-proxy.ts'
+import { interceptedUrl } from '../test-support/protocol-proxy.ts'
 import { type PostgresQueueOptions, postgresQueue } from './engine.ts'
 
 const missing = serverMissing('postgres')
 /** Far below the time limit that must not be waited for. */
-const patienceMs = 20_000
+const maxElapsedMs = 20_000
 const never = new Promise<never>(() => {})
-const patiently = <T>(call: () => Promise<T>): Promise<T> => insist(call, { passes: isPassing, signal: undefined, baseMs: 10, maxMs: 100 })
+const patiently = <T>(call: () => Promise<T>): Promise<T> =>
+  retry(call, { shouldRetry: isRetryable, signal: undefined, baseMs: 10, maxMs: 100 })
 const take = (lease: QueueLease, signal = new AbortController().signal) =>
   lease.take({ messagesMax: 1, bytesMax: 1_000, waitMs: 0, signal })
 
@@ -30,7 +31,7 @@ describe.skipIf(missing !== null)(`the connections of a queue on PostgreSQL${mis
   async function leased(options: PostgresQueueOptions) {
     const engine = postgresQueue({ timeoutMs: 600_000, ...options })
     onTestFinished(async () => {
-      await within(engine.close(), patienceMs)
+      await withTimeout(engine.close(), maxElapsedMs)
     })
     const name = `t${topics++}`
     const topic = await patiently(() => engine.declare({ name, partitions: 1, groups: ['g'], messagesMax: 10 }))
@@ -40,12 +41,12 @@ describe.skipIf(missing !== null)(`the connections of a queue on PostgreSQL${mis
 
   it('opens another session when one falls silent at LISTEN', async () => {
     let listens = 0
-    const through = await meddled(url, (piece) => (piece.includes('listen headrace_queue') && listens++ === 0 ? never : piece))
+    const through = await interceptedUrl(url, (piece) => (piece.includes('listen headrace_queue') && listens++ === 0 ? never : piece))
     const { lease } = await leased({ url: through, timeoutMs: 500 })
     expect(
-      await within(
+      await withTimeout(
         patiently(() => take(lease)),
-        patienceMs,
+        maxElapsedMs,
       ),
     ).toEqual([])
     expect(listens).toBeGreaterThan(1)
@@ -53,40 +54,40 @@ describe.skipIf(missing !== null)(`the connections of a queue on PostgreSQL${mis
 
   it('ends a take by its signal while the session is silent', async () => {
     const caller = new AbortController()
-    const through = await meddled(url, (piece) => {
+    const through = await interceptedUrl(url, (piece) => {
       if (!piece.includes('listen headrace_queue')) return piece
       caller.abort()
       return never
     })
     const { lease } = await leased({ url: through })
-    expect(await within(take(lease, caller.signal), patienceMs)).toEqual([])
+    expect(await withTimeout(take(lease, caller.signal), maxElapsedMs)).toEqual([])
   })
 
   it('does not call the queue closed when the server ends the session with its answer to LISTEN', async () => {
     const fields = Buffer.from('SFATAL\0C57P01\0Mterminating connection due to administrator command\0\0')
     const fatal = Buffer.concat([Buffer.from([0x45, 0, 0, 0, fields.length + 4]), fields])
-    const through = await meddled(url, (piece) => (piece.includes('LISTEN\0') ? Buffer.concat([piece, fatal]) : piece))
+    const through = await interceptedUrl(url, (piece) => (piece.includes('LISTEN\0') ? Buffer.concat([piece, fatal]) : piece))
     const { lease } = await leased({ url: through })
     await expect(take(lease)).rejects.toMatchObject({ code: 'engine-unavailable' })
   })
 
   it('refuses who waits for a connection at close(), and closes when the statements are answered, though the server never hangs up', async () => {
-    const answer = deferred<void>()
-    let asked = 0
+    const reply = deferred<void>()
+    let requests = 0
     const slow = (piece: Buffer): Buffer | Promise<Buffer> => {
       if (!piece.includes('select paused')) return piece
-      asked += 1
-      return answer.promise.then(() => piece)
+      requests += 1
+      return reply.promise.then(() => piece)
     }
-    const { engine, topic } = await leased({ url: await meddled(url, slow, { keepsOpen: true }), connectionsMax: 2 })
+    const { engine, topic } = await leased({ url: await interceptedUrl(url, slow, { keepsOpen: true }), connectionsMax: 2 })
     const running = [topic.isPaused('g'), topic.isPaused('g')]
     const waiting = topic.isPaused('g').catch((error: unknown) => error)
-    await expect.poll(() => asked).toBe(2)
+    await expect.poll(() => requests).toBe(2)
     const closed = engine.close()
-    const refused = await within(waiting, patienceMs)
-    const second = await within(engine.close(), 1)
-    answer.resolve()
+    const refused = await withTimeout(waiting, maxElapsedMs)
+    const second = await withTimeout(engine.close(), 1)
+    reply.resolve()
     expect(await Promise.all(running)).toEqual([false, false])
-    expect([refused, second, await within(closed, patienceMs)]).toMatchObject([{ code: 'queue-closed' }, late, undefined])
+    expect([refused, second, await withTimeout(closed, maxElapsedMs)]).toMatchObject([{ code: 'queue-closed' }, timedOut, undefined])
   })
 })

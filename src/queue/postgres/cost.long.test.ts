@@ -3,11 +3,11 @@ import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { type QueueCalls, queueCalls } from './statements.ts'
+import { type QueueStatements, queueStatements } from './statements.ts'
 import { postgresQueueSql } from './sql.ts'
 
 const missing = serverMissing('postgres')
-const calls = queueCalls('public')
+const calls = queueStatements('public')
 const [large, small] = [1, 2]
 const partitions = [-1, 0]
 /** With a long name, few messages fill many pages of an index. */
@@ -44,17 +44,17 @@ async function open() {
     insert into headrace_queue_status select ${large}, '${group}', 'old' || i, '', ${tomorrow} from generate_series(1, ${backlog}) i`)
 
   async function useAll(topic: number, partition: number): Promise<void> {
-    async function call(name: keyof QueueCalls, ...values: unknown[]) {
+    async function call(name: keyof QueueStatements, ...values: unknown[]) {
       await run('begin')
       const [before] = await run(readSoFar)
-      const answer = await run(calls[name], ...(name === 'takable' ? values : [topic, ...values]))
+      const resultRows = await run(calls[name], ...(name === 'takable' ? values : [topic, ...values]))
       const [after] = await run(readSoFar)
       await run('commit')
       const [rows, pages] = [after.rows - before.rows, after.pages - before.pages]
       // Dead letters are counted one by one.
-      const counted = name === 'counts' ? answer.reduce((sum, { dead }) => sum + Number(dead), 0) : 0
+      const counted = name === 'counts' ? resultRows.reduce((sum, { dead }) => sum + Number(dead), 0) : 0
       if (rows > rowsMax + counted || pages > pagesMax + counted) costly.push(`${name} ${topic}/${partition}: ${rows} rows, ${pages} pages`)
-      return answer
+      return resultRows
     }
     const message = (a: number | null = null) => ({ p: partition, i: `new${ids++}`, k: '', h: '{}', b: '1', t: 1, a })
     const [moved, cancelled, counted] = [message(tomorrow), message(tomorrow), message()]
@@ -82,9 +82,9 @@ async function open() {
     await call('takable', JSON.stringify([{ topic, name: group, partition, epoch: next.epoch, taken: 0, within: 0 }]))
     await run('update headrace_queue_group set paused = false')
     await call('release', partition, group, next.epoch)
-    const letters = await call('dead', group, 0, 2)
-    await call('redrive', group, [letters[0].n, 0], 2)
-    await call('drop', group, [letters[1].n, 0])
+    const deadLetters = await call('dead', group, 0, 2)
+    await call('redrive', group, [deadLetters[0].n, 0], 2)
+    await call('drop', group, [deadLetters[1].n, 0])
     await call('redrive', group, null, 1)
     await call('keepStatus', group, moved.i, '', 0, null)
     await call('keepStatus', group, moved.i, '{"state":"done"}', 0, 'job')

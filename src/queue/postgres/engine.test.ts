@@ -6,7 +6,7 @@ import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { type NewMessage, sharedPartition } from '../contract.ts'
-import { type DeadLease, mortalClients } from '../test-support/crash-harness.ts'
+import { type DeadLease, crashableClients } from '../test-support/crash-harness.ts'
 import { createQueue, type Delivery } from '../index.ts'
 import { postgresQueue, postgresQueueCapabilities } from './engine.ts'
 
@@ -34,7 +34,7 @@ describe.skipIf(missing !== null)(`queues on PostgreSQL${missing === null ? '' :
 
   queueConformance({ describe, it: it.concurrent, itAlone: it }, 'postgres', {
     capabilities: postgresQueueCapabilities,
-    ...mortalClients(() => postgresQueue({ url, timeoutMs }), runOut),
+    ...crashableClients(() => postgresQueue({ url, timeoutMs }), runOut),
   })
 
   it('wakes a consumer in time for what is put back in the moment in which it begins to wait', async () => {
@@ -49,20 +49,20 @@ describe.skipIf(missing !== null)(`queues on PostgreSQL${missing === null ? '' :
       }
       await queue.consumer.run('again', fails, { retryBaseMs: 1 })
       const times: number[] = []
-      let [stoodStillMs, beatAt] = [0, performance.now()]
-      const beat = setInterval(() => {
-        stoodStillMs += Math.max(0, performance.now() - beatAt - 50)
-        beatAt = performance.now()
+      let [pausedMs, lastTickAt] = [0, performance.now()]
+      const ticker = setInterval(() => {
+        pausedMs += Math.max(0, performance.now() - lastTickAt - 50)
+        lastTickAt = performance.now()
       }, 10)
-      onTestFinished(() => clearInterval(beat))
+      onTestFinished(() => clearInterval(ticker))
       for (let round = 0; round < 40; round++) {
         const isAgain = new Promise<void>((resolve) => {
           again = resolve
         })
-        const start = performance.now() - stoodStillMs
+        const start = performance.now() - pausedMs
         await queue.producer.publish('again', round)
         await isAgain
-        times.push(performance.now() - stoodStillMs - start)
+        times.push(performance.now() - pausedMs - start)
       }
       // Whoever sleeps over it looks again after a second.
       expect(times.filter((ms) => ms > 900).length).toBeLessThan(3)
@@ -88,13 +88,13 @@ describe.skipIf(missing !== null)(`queues on PostgreSQL${missing === null ? '' :
       expect(await take()).toEqual(['a'])
       await publish('b')
       proxy.hold('down')
-      const unheard = take().catch((error: unknown) => error)
+      const lostTake = take().catch((error: unknown) => error)
       const held = async (): Promise<unknown> =>
         (await admin.query("select from headrace_queue_message where id = 'b' and holder is not null")).rows
       await expect.poll(held).toHaveLength(1)
       proxy.drop()
       proxy.heal()
-      expect(await unheard).toMatchObject({ code: 'engine-unavailable' })
+      expect(await lostTake).toMatchObject({ code: 'engine-unavailable' })
       expect(await take()).toEqual(['b'])
       // The same take reaches the database once more, from a connection that was cut.
       await publish('c')

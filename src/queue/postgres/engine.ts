@@ -7,7 +7,7 @@
  */
 import { checkSchemaOptions, type SchemaOptions } from '../../connections/postgres/shared-tables.ts'
 import { isPostgresUrl, postgresSettings } from '../../connections/postgres/url.ts'
-import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import {
   type Appended,
@@ -31,16 +31,16 @@ import {
   topicUnknown,
   queueClosed,
 } from '../contract.ts'
-import { standingIn } from '../job-identity.ts'
+import { queueStatusFromRow } from '../job-identity.ts'
 import { purgeInSteps } from '../purge.ts'
 import { afterLatest } from '../schedules/schedule-contract.ts'
 import { QueueAppends } from './appends.ts'
 import { QueueClient, type QueueRow } from './client.ts'
 import { PostgresLease } from './lease.ts'
-import { appendedOf, messageIn, rowOf } from './rows.ts'
+import { appendedOf, messageFromRow, messageToRow } from './rows.ts'
 import { recordChanged } from './schedule-sql.ts'
-import { callWithin } from './user-transaction.ts'
-import { Upkeep } from './polling.ts'
+import { callInTransaction } from './user-transaction.ts'
+import { Poller } from './polling.ts'
 import { withOldCapabilities } from '../../deprecated/queue/capabilities.ts'
 
 export interface PostgresQueueOptions extends SchemaOptions {
@@ -65,7 +65,7 @@ export const postgresQueueCapabilities: QueueCapabilities = withOldCapabilities(
 /** Up to this `messagesMax`, a publish in a user's transaction counts the messages that have no place yet. Above it, that would cost too much. */
 const countedMax = 10_000
 
-interface KnownTopic {
+interface TopicInfo {
   readonly n: number
   readonly name: string
   readonly partitions: number
@@ -85,8 +85,8 @@ export function postgresQueue(options: PostgresQueueOptions): QueueEngine {
     throw new HeadraceError('option-invalid', 'The url of postgresQueue is not valid: use postgres://user:password@host:port/database.')
   checkSchemaOptions('postgresQueue', options)
   if (typeof setUp !== 'boolean') throw new HeadraceError('option-invalid', 'setUp must be true or false.')
-  checkWhole('timeoutMs', timeoutMs, 10, 600_000)
-  checkWhole('connectionsMax', connectionsMax, 2, 1_000)
+  checkInteger('timeoutMs', timeoutMs, 10, 600_000)
+  checkInteger('connectionsMax', connectionsMax, 2, 1_000)
   const settings = postgresSettings('postgresQueue', url)
   return new PostgresQueueEngine(new QueueClient({ settings, schemas: { headraceSchema, schema }, setUp, timeoutMs, connectionsMax }))
 }
@@ -95,13 +95,13 @@ class PostgresQueueEngine implements QueueEngine {
   readonly engine = 'postgres'
   readonly capabilities = postgresQueueCapabilities
   readonly #client: QueueClient
-  readonly #upkeep: Upkeep
+  readonly #poller: Poller
   /** One line of appends for each topic, so that calls keep their order whoever makes them. */
   readonly #appends = new Map<number, QueueAppends>()
 
   constructor(client: QueueClient) {
     this.#client = client
-    this.#upkeep = new Upkeep(client)
+    this.#poller = new Poller(client)
   }
 
   async declare(options: TopicOptions): Promise<QueueTopic> {
@@ -109,7 +109,7 @@ class PostgresQueueEngine implements QueueEngine {
     checkTopic(options)
     const { name, partitions, messagesMax, groups, reusesIds = null } = options
     await this.#client.setUp()
-    const { rows } = await this.#client.query(this.#client.calls.declare, [name, partitions, messagesMax, groups, reusesIds])
+    const { rows } = await this.#client.query(this.#client.statements.declare, [name, partitions, messagesMax, groups, reusesIds])
     const known = Number(rows[0]?.['partitions'])
     if (known !== partitions) throw partitionsDiffer(name, known, partitions)
     return this.#topic({ n: Number(rows[0]?.['n']), name, partitions, messagesMax, reusesIds: rows[0]?.['reuses_ids'] === true })
@@ -118,9 +118,9 @@ class PostgresQueueEngine implements QueueEngine {
   async open(name: string): Promise<QueueTopic> {
     checkQueueName('topic', name)
     await this.#client.setUp()
-    const { rows } = await this.#client.read(this.#client.calls.open, [name])
+    const { rows } = await this.#client.read(this.#client.statements.open, [name])
     if (rows[0] === undefined) {
-      await this.#client.refuseHidden()
+      await this.#client.checkRowSecurity()
       throw topicUnknown(name)
     }
     const { n, partitions, messages_max: messagesMax } = rows[0]
@@ -135,8 +135,8 @@ class PostgresQueueEngine implements QueueEngine {
 
   async topics(): Promise<string[]> {
     await this.#client.setUp()
-    const { rows } = await this.#client.read(this.#client.calls.topics)
-    if (rows.length === 0) await this.#client.refuseHidden()
+    const { rows } = await this.#client.read(this.#client.statements.topics)
+    if (rows.length === 0) await this.#client.checkRowSecurity()
     return rows.map((row) => String(row['name']))
   }
 
@@ -148,14 +148,14 @@ class PostgresQueueEngine implements QueueEngine {
     return this.#client.close()
   }
 
-  #topic(known: KnownTopic): QueueTopic {
+  #topic(known: TopicInfo): QueueTopic {
     const { n } = known
     let appends = this.#appends.get(n)
     if (appends === undefined) {
       appends = new QueueAppends(this.#client, n)
       this.#appends.set(n, appends)
     }
-    return new PostgresTopic(this.#client, known, appends, this.#upkeep)
+    return new PostgresTopic(this.#client, known, appends, this.#poller)
   }
 }
 
@@ -164,22 +164,22 @@ class PostgresTopic implements QueueTopic {
   readonly partitions: number
   readonly isFirstFormat: boolean
   readonly reusesIds: boolean
-  readonly #n: number
+  readonly #topicId: number
   readonly #isCounted: boolean
   readonly #client: QueueClient
   readonly #appends: QueueAppends
-  readonly #upkeep: Upkeep
+  readonly #poller: Poller
 
-  constructor(client: QueueClient, { n, name, partitions, messagesMax, reusesIds }: KnownTopic, appends: QueueAppends, upkeep: Upkeep) {
+  constructor(client: QueueClient, { n, name, partitions, messagesMax, reusesIds }: TopicInfo, appends: QueueAppends, poller: Poller) {
     this.name = name
     this.partitions = partitions
     this.isFirstFormat = client.isFirstFormat(n)
     this.reusesIds = reusesIds
-    this.#n = n
+    this.#topicId = n
     this.#isCounted = messagesMax <= countedMax
     this.#client = client
     this.#appends = appends
-    this.#upkeep = upkeep
+    this.#poller = poller
   }
 
   append(messages: readonly NewMessage[]): Promise<Appended[]> {
@@ -187,20 +187,20 @@ class PostgresTopic implements QueueTopic {
   }
 
   async appendDue(schedule: string, at: number, message: NewMessage, rule = afterLatest(at)): Promise<void> {
-    const { calls, timeoutMs } = this.#client
+    const { statements, timeoutMs } = this.#client
     for (const deadline = performance.now() + timeoutMs; performance.now() < deadline; ) {
-      const record = (await this.#client.query(calls.scheduleRecord, [schedule])).rows[0]?.['record'] as string
+      const record = (await this.#client.query(statements.scheduleRecord, [schedule])).rows[0]?.['record'] as string
       const { appends, changes } = rule(JSON.parse(record))
       if (!appends && Object.keys(changes).length === 0) return
       const values = [
-        this.#n,
+        this.#topicId,
         message.partition,
-        appends ? JSON.stringify(rowOf(message, this.#client.encoding)) : null,
+        appends ? JSON.stringify(messageToRow(message, this.#client.encoding)) : null,
         schedule,
         record,
         JSON.stringify(changes),
       ]
-      const [row] = await this.#appends.placing.append(calls.appendDue, values, [message.partition])
+      const [row] = await this.#appends.sequencer.append(statements.appendDue, values, [message.partition])
       if (Number(row?.['state']) === recordChanged) continue
       if (appendedOf(row?.['state']) === 'full') throw topicFull(this.name)
       return
@@ -209,28 +209,30 @@ class PostgresTopic implements QueueTopic {
   }
 
   async appendWithin(transaction: unknown, messages: readonly NewMessage[]): Promise<Appended[]> {
-    const { publish, publishCounting } = this.#client.calls
-    const answers: Appended[] = []
+    const { publish, publishCounting } = this.#client.statements
+    const results: Appended[] = []
     for (const message of messages) {
-      const values = [this.#n, JSON.stringify([rowOf(message, this.#client.encoding)])]
+      const values = [this.#topicId, JSON.stringify([messageToRow(message, this.#client.encoding)])]
       const [row] = await (this.#isCounted
-        ? callWithin(transaction, publishCounting, [...values, message.partition, message.id])
-        : callWithin(transaction, publish, values))
-      answers.push(row === undefined ? 'full' : appendedOf(row['state']))
+        ? callInTransaction(transaction, publishCounting, [...values, message.partition, message.id])
+        : callInTransaction(transaction, publish, values))
+      results.push(row === undefined ? 'full' : appendedOf(row['state']))
     }
-    this.#appends.placing.placeAside()
-    return answers
+    this.#appends.sequencer.sequenceInBackground()
+    return results
   }
 
   async lease(options: LeaseOptions): Promise<QueueLease | null> {
     const { group, partition, ttlMs } = options
     checkQueueName('group', group)
-    checkWhole('partition', partition, sharedPartition, this.partitions - 1)
-    checkWhole('ttlMs', ttlMs, leaseTtlMsMin, leaseTtlMsMax)
-    const { rows } = await this.#client.query(this.#client.calls.lease, [this.#n, partition, group, ttlMs])
-    if (rows[0] === undefined) throw await this.#unknown(group)
+    checkInteger('partition', partition, sharedPartition, this.partitions - 1)
+    checkInteger('ttlMs', ttlMs, leaseTtlMsMin, leaseTtlMsMax)
+    const { rows } = await this.#client.query(this.#client.statements.lease, [this.#topicId, partition, group, ttlMs])
+    if (rows[0] === undefined) throw await this.#groupUnknownError(group)
     const { epoch = null } = rows[0]
-    return epoch === null ? null : new PostgresLease(this.#client, this.#upkeep, { n: this.#n, name: this.name }, options, Number(epoch))
+    return epoch === null
+      ? null
+      : new PostgresLease(this.#client, this.#poller, { n: this.#topicId, name: this.name }, options, Number(epoch))
   }
 
   async consumers(group: string): Promise<number> {
@@ -240,17 +242,17 @@ class PostgresTopic implements QueueTopic {
   async sharing(group: string): Promise<Sharing> {
     // A name that the server refuses would fail the statement for all.
     checkQueueName('group', group)
-    return this.#upkeep.sharing(this.#n, group)
+    return this.#poller.sharing(this.#topicId, group)
   }
 
   async groups(): Promise<string[]> {
-    const { rows } = await this.#client.read(this.#client.calls.groups, [this.#n])
+    const { rows } = await this.#client.read(this.#client.statements.groups, [this.#topicId])
     return rows.map((row) => String(row['name']))
   }
 
   async counts(group: string): ReturnType<QueueTopic['counts']> {
-    const { rows } = await this.#client.read(this.#client.calls.counts, [this.#n, group])
-    if (rows.length === 0) throw await this.#unknown(group)
+    const { rows } = await this.#client.read(this.#client.statements.counts, [this.#topicId, group])
+    if (rows.length === 0) throw await this.#groupUnknownError(group)
     return rows.map((row) => ({
       partition: Number(row['partition']),
       depth: Number(row['depth']),
@@ -265,34 +267,39 @@ class PostgresTopic implements QueueTopic {
 
   async peek(group: string, partition: number, limit: number): ReturnType<QueueTopic['peek']> {
     await this.isPaused(group)
-    const { rows } = await this.#client.read(this.#client.calls.peek, [this.#n, partition, group, limit])
-    return rows.map((row) => messageIn(row, partition, this.#client.encoding))
+    const { rows } = await this.#client.read(this.#client.statements.peek, [this.#topicId, partition, group, limit])
+    return rows.map((row) => messageFromRow(row, partition, this.#client.encoding))
   }
 
   async delayed(group: string, limit: number): ReturnType<QueueTopic['delayed']> {
     await this.isPaused(group)
-    const { rows } = await this.#client.read(this.#client.calls.delayed, [this.#n, group, limit])
-    return rows.map((row) => messageIn(row, Number(row['partition']), this.#client.encoding))
+    const { rows } = await this.#client.read(this.#client.statements.delayed, [this.#topicId, group, limit])
+    return rows.map((row) => messageFromRow(row, Number(row['partition']), this.#client.encoding))
   }
 
   async reschedule(id: string, dueAt: number): Promise<boolean> {
-    return (await this.#client.query(this.#client.calls.reschedule, [this.#n, id, dueAt])).rows[0]?.['moved'] === true
+    return (await this.#client.query(this.#client.statements.reschedule, [this.#topicId, id, dueAt])).rows[0]?.['moved'] === true
   }
 
   async cancel(ids: readonly string[]): Promise<number> {
-    const { rows } = await this.#client.query(this.#client.calls.cancel, [this.#n, ids])
+    const { rows } = await this.#client.query(this.#client.statements.cancel, [this.#topicId, ids])
     return Number(rows[0]?.['cancelled'])
   }
 
   async deadLetters({ group, after = '0', limit }: Parameters<QueueTopic['deadLetters']>[0]): ReturnType<QueueTopic['deadLetters']> {
     await this.isPaused(group)
-    const { rows } = await this.#client.read(this.#client.calls.dead, [this.#n, group, letterNumbers([after])[0] ?? '0', limit])
+    const { rows } = await this.#client.read(this.#client.statements.dead, [
+      this.#topicId,
+      group,
+      deadLetterNumbers([after])[0] ?? '0',
+      limit,
+    ])
     return rows.map((row) => ({
       letter: String(row['n']),
-      message: messageIn(row, Number(row['partition']), this.#client.encoding),
+      message: messageFromRow(row, Number(row['partition']), this.#client.encoding),
       reason: {
         code: String(row['code']),
-        message: this.#client.encoding.textIn(String(row['reason'])),
+        message: this.#client.encoding.decodeText(String(row['reason'])),
         attempts: Number(row['attempts']),
       },
       diedAt: Number(row['died_at']),
@@ -301,10 +308,10 @@ class PostgresTopic implements QueueTopic {
 
   async redrive({ group, letters, limit }: Parameters<QueueTopic['redrive']>[0]): Promise<number> {
     await this.isPaused(group)
-    const { rows } = await this.#client.query(this.#client.calls.redrive, [
-      this.#n,
+    const { rows } = await this.#client.query(this.#client.statements.redrive, [
+      this.#topicId,
       group,
-      letters === undefined ? null : letterNumbers(letters),
+      letters === undefined ? null : deadLetterNumbers(letters),
       limit,
     ])
     return Number(rows[0]?.['moved'])
@@ -312,24 +319,24 @@ class PostgresTopic implements QueueTopic {
 
   async drop({ group, letters }: Parameters<QueueTopic['drop']>[0]): Promise<number> {
     await this.isPaused(group)
-    const { rows } = await this.#client.query(this.#client.calls.drop, [this.#n, group, letterNumbers(letters)])
+    const { rows } = await this.#client.query(this.#client.statements.drop, [this.#topicId, group, deadLetterNumbers(letters)])
     return Number(rows[0]?.['dropped'])
   }
 
   async purge(group: string): Promise<number> {
     // Then a transaction that commits meanwhile comes behind them. Of more than can be placed in time, the steps delete the rest.
-    await this.#appends.placing.placeDue(null).catch((error: unknown) => {
+    await this.#appends.sequencer.sequenceDue(null).catch((error: unknown) => {
       if (!HeadraceError.is(error) || error.code !== 'engine-timeout') throw error
     })
     return purgeInSteps(await this.counts(group), async (partition, last) => {
-      const { rows } = await this.#client.query(this.#client.calls.purge, [this.#n, partition, group, last])
+      const { rows } = await this.#client.query(this.#client.statements.purge, [this.#topicId, partition, group, last])
       return Number(rows[0]?.['purged'])
     })
   }
 
   async keepStatus(group: string, id: string, status: string, retentionMs: number, job?: string): Promise<void> {
-    const { calls, encoding } = this.#client
-    await this.#client.query(calls.keepStatus, [this.#n, group, id, encoding.json(status), retentionMs, job ?? null])
+    const { statements, encoding } = this.#client
+    await this.#client.query(statements.keepStatus, [this.#topicId, group, id, encoding.encodeJson(status), retentionMs, job ?? null])
   }
 
   tryWrite(group: string): Promise<void> {
@@ -337,41 +344,41 @@ class PostgresTopic implements QueueTopic {
   }
 
   async status(group: string, id: string): Promise<string | null> {
-    const { rows } = await this.#client.read(this.#client.calls.standing, [this.#n, group, id])
-    return this.#standingIn(rows[0] ?? {}).status
+    const { rows } = await this.#client.read(this.#client.statements.standing, [this.#topicId, group, id])
+    return this.#queueStatusFromRow(rows[0] ?? {}).status
   }
 
   async standing(group: string, id: string): Promise<Standing> {
-    const { rows } = await this.#client.read(this.#client.calls.standing, [this.#n, group, id])
-    if (rows[0] === undefined) throw await this.#unknown(group)
-    return this.#standingIn(rows[0])
+    const { rows } = await this.#client.read(this.#client.statements.standing, [this.#topicId, group, id])
+    if (rows[0] === undefined) throw await this.#groupUnknownError(group)
+    return this.#queueStatusFromRow(rows[0])
   }
 
-  #standingIn(row: QueueRow): Standing {
+  #queueStatusFromRow(row: QueueRow): Standing {
     const { status } = row
-    return standingIn(typeof status === 'string' ? { ...row, status: this.#client.encoding.jsonIn(status) } : row)
+    return queueStatusFromRow(typeof status === 'string' ? { ...row, status: this.#client.encoding.decodeJson(status) } : row)
   }
 
   watchStatus(group: string, id: string, wake: () => void): Promise<() => void> {
-    return this.#client.watch(`${this.#n} ${group} ${id}`, wake)
+    return this.#client.watch(`${this.#topicId} ${group} ${id}`, wake)
   }
 
   async setPaused(group: string, paused: boolean): Promise<void> {
-    const { rows } = await this.#client.query(this.#client.calls.setPaused, [this.#n, group, paused])
-    if (rows.length === 0) throw await this.#unknown(group)
+    const { rows } = await this.#client.query(this.#client.statements.setPaused, [this.#topicId, group, paused])
+    if (rows.length === 0) throw await this.#groupUnknownError(group)
   }
 
   async isPaused(group: string): Promise<boolean> {
-    const { rows } = await this.#client.read(this.#client.calls.paused, [this.#n, group])
-    if (rows[0] === undefined) throw await this.#unknown(group)
+    const { rows } = await this.#client.read(this.#client.statements.paused, [this.#topicId, group])
+    if (rows[0] === undefined) throw await this.#groupUnknownError(group)
     return rows[0]['paused'] === true
   }
 
-  async #unknown(group: string): Promise<HeadraceError> {
-    await this.#client.refuseHidden()
+  async #groupUnknownError(group: string): Promise<HeadraceError> {
+    await this.#client.checkRowSecurity()
     return groupUnknown(this.name, group)
   }
 }
 
 /** Names of letters are numbers; others name none. */
-const letterNumbers = (letters: readonly string[]): string[] => letters.filter((letter) => /^\d{1,18}$/.test(letter))
+const deadLetterNumbers = (names: readonly string[]): string[] => names.filter((name) => /^\d{1,18}$/.test(name))

@@ -8,7 +8,7 @@ import { createQueue, type Queue } from '../index.ts'
 import { createRandom } from '../../std/random.ts'
 import { type Server, serverMissing, startPostgres } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
-import { because, fill, smallDisk, whyNoSmallDisk } from '../../../test/crash/disk.ts'
+import { skipSuffix, fill, smallDisk, whyNoSmallDisk } from '../../../test/crash/disk.ts'
 import { testSeed } from '../../testing/seed.ts'
 
 const missing = serverMissing('postgres')
@@ -27,9 +27,9 @@ describe.skipIf(missing !== null)(`a queue on PostgreSQL${missing === null ? '' 
   beforeEach(async () => {
     server = await startPostgres()
     proxy = await TcpProxy.to(server.port)
-    const patient = createQueue({ engine: postgresQueue({ url: server.url, timeoutMs: 60_000 }) })
-    await patient.declare('orders', { partitions: 3 })
-    await patient.close()
+    const longTimeoutQueue = createQueue({ engine: postgresQueue({ url: server.url, timeoutMs: 60_000 }) })
+    await longTimeoutQueue.declare('orders', { partitions: 3 })
+    await longTimeoutQueue.close()
   })
   afterEach(async () => {
     await Promise.all(open.splice(0).map((queue) => queue.close()))
@@ -125,7 +125,7 @@ describe.skipIf(missing !== null)(`a queue on PostgreSQL${missing === null ? '' 
     }))
 })
 
-describe.skipIf(missing !== null || noDisk !== null)(`a full disk under a queue on PostgreSQL${because(missing ?? noDisk)}`, () => {
+describe.skipIf(missing !== null || noDisk !== null)(`a full disk under a queue on PostgreSQL${skipSuffix(missing ?? noDisk)}`, () => {
   it('refuses what the server cannot keep, loses nothing of what it took, and goes on by itself once there is space', async ({
     onTestFinished,
   }) => {
@@ -147,7 +147,7 @@ describe.skipIf(missing !== null || noDisk !== null)(`a full disk under a queue 
     const queue = createQueue({ engine: postgresQueue({ url: server.url }), publishTimeoutMs: 500, onError: () => {} })
     onTestFinished(() => queue.close())
     const topic = await queue.declare('orders', { partitions: 2 })
-    const kept: string[] = []
+    const confirmed: string[] = []
     const refused: string[] = []
     let next = 0
     const publish = async (): Promise<void> => {
@@ -155,29 +155,29 @@ describe.skipIf(missing !== null || noDisk !== null)(`a full disk under a queue 
       try {
         // Random: PostgreSQL would press anything else together.
         await queue.producer.publish('orders', randomBytes(30_000).toString('base64'), { id, key: `k${next % 4}` })
-        kept.push(id)
+        confirmed.push(id)
       } catch (error) {
         if (!HeadraceError.is(error)) throw error
         refused.push(error.code)
       }
     }
-    while (kept.length < 20) await publish()
+    while (confirmed.length < 20) await publish()
     const free = fill(folder, 0)
     for (const enough = refused.length + 3; refused.length < enough; ) await publish()
     free()
     await expect
       .poll(
         async () => {
-          const before = kept.length
+          const before = confirmed.length
           await publish()
-          return kept.length - before
+          return confirmed.length - before
         },
         { timeout: 30_000 },
       )
       .toBe(1)
     const handled = new Set<string>()
     const consumption = await queue.consumer.run('orders', ({ id }) => void handled.add(id))
-    await expect.poll(() => kept.filter((id) => !handled.has(id)), { timeout: 60_000 }).toEqual([])
+    await expect.poll(() => confirmed.filter((id) => !handled.has(id)), { timeout: 60_000 }).toEqual([])
     await expect.poll(async () => (await topic.counts()).reduce((sum, { depth }) => sum + depth, 0), { timeout: 60_000 }).toBe(0)
     await consumption.close()
   })

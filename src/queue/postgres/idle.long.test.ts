@@ -6,7 +6,7 @@ import { pause } from '../../std/async/backoff.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { type NewMessage, type QueueLease, type QueueTopic, sharedPartition } from '../contract.ts'
 import { createQueue } from '../index.ts'
-import { type Meddle, meddled } from '../test-support/protocol-proxy.ts'
+import { type Interceptor, interceptedUrl } from '../test-support/protocol-proxy.ts'
 import { postgresQueue } from './engine.ts'
 
 const missing = serverMissing('postgres')
@@ -16,9 +16,9 @@ const leaseOf = async (topic: QueueTopic, partition: number, ttlMs = 600_000): P
   (await topic.lease({ group: 'g', partition, ttlMs })) as QueueLease
 const take = (lease: QueueLease) => lease.take({ messagesMax: 1, bytesMax: 1_000, waitMs: 600_000 })
 
-async function open(meddle: Meddle = (piece) => piece) {
+async function open(meddle: Interceptor = (piece) => piece) {
   const url = await newDatabase('postgres')
-  const engine = postgresQueue({ url: await meddled(url, meddle), timeoutMs: 600_000 })
+  const engine = postgresQueue({ url: await interceptedUrl(url, meddle), timeoutMs: 600_000 })
   const admin = new pg.Client(url)
   await admin.connect()
   onTestFinished(async () => {
@@ -33,8 +33,8 @@ async function open(meddle: Meddle = (piece) => piece) {
 describe.skipIf(missing !== null)(`idle consumers on PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
   it('ask together, also those that wait for a partition, and listen on one connection', async () => {
     let [statements, listens] = [0, 0]
-    const { engine } = await open((piece, way) => {
-      if (way === 'up' && piece.includes('headrace_queue_')) statements += 1
+    const { engine } = await open((piece, direction) => {
+      if (direction === 'up' && piece.includes('headrace_queue_')) statements += 1
       if (piece.includes('listen headrace_queue')) listens += 1
       return piece
     })

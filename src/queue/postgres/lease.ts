@@ -8,11 +8,11 @@
  * it has locks that others wait for; the next statement does. Takes do not wait: a
  * crash may take back the last ones, and such messages come again.
  */
-import { checkWhole } from '../../std/options/bounds.ts'
+import { checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { Wakeup } from '../../std/async/wakeup.ts'
-import { aborted, unless } from '../../std/async/timeout.ts'
+import { aborted, withAbort } from '../../std/async/timeout.ts'
 import {
   type DeathReason,
   type LeaseOptions,
@@ -29,11 +29,11 @@ import {
 import { takeOrder } from '../partition.ts'
 import { rangesOf } from '../ack-ranges.ts'
 import type { QueueClient, QueueRow } from './client.ts'
-import { messageIn } from './rows.ts'
-import type { LeaseKey, Upkeep } from './polling.ts'
+import { messageFromRow } from './rows.ts'
+import type { LeaseKey, Poller } from './polling.ts'
 
 /** Calls that do something with a message for good. */
-const done: ReadonlySet<string> = new Set(['acknowledge', 'putBack', 'bury'])
+const durableCalls: ReadonlySet<string> = new Set(['acknowledge', 'putBack', 'bury'])
 
 /** A timer cannot be set for every `waitMs`. */
 const sleepMsMax = 2 ** 31 - 1
@@ -43,21 +43,21 @@ export class PostgresLease implements QueueLease {
   readonly partition: number
   readonly epoch: number
   readonly #client: QueueClient
-  readonly #upkeep: Upkeep
+  readonly #poller: Poller
   readonly #key: LeaseKey
   readonly #ttlMs: number
-  readonly #life: Lifetime
+  readonly #lifetime: Lifetime
   readonly #lost = new AbortController()
   /** The last position that was taken; always 0 without keys. */
-  #taken = 0
+  #lastTakenPosition = 0
   /** Takes that gave something, or were given up. */
-  #turns = 0
+  #takeCount = 0
   /** The last take of messages without a key has not answered: what it gave, nobody knows. */
-  #unheard = false
+  #isTakeInDoubt = false
 
   constructor(
     client: QueueClient,
-    upkeep: Upkeep,
+    poller: Poller,
     topic: { readonly n: number; readonly name: string },
     { group, partition, ttlMs }: LeaseOptions,
     epoch: number,
@@ -66,10 +66,10 @@ export class PostgresLease implements QueueLease {
     this.partition = partition
     this.epoch = epoch
     this.#client = client
-    this.#upkeep = upkeep
+    this.#poller = poller
     this.#key = { topic: topic.n, name: group, partition, epoch }
     this.#ttlMs = ttlMs
-    this.#life = new Lifetime(() => queueLeaseLost(topic.name, group, partition))
+    this.#lifetime = new Lifetime(() => queueLeaseLost(topic.name, group, partition))
   }
 
   get lost(): AbortSignal {
@@ -77,41 +77,41 @@ export class PostgresLease implements QueueLease {
   }
 
   async take({ messagesMax, bytesMax, waitMs, signal }: TakeOptions): Promise<QueueMessage[]> {
-    checkWhole('messagesMax', messagesMax, 1, 1_000_000)
+    checkInteger('messagesMax', messagesMax, 1, 1_000_000)
     const deadline = performance.now() + waitMs
     const wakeup = new Wakeup()
     const wake = (): void => wakeup.wake()
     // Listening comes first: whoever appends after a look that found nothing is heard.
-    const unwatch = await unless(this.#client.watch(`${this.#key.topic} ${this.partition}`, wake), signal, undefined, (unwanted) =>
-      unwanted(),
+    const unwatch = await withAbort(this.#client.watch(`${this.#key.topic} ${this.partition}`, wake), signal, undefined, (stopWatching) =>
+      stopWatching(),
     )
     if (unwatch === aborted) return []
-    const forget = this.#life.atClose(wake)
+    const unregister = this.#lifetime.onClose(wake)
     try {
       for (;;) {
         if (signal?.aborted === true) return []
         const isShared = this.partition === sharedPartition
-        const places = isShared ? takeOrder(this.#turns) : [this.partition]
-        if (this.#unheard) {
-          await this.#call('giveUp', this.partition, this.#turns)
-          this.#turns += 1
+        const partitions = isShared ? takeOrder(this.#takeCount) : [this.partition]
+        if (this.#isTakeInDoubt) {
+          await this.#call('giveUp', this.partition, this.#takeCount)
+          this.#takeCount += 1
         }
-        this.#unheard = isShared
-        const rows = await this.#call('take', places, this.#taken, messagesMax, bytesMax, this.#turns)
-        this.#unheard = false
+        this.#isTakeInDoubt = isShared
+        const rows = await this.#call('take', partitions, this.#lastTakenPosition, messagesMax, bytesMax, this.#takeCount)
+        this.#isTakeInDoubt = false
         if (rows.length === 0) continue
         if (rows[0]?.['position'] != null) {
-          this.#turns += 1
-          if (!isShared) this.#taken = Number(rows.at(-1)?.['position'])
-          return rows.map((row) => messageIn(row, Number(row['partition']), this.#client.encoding))
+          this.#takeCount += 1
+          if (!isShared) this.#lastTakenPosition = Number(rows.at(-1)?.['position'])
+          return rows.map((row) => messageFromRow(row, Number(row['partition']), this.#client.encoding))
         }
-        if (waitMs > 0) await this.#client.refuseHiddenWhenDue()
+        if (waitMs > 0) await this.#client.checkRowSecurityIfDue()
         const leftMs = deadline - performance.now()
         if (leftMs <= 0 || this.#client.closed) return []
         const dueMs = Number(rows[0]?.['due_ms'] ?? Number.POSITIVE_INFINITY)
-        const stopLooking = this.#upkeep.watch(this.#key, this.#taken, wake)
+        const stopPolling = this.#poller.watch(this.#key, this.#lastTakenPosition, wake)
         await wakeup.wait({ ms: Math.max(0, Math.min(leftMs, dueMs, sleepMsMax)), signal })
-        stopLooking()
+        stopPolling()
         if (this.#client.closed) return []
       }
     } catch (error) {
@@ -119,7 +119,7 @@ export class PostgresLease implements QueueLease {
       if (signal?.aborted === true && HeadraceError.is(error) && error.retryable && error.code !== 'lease-lost') return []
       throw error
     } finally {
-      forget()
+      unregister()
       unwatch()
     }
   }
@@ -134,15 +134,15 @@ export class PostgresLease implements QueueLease {
       )
   }
 
-  async record(tried: readonly Tried[]): Promise<boolean> {
-    for (const partition of new Set(tried.map(({ message }) => message.partition))) {
-      const here = tried.filter(({ message }) => message.partition === partition)
+  async record(records: readonly Tried[]): Promise<boolean> {
+    for (const partition of new Set(records.map(({ message }) => message.partition))) {
+      const inPartition = records.filter(({ message }) => message.partition === partition)
       await this.#call(
         'record',
         partition,
-        here.map(({ message }) => message.position),
-        here.map(({ attempts }) => attempts),
-        here.map(({ crashes }) => crashes),
+        inPartition.map(({ message }) => message.position),
+        inPartition.map(({ attempts }) => attempts),
+        inPartition.map(({ crashes }) => crashes),
       )
     }
     return true
@@ -153,47 +153,51 @@ export class PostgresLease implements QueueLease {
   }
 
   async bury({ partition, position }: QueueMessage, { code, message, attempts }: DeathReason): Promise<void> {
-    const reason = this.#client.encoding.text(message.replaceAll('\0', '').slice(0, reasonCharactersMax))
+    const reason = this.#client.encoding.encodeText(message.replaceAll('\0', '').slice(0, reasonCharactersMax))
     await this.#call('bury', partition, position, code, reason, attempts)
   }
 
   async extend(): Promise<boolean> {
-    if (this.#life.isOver) return false
-    const alone = async (): Promise<boolean> =>
-      !this.#life.isOver && (await this.#call('extend', this.partition, this.#ttlMs))[0]?.['stays'] === true
-    if (!(await this.#upkeep.extend(this.#key, this.#ttlMs, alone)) && !this.#life.isOver) this.#lose()
-    return !this.#life.isOver
+    if (this.#lifetime.isClosed) return false
+    const extendAlone = async (): Promise<boolean> =>
+      !this.#lifetime.isClosed && (await this.#call('extend', this.partition, this.#ttlMs))[0]?.['stays'] === true
+    if (!(await this.#poller.extend(this.#key, this.#ttlMs, extendAlone)) && !this.#lifetime.isClosed) this.#markLost()
+    return !this.#lifetime.isClosed
   }
 
   async release(): Promise<void> {
-    if (this.#life.isOver) return
+    if (this.#lifetime.isClosed) return
     await this.#call('release', this.partition)
-    this.#life.end()
+    this.#lifetime.end()
   }
 
   /** Calls a function of the database for this lease. */
   async #call(
     name: 'take' | 'giveUp' | 'acknowledge' | 'record' | 'putBack' | 'bury' | 'extend' | 'release',
-    where: number | readonly number[],
+    partitions: number | readonly number[],
     ...values: readonly unknown[]
   ): Promise<readonly QueueRow[]> {
-    this.#life.check()
+    this.#lifetime.throwIfClosed()
     try {
-      const given = [this.#key.topic, where, this.group, this.epoch, ...values]
-      const { rows } = await this.#client.query(this.#client.calls[name], given, done.has(name) ? this.#client.calls.written : undefined)
+      const parameters = [this.#key.topic, partitions, this.group, this.epoch, ...values]
+      const { rows } = await this.#client.query(
+        this.#client.statements[name],
+        parameters,
+        durableCalls.has(name) ? this.#client.statements.written : undefined,
+      )
       return rows
     } catch (error) {
       if (HeadraceError.is(error) && error.code === 'lease-lost') {
-        this.#lose()
-        this.#life.check()
+        this.#markLost()
+        this.#lifetime.throwIfClosed()
       }
       throw error
     }
   }
 
   /** A lease that is released is over, too, but not lost. */
-  #lose(): void {
-    this.#life.end()
+  #markLost(): void {
+    this.#lifetime.end()
     this.#lost.abort()
   }
 }

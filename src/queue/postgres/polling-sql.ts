@@ -6,9 +6,9 @@
 import { lowestPartition } from '../partition.ts'
 
 /** In the schema `s`, as SQL quotes it. */
-export function upkeepCalls(s: string) {
-  const asked = (...more: readonly string[]): string => {
-    const columns = ['topic integer', 'name text collate "C"', ...more]
+export function pollingStatements(s: string) {
+  const requestRows = (...extraColumns: readonly string[]): string => {
+    const columns = ['topic integer', 'name text collate "C"', ...extraColumns]
     const names = columns.map((column) => column.split(' ')[0])
     return `rows from (json_to_recordset($1) as (${columns.join(', ')})) with ordinality a (${names.join(', ')}, ord)`
   }
@@ -17,25 +17,25 @@ export function upkeepCalls(s: string) {
   const member = `${ofGroup('member')} and r.epoch = a.epoch`
   const holds = (locking = ''): string =>
     `case when a.partition >= 0 then (select true from ${place} ${locking}) else (select true from ${member} ${locking}) end`
-  const extend = (table: string, which: string): string =>
+  const extend = (table: string, condition: string): string =>
     `update ${s}.headrace_queue_${table} r set ends = clock_timestamp() + a.ttl * interval '1 millisecond'
-      from judged a where a.state = 'extended' and r.topic = a.topic and r.name = a.name and ${which}`
+      from judged a where a.state = 'extended' and r.topic = a.topic and r.name = a.name and ${condition}`
   return {
     sharing: `select ord, (select count(*) from ${ofGroup('member')} and r.ends > clock_timestamp()) as consumers,
       to_json(array(select r.partition from ${ofGroup('place')} and r.partition >= 0 and not (r.held and r.ends > clock_timestamp()) order by 1))::text as free
-      from ${asked()}`,
+      from ${requestRows()}`,
     // 'alone' is left to headrace_queue_extend: the lease is over, or the messages of a consumer that died must be freed.
     extendAll: `with judged as materialized (
       select a.*, case
         when a.partition < 0 and (select min(r.ends) from ${ofGroup('member')} and r.epoch <> a.epoch) < clock_timestamp() then 'alone'
         when ${holds('for update skip locked')} then 'extended' when ${holds()} then 'locked' else 'alone' end as state
-      from ${asked('partition integer', 'epoch bigint', 'ttl integer')}
+      from ${requestRows('partition integer', 'epoch bigint', 'ttl integer')}
       ), places as (${extend('place', 'a.partition >= 0 and r.partition = a.partition')}
       ), members as (${extend('member', 'a.partition < 0 and r.epoch = a.epoch')})
       select ord, state from judged, set_config('synchronous_commit', 'off', true)`,
     // The leases for which a take is worth it: one that is over, an append that would not notify, messages
     // behind those that were taken, or a message that is due `within` milliseconds.
-    takable: `select ord from ${asked('partition integer', 'epoch bigint', 'taken bigint', 'within integer')}
+    takable: `select ord from ${requestRows('partition integer', 'epoch bigint', 'taken bigint', 'within integer')}
       where ${holds()} is null or (
         select bool_or(not q.waiting
           or (select q.next - 1 > greatest(r.gone, case when q.partition < 0 then r.taken else a.taken end) from ${ofGroup('place')} and r.partition = q.partition)

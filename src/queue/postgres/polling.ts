@@ -9,7 +9,7 @@
 import { pause } from '../../std/async/backoff.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { untilBeatMs } from '../../std/async/aligned-timer.ts'
+import { untilNextTickMs } from '../../std/async/aligned-timer.ts'
 import type { Sharing } from '../contract.ts'
 import type { QueueClient, QueueRow } from './client.ts'
 
@@ -22,34 +22,34 @@ export interface LeaseKey {
   readonly epoch: number
 }
 
-type Ask = (question: object) => Promise<QueueRow | undefined>
+type BatchedQuery = (request: object) => Promise<QueueRow | undefined>
 
 /** How far apart the timers of one beat fire, in milliseconds. */
-const gatherMs = 5
-const statementQuestionsMax = 2_048
+const batchWindowMs = 5
+const statementRequestsMax = 2_048
 /** How long waiting takes trust that they are notified, in milliseconds. */
-const trustMs = 1_000
+const pollIntervalMs = 1_000
 /** Extensions that wait for a locked row, each on a connection. The others ask again after `lockedPauseMs`. */
 const lockWaitersMax = 2
 const lockedPauseMs = 20
 
-export class Upkeep {
+export class Poller {
   readonly #client: QueueClient
-  readonly #sharing: Ask
-  readonly #extend: Ask
-  readonly #takable: Ask
+  readonly #sharing: BatchedQuery
+  readonly #extend: BatchedQuery
+  readonly #takable: BatchedQuery
   /** The takes that wait: what wakes each, and its question. */
-  readonly #takes = new Map<() => void, object>()
-  #cancelLook = (): void => {}
+  readonly #waitingTakes = new Map<() => void, object>()
+  #cancelPoll = (): void => {}
   #lockWaiters = 0
 
   constructor(client: QueueClient) {
     this.#client = client
-    this.#sharing = this.#gathered((questions) => client.read(client.calls.sharing, [questions]))
-    this.#extend = this.#gathered((questions) => client.query(client.calls.extendAll, [questions]))
-    this.#takable = this.#gathered(async (questions) => {
-      await client.refuseHiddenWhenDue()
-      return client.read(client.calls.takable, [questions])
+    this.#sharing = this.#batched((requests) => client.read(client.statements.sharing, [requests]))
+    this.#extend = this.#batched((requests) => client.query(client.statements.extendAll, [requests]))
+    this.#takable = this.#batched(async (requests) => {
+      await client.checkRowSecurityIfDue()
+      return client.read(client.statements.takable, [requests])
     })
   }
 
@@ -58,16 +58,16 @@ export class Upkeep {
     return { consumers: Number(row?.['consumers']), free: JSON.parse(String(row?.['free'])) as number[] }
   }
 
-  /** False when the lease is over. `alone` extends only this lease, and waits for its row. */
-  async extend(lease: LeaseKey, ttlMs: number, alone: () => Promise<boolean>): Promise<boolean> {
-    const { timeoutMs, life } = this.#client
-    for (const deadline = performance.now() + timeoutMs; performance.now() < deadline; await pause(lockedPauseMs, life.signal)) {
+  /** False when the lease is over. `extendAlone` extends only this lease, and waits for its row. */
+  async extend(lease: LeaseKey, ttlMs: number, extendAlone: () => Promise<boolean>): Promise<boolean> {
+    const { timeoutMs, lifetime } = this.#client
+    for (const deadline = performance.now() + timeoutMs; performance.now() < deadline; await pause(lockedPauseMs, lifetime.signal)) {
       const state = (await this.#extend({ ...lease, ttl: ttlMs }).catch(() => undefined))?.['state']
-      if (state !== 'locked') return state === 'extended' || alone()
+      if (state !== 'locked') return state === 'extended' || extendAlone()
       if (this.#lockWaiters >= lockWaitersMax) continue
       // The row of a busy partition may be locked at every look: only waiting in line is sure to get it.
       this.#lockWaiters += 1
-      return alone().finally(() => {
+      return extendAlone().finally(() => {
         this.#lockWaiters -= 1
       })
     }
@@ -76,37 +76,37 @@ export class Upkeep {
 
   /** Calls `wake` when a take after the position `taken` may find something, notified or not. Returns the way to stop. */
   watch(lease: LeaseKey, taken: number, wake: () => void): () => void {
-    if (this.#takes.size === 0) this.#lookAtNextBeat()
-    this.#takes.set(wake, { ...lease, taken, within: trustMs })
+    if (this.#waitingTakes.size === 0) this.#schedulePoll()
+    this.#waitingTakes.set(wake, { ...lease, taken, within: pollIntervalMs })
     return () => {
-      this.#takes.delete(wake)
-      if (this.#takes.size === 0) this.#cancelLook()
+      this.#waitingTakes.delete(wake)
+      if (this.#waitingTakes.size === 0) this.#cancelPoll()
     }
   }
 
-  #lookAtNextBeat(): void {
-    this.#cancelLook = this.#client.life.after(untilBeatMs(trustMs), 'idle', () => {
-      this.#lookAtNextBeat()
-      for (const [wake, question] of this.#takes) detach(this.#takable(question).then((row) => row !== undefined && wake(), wake))
+  #schedulePoll(): void {
+    this.#cancelPoll = this.#client.lifetime.after(untilNextTickMs(pollIntervalMs), 'idle', () => {
+      this.#schedulePoll()
+      for (const [wake, request] of this.#waitingTakes) detach(this.#takable(request).then((row) => row !== undefined && wake(), wake))
     })
   }
 
-  /** Questions that come within `gatherMs` share a statement. */
-  #gathered(send: (questions: string) => Promise<{ readonly rows: readonly QueueRow[] }>): Ask {
-    let open: { readonly questions: object[]; readonly answers: Promise<Map<number, QueueRow>> } | null = null
-    const answer = async (questions: readonly object[]): Promise<Map<number, QueueRow>> => {
-      await pause(gatherMs, this.#client.life.signal)
-      if (open?.questions === questions) open = null
-      const { rows } = await send(JSON.stringify(questions))
+  /** Questions that come within `batchWindowMs` share a statement. */
+  #batched(send: (requests: string) => Promise<{ readonly rows: readonly QueueRow[] }>): BatchedQuery {
+    let batch: { readonly requests: object[]; readonly results: Promise<Map<number, QueueRow>> } | null = null
+    const execute = async (requests: readonly object[]): Promise<Map<number, QueueRow>> => {
+      await pause(batchWindowMs, this.#client.lifetime.signal)
+      if (batch?.requests === requests) batch = null
+      const { rows } = await send(JSON.stringify(requests))
       return new Map(rows.map((row) => [Number(row['ord']), row]))
     }
-    return async (question) => {
-      if (open === null || open.questions.length === statementQuestionsMax) {
-        const questions: object[] = []
-        open = { questions, answers: answer(questions) }
+    return async (request) => {
+      if (batch === null || batch.requests.length === statementRequestsMax) {
+        const requests: object[] = []
+        batch = { requests, results: execute(requests) }
       }
-      const ord = open.questions.push(question)
-      return (await open.answers).get(ord)
+      const ord = batch.requests.push(request)
+      return (await batch.results).get(ord)
     }
   }
 }

@@ -29,11 +29,14 @@ describe.skipIf(missing !== null)(`a consumer on PostgreSQL${missing === null ? 
     await client.query(`create role ${role} login password 'secret';
       grant select, insert, update, delete on all tables in schema public to ${role}; revoke ${right} on ${table} from ${role}`)
     Object.assign(url, { username: role, password: 'secret' })
-    const told: string[] = []
-    const worker = createQueue({ engine: postgresQueue({ url: url.href, setUp: false }), onError: ({ message }) => told.push(message) })
+    const errorMessages: string[] = []
+    const worker = createQueue({
+      engine: postgresQueue({ url: url.href, setUp: false }),
+      onError: ({ message }) => errorMessages.push(message),
+    })
     onTestFinished(() => worker.close())
     await worker.consumer.run('mails', ({ value }) => value || Promise.reject(new Unprocessable('no')), { retryBaseMs: 10, retryMaxMs: 50 })
-    await expect.poll(() => told.join(), soon).toContain(table)
+    await expect.poll(() => errorMessages.join(), soon).toContain(table)
     await client.query(`grant ${right} on ${table} to ${role}`)
     await expect.poll(async () => (await admin.counts()).every(({ depth }) => depth === 0), soon).toBe(true)
   })

@@ -2,40 +2,40 @@
  * The functions that only read: they take no lock, and each sees one moment. A message that is due
  * waits, whether or not somebody has placed it yet; so does one of a committed transaction.
  */
-import { headOf, here, lettersAfter, nowMs, onePlan, unplaced, withId } from './query-plans.ts'
-import { outside } from './tables.ts'
+import { headOf, inPartition, deadLettersAfter, nowMsSql, plannerSettings, unsequenced, withId } from './query-plans.ts'
+import { externalPositionBase } from './tables.ts'
 
-const reading = `language plpgsql stable ${onePlan} as $$\n#variable_conflict use_column`
+const functionPreamble = `language plpgsql stable ${plannerSettings} as $$\n#variable_conflict use_column`
 const fields = 'id, key, headers, body, published_at, attempts, redriven'
 const message = `"position" bigint, available_at bigint,
   id text, key text, headers text, body text, published_at bigint, attempts integer, redriven integer`
 
-export function readingFunctions(s: string): string {
+export function readOnlyFunctions(s: string): string {
   const messages = `${s}.headrace_queue_message m`
   /** Of a part `q`: messages of users' transactions, which are in no counter until they are placed. */
-  const uncounted = `(select count(*) from ${messages} where ${here('m', 'q.partition', 'q.name')} and m.position < ${outside})`
-  const place = `lateral (select * from ${s}.headrace_queue_place l where ${here('l', 'q.partition', 'q.name')} limit 1) l`
+  const uncounted = `(select count(*) from ${messages} where ${inPartition('m', 'q.partition', 'q.name')} and m.position < ${externalPositionBase})`
+  const place = `lateral (select * from ${s}.headrace_queue_place l where ${inPartition('l', 'q.partition', 'q.name')} limit 1) l`
   return `
 -- The parts that have messages which are due, and how many, up to p_max. Null for all partitions.
 create or replace function ${s}.headrace_queue_due(p_topic integer, p_partitions integer[], p_max integer)
-returns table (partition integer, name text, n bigint) ${reading}
+returns table (partition integer, name text, n bigint) ${functionPreamble}
 declare
-  stamp bigint := ${nowMs};
+  stamp bigint := ${nowMsSql};
 begin
   return query select q.partition, q.name, d.n
   from unnest(coalesce(p_partitions, array(select distinct partition from ${s}.headrace_queue_part where topic = p_topic))) p,
     lateral (select partition, name from ${s}.headrace_queue_part where topic = p_topic and partition = p order by name) q,
-    lateral (select count(*) as n from (select from ${messages} where ${unplaced('m', 'p', 'q.name')} and m.due <= stamp limit p_max) first) d
+    lateral (select count(*) as n from (select from ${messages} where ${unsequenced('m', 'p', 'q.name')} and m.due <= stamp limit p_max) first) d
   where d.n > 0;
 end $$;
 
-create or replace function ${s}.headrace_queue_next_due(p_topic integer, p_partition integer, p_group text) returns bigint ${reading}
+create or replace function ${s}.headrace_queue_next_due(p_topic integer, p_partition integer, p_group text) returns bigint ${functionPreamble}
 begin
-  return (select m.due from ${messages} where ${unplaced('m')} order by m.due limit 1);
+  return (select m.due from ${messages} where ${unsequenced('m')} order by m.due limit 1);
 end $$;
 
 -- False when the partition is full, with the messages that are not placed, and the id does not wait there.
-create or replace function ${s}.headrace_queue_admits(p_topic integer, p_partition integer, p_id text) returns boolean ${reading}
+create or replace function ${s}.headrace_queue_admits(p_topic integer, p_partition integer, p_id text) returns boolean ${functionPreamble}
 begin
   return (select max(q.next - 1 - l.gone + q.delayed + ${uncounted}) from ${s}.headrace_queue_part q, ${place}
     where q.topic = p_topic and q.partition = p_partition) < (select messages_max from ${s}.headrace_queue_topic where n = p_topic)
@@ -43,51 +43,51 @@ begin
 end $$;
 
 create or replace function ${s}.headrace_queue_counts(p_topic integer, p_group text)
-returns table (partition integer, depth bigint, delayed bigint, gone bigint, epoch bigint, dead bigint, oldest bigint, leases bigint) ${reading}
+returns table (partition integer, depth bigint, delayed bigint, gone bigint, epoch bigint, dead bigint, oldest bigint, leases bigint) ${functionPreamble}
 declare
-  stamp bigint := ${nowMs};
+  stamp bigint := ${nowMsSql};
 begin
   return query select q.partition, q.next - 1 - l.gone + ready.n, q.delayed + ${uncounted} - ready.n, l.gone, l.epoch,
-    (select count(*) from ${s}.headrace_queue_dead d where ${here('d', 'q.partition')}),
+    (select count(*) from ${s}.headrace_queue_dead d where ${inPartition('d', 'q.partition')}),
     coalesce(
-      (select published_at from ${messages} where ${here('m', 'q.partition')} and m.position >= l.head order by m.position limit 1),
-      (select published_at from ${messages} where ${unplaced('m', 'q.partition')} and m.due <= stamp order by m.due, m.position desc limit 1)),
+      (select published_at from ${messages} where ${inPartition('m', 'q.partition')} and m.position >= l.head order by m.position limit 1),
+      (select published_at from ${messages} where ${unsequenced('m', 'q.partition')} and m.due <= stamp order by m.due, m.position desc limit 1)),
     case when q.partition >= 0 then (l.held and l.ends > clock_timestamp())::integer
       else (select count(*) from ${s}.headrace_queue_member m where m.topic = p_topic and m.name = p_group and m.ends > clock_timestamp()) end
   from ${s}.headrace_queue_part q, ${place},
-    lateral (select count(*) as n from ${messages} where ${unplaced('m', 'q.partition')} and m.due <= stamp) ready
+    lateral (select count(*) as n from ${messages} where ${unsequenced('m', 'q.partition')} and m.due <= stamp) ready
   where q.topic = p_topic and q.name = p_group order by q.partition < 0, abs(q.partition);
 end $$;
 
 -- Messages that are not placed stand where they will.
 create or replace function ${s}.headrace_queue_peek(p_topic integer, p_partition integer, p_group text, p_limit bigint)
-returns table (${message}, crashes integer, interrupted boolean) ${reading}
+returns table (${message}, crashes integer, interrupted boolean) ${functionPreamble}
 declare
   placed bigint;
 begin
   return query select m.position, available_at, ${fields}, crashes, interrupted from ${messages}
-    where ${here('m')} and m.position >= ${headOf(s)} order by m.position limit p_limit;
+    where ${inPartition('m')} and m.position >= ${headOf(s)} order by m.position limit p_limit;
   get diagnostics placed = row_count;
-  return query select (select q.next - 1 from ${s}.headrace_queue_part q where ${here('q')}) + row_number() over (order by m.due, m.position desc),
+  return query select (select q.next - 1 from ${s}.headrace_queue_part q where ${inPartition('q')}) + row_number() over (order by m.due, m.position desc),
       available_at, ${fields}, crashes, interrupted
-    from ${messages} where ${unplaced('m')} and m.due <= ${nowMs} order by m.due, m.position desc limit p_limit - placed;
+    from ${messages} where ${unsequenced('m')} and m.due <= ${nowMsSql} order by m.due, m.position desc limit p_limit - placed;
 end $$;
 
 create or replace function ${s}.headrace_queue_read_delayed(p_topic integer, p_group text, p_limit bigint)
-returns table (partition integer, ${message}) ${reading}
+returns table (partition integer, ${message}) ${functionPreamble}
 declare
-  stamp bigint := ${nowMs};
+  stamp bigint := ${nowMsSql};
 begin
   return query select q.partition, d.* from ${s}.headrace_queue_part q, lateral (
     select m.position, m.due, ${fields} from ${messages}
-    where ${unplaced('m', 'q.partition')} and m.due > stamp order by m.due, m.position desc limit p_limit) d
+    where ${unsequenced('m', 'q.partition')} and m.due > stamp order by m.due, m.position desc limit p_limit) d
   where q.topic = p_topic and q.name = p_group order by d.due, d.position desc limit p_limit;
 end $$;
 
 create or replace function ${s}.headrace_queue_read_dead(p_topic integer, p_group text, p_after bigint, p_limit bigint)
-returns table (n bigint, partition integer, ${message}, code text, reason text, died_at bigint) ${reading}
+returns table (n bigint, partition integer, ${message}, code text, reason text, died_at bigint) ${functionPreamble}
 begin
   return query select d.n, d.partition, d.position, available_at, ${fields}, code, reason, died_at from ${s}.headrace_queue_dead d
-    where ${lettersAfter('d', 'p_after')} order by d.n * 1 limit p_limit;
+    where ${deadLettersAfter('d', 'p_after')} order by d.n * 1 limit p_limit;
 end $$;`
 }

@@ -9,27 +9,27 @@ const states: readonly Appended[] = ['kept', 'duplicate', 'full']
 export const appendedOf = (state: unknown): Appended => states[Number(state)] as Appended
 
 /** The fields of a message under short names, as the functions take them. */
-export function rowOf(message: NewMessage, encoding: ServerEncoding): Readonly<Record<string, unknown>> {
+export function messageToRow(message: NewMessage, encoding: ServerEncoding): Readonly<Record<string, unknown>> {
   const { partition, id, key, headers, body, publishedAt, availableAt } = message
   return {
     p: partition,
     i: id,
-    k: encoding.text(key),
-    h: encoding.json(JSON.stringify(headers)),
-    b: encoding.json(body),
+    k: encoding.encodeText(key),
+    h: encoding.encodeJson(JSON.stringify(headers)),
+    b: encoding.encodeJson(body),
     t: publishedAt,
     a: availableAt,
   }
 }
 
-export function messageIn(row: QueueRow, partition: number, encoding: ServerEncoding): QueueMessage {
+export function messageFromRow(row: QueueRow, partition: number, encoding: ServerEncoding): QueueMessage {
   return {
     partition,
     position: Number(row['position']),
-    key: encoding.textIn(String(row['key'])),
+    key: encoding.decodeText(String(row['key'])),
     id: String(row['id']),
     headers: JSON.parse(String(row['headers'])) as MessageHeaders,
-    body: encoding.jsonIn(String(row['body'])),
+    body: encoding.decodeJson(String(row['body'])),
     publishedAt: Number(row['published_at']),
     availableAt: row['available_at'] === null ? null : Number(row['available_at']),
     attempts: Number(row['attempts']),

@@ -1,5 +1,5 @@
 /** The record of a schedule (`../schedules/schedule-record.ts`): a row for each field. The row of the bare name is its lock. */
-import { onePlan } from './query-plans.ts'
+import { plannerSettings } from './query-plans.ts'
 
 /** What `headrace_queue_append_scheduled` answers when the record is no longer the one that was read. */
 export const recordChanged = -1
@@ -12,7 +12,7 @@ export const scheduleRecordSql = (s: string, name: string): string =>
 export const scheduleFunctions = (s: string): string => `
 -- Changes the record of a schedule and appends its message, if there is one; a full partition leaves the record as it is. State as of append; 1 without a message.
 create or replace function ${s}.headrace_queue_append_scheduled(p_topic integer, p_partition integer, p_message json, p_schedule text, p_read jsonb, p_changes jsonb)
-returns integer language plpgsql ${onePlan} as $$
+returns integer language plpgsql ${plannerSettings} as $$
 declare
   done integer := 1;
 begin

@@ -8,12 +8,12 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { QueueClient, QueueRow } from './client.ts'
 
 /** Between two placings that nobody waits for, in milliseconds. */
-const asidePauseMs = 250
+const backgroundPauseMs = 250
 
-export class Placing {
+export class Sequencer {
   readonly #client: QueueClient
   readonly #topic: number
-  #asideFrom = 0
+  #nextBackgroundAt = 0
 
   constructor(client: QueueClient, topic: number) {
     this.#client = client
@@ -23,19 +23,19 @@ export class Placing {
   /** Sends a statement that appends, and that gives no row while it would pass messages that are due. */
   async append(text: string, values: readonly unknown[], partitions: readonly number[]): Promise<QueueRow[]> {
     const deadline = performance.now() + this.#client.timeoutMs
-    for (let tries = 1; ; tries++) {
+    for (let attempts = 1; ; attempts++) {
       const { rows } = await this.#client.query(text, values)
       if (rows.length > 0) return rows
       // Neither does it give one when the partition is hidden.
-      if (tries === 2) await this.#client.refuseHidden()
-      await this.placeDue(partitions, deadline)
+      if (attempts === 2) await this.#client.checkRowSecurity()
+      await this.sequenceDue(partitions, deadline)
     }
   }
 
   /** Null for all partitions. Throws 'engine-timeout' at the deadline. */
-  async placeDue(partitions: readonly number[] | null, deadline = performance.now() + this.#client.timeoutMs): Promise<void> {
+  async sequenceDue(partitions: readonly number[] | null, deadline = performance.now() + this.#client.timeoutMs): Promise<void> {
     while (performance.now() < deadline) {
-      const { rows } = await this.#client.query(this.#client.calls.promote, [this.#topic, partitions])
+      const { rows } = await this.#client.query(this.#client.statements.promote, [this.#topic, partitions])
       if (!rows.some((row) => row['more'] === true)) return
     }
     throw new HeadraceError(
@@ -48,13 +48,13 @@ export class Placing {
    * After a publish in a user's transaction: while no consumer runs, nobody else would bring
    * those that are committed into the counters that bound a partition. Nobody waits for it.
    */
-  placeAside(): void {
-    if (performance.now() < this.#asideFrom) return
-    this.#asideFrom = Number.POSITIVE_INFINITY
-    const ended = (): void => {
-      this.#asideFrom = performance.now() + asidePauseMs
+  sequenceInBackground(): void {
+    if (performance.now() < this.#nextBackgroundAt) return
+    this.#nextBackgroundAt = Number.POSITIVE_INFINITY
+    const onSettled = (): void => {
+      this.#nextBackgroundAt = performance.now() + backgroundPauseMs
     }
     // The next publish, append or take makes up for one that fails.
-    detach(this.placeDue(null).then(ended, ended))
+    detach(this.sequenceDue(null).then(onSettled, onSettled))
   }
 }

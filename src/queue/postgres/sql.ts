@@ -23,30 +23,30 @@ import { sharedPartition } from '../contract.ts'
 import { hasHeaderSql, jobHeader } from '../job-identity.ts'
 import { lowestPartition as lowest } from '../partition.ts'
 import { operatorFunctions } from './operator-sql.ts'
-import { countGone, headOf, here, nowMs, onePlan, unplaced, withId } from './query-plans.ts'
-import { readingFunctions } from './read-only-sql.ts'
+import { countRemovedSql, headOf, inPartition, nowMsSql, plannerSettings, unsequenced, withId } from './query-plans.ts'
+import { readOnlyFunctions } from './read-only-sql.ts'
 import { scheduleFunctions } from './schedule-sql.ts'
 import { statusFunctions } from './status-sql.ts'
-import { messageColumns as names, outside, tablesOfVersion1, tablesOfVersion3 } from './tables.ts'
+import { messageColumns as names, externalPositionBase, tablesOfVersion1, tablesOfVersion3 } from './tables.ts'
 import { isFirstFormat, lockTablesInUse, queueUpgrade } from './upgrade.ts'
 
 export const queueChannel = 'headrace_queue'
 
 /** What the functions raise when a lease is over. */
-export const leaseOver = 'HR001'
+export const leaseLostSqlState = 'HR001'
 
 /** Messages of a partition and group that one call of `promote` places, and so one append. */
 export const promotedMax = 1_000
 
 /** Quotes a name that has been checked to be plain. */
-export const quoted = (name: string): string => `"${name}"`
+export const quoteIdentifier = (name: string): string => `"${name}"`
 
 /** As steps (`connections/migration-steps.ts`). */
 export function queueTables(schema: string): Tables {
-  const s = quoted(schema)
+  const s = quoteIdentifier(schema)
   const meta = `${s}.headrace_queue_meta`
   return {
-    name: sharedQueue.name,
+    name: sharedQueueTables.name,
     fromFirstRelease: { found: isFirstFormat(s), sql: queueUpgrade(s) },
     // The first release has taken version 2.
     steps: [
@@ -69,10 +69,10 @@ insert into ${meta} (version) select 0 where not exists (select from ${meta}); u
 
 /** What must exist, as one script that changes nothing when it does, and upgrades older tables. The schema is a plain name: letters, digits, underscores. */
 export function postgresQueueSql(schema = 'public'): string {
-  return guardedScript(sharedQueue, schema, postgresScript(queueTables(schema), stepLocks.queue))
+  return guardedScript(sharedQueueTables, schema, postgresScript(queueTables(schema), stepLocks.queue))
 }
 
-export const sharedQueue: SharedTables = {
+export const sharedQueueTables: SharedTables = {
   name: 'the tables of the queue',
   table: 'headrace_queue_meta',
   column: 'version',
@@ -82,7 +82,7 @@ export const sharedQueue: SharedTables = {
   relations: 'meta topic group part place member message outside schedule status dead delayed trim'
     .split(' ')
     .map((name) => `headrace_queue_${name}`),
-  telling: ['headrace_queue_topic'],
+  usageTables: ['headrace_queue_topic'],
   functions: 'headrace_queue%',
   sessions: 'headrace-queue:',
   scriptName: 'postgresQueueSql',
@@ -92,16 +92,16 @@ export const sharedQueue: SharedTables = {
 function functions(s: string): string {
   const isJob = hasHeaderSql('h', jobHeader)
   // A job goes to each group that is through with the last one.
-  const waits = `(select 1 from ${s}.headrace_queue_message m where ${withId('m', 'i', { partition: 'p' })} limit 1
+  const isQueued = `(select 1 from ${s}.headrace_queue_message m where ${withId('m', 'i', { partition: 'p' })} limit 1
       offset case when ${isJob} then (select count(*) - 1 from ${s}.headrace_queue_group where topic = p_topic) else 0 end) is not null`
-  const gone = `(select l.gone from ${s}.headrace_queue_place l where ${here('l', 'q.partition', 'q.name')})`
+  const gone = `(select l.gone from ${s}.headrace_queue_place l where ${inPartition('l', 'q.partition', 'q.name')})`
   const partsOf = (partition: string): string => `${s}.headrace_queue_part q where q.topic = p_topic and q.partition = ${partition}`
   const nextDue = `(select min(d.due) from unnest(p_partitions) p, lateral (
     select m.due from ${s}.headrace_queue_message m
-    where ${unplaced('m', 'p')} order by m.due limit 1) d)`
+    where ${unsequenced('m', 'p')} order by m.due limit 1) d)`
   return `
 create or replace function ${s}.headrace_queue_declare(p_name text, p_partitions integer, p_max bigint, p_groups text[])
-returns table (n integer, partitions integer) language plpgsql ${onePlan} as $$
+returns table (n integer, partitions integer) language plpgsql ${plannerSettings} as $$
 #variable_conflict use_column
 declare
   t ${s}.headrace_queue_topic;
@@ -126,7 +126,7 @@ end $$;
 
 -- A function of its own, since running nodes of earlier releases call the one above. Null keeps the choice.
 create or replace function ${s}.headrace_queue_declare_reusing(p_name text, p_partitions integer, p_max bigint, p_groups text[], p_reuses_ids boolean)
-returns table (n integer, partitions integer, reuses_ids boolean) language plpgsql ${onePlan} as $$
+returns table (n integer, partitions integer, reuses_ids boolean) language plpgsql ${plannerSettings} as $$
 begin
   select d.n, d.partitions into n, partitions from ${s}.headrace_queue_declare(p_name, p_partitions, p_max, p_groups) d;
   select q.reuses_ids into reuses_ids from ${s}.headrace_queue_topic q where q.name = p_name;
@@ -136,7 +136,7 @@ begin
   return next;
 end $$;
 
-create or replace function ${s}.headrace_queue_lock(p_topic integer, p_partitions integer[]) returns void language plpgsql ${onePlan} as $$
+create or replace function ${s}.headrace_queue_lock(p_topic integer, p_partitions integer[]) returns void language plpgsql ${plannerSettings} as $$
 declare
   r record;
 begin
@@ -149,7 +149,7 @@ end $$;
 
 -- State 0: kept; 1: the id waits already; 2: the partition is full.
 create or replace function ${s}.headrace_queue_append(p_topic integer, p_partitions integer[], p_messages json)
-returns table (ord bigint, state integer) language plpgsql ${onePlan} as $$
+returns table (ord bigint, state integer) language plpgsql ${plannerSettings} as $$
 #variable_conflict use_column
 begin
   perform ${s}.headrace_queue_lock(p_topic, p_partitions);
@@ -164,7 +164,7 @@ begin
       select q.partition, q.name, q.next, q.first, q.next - 1 - ${gone} + q.delayed as held from ${partsOf('p')} offset 0) q
   ), known as materialized (
     select given.*, (select messages_max from ${s}.headrace_queue_topic where n = p_topic) - fullest.held as room,
-      coalesce(a > ${nowMs}, false) as late, ${waits} as waits
+      coalesce(a > ${nowMsSql}, false) as late, ${isQueued} as waits
     from given join (select partition, max(held) as held from part group by partition) fullest on fullest.partition = p
   ), first as (
     select *, not waits and row_number() over (partition by p, i order by known.ord) = 1 as fresh from known
@@ -184,7 +184,7 @@ begin
   ), moved as (
     update ${s}.headrace_queue_part q set next = q.next + c.now, delayed = q.delayed + c.later, first = q.first - c.later, waiting = false
     from (select p, name, count(*) filter (where not late) as now, count(*) filter (where late) as later from copies group by p, name) c
-    where ${here('q', 'c.p', 'c.name')}
+    where ${inPartition('q', 'c.p', 'c.name')}
   )
   select placed.ord, case when keeps then 0 when waits or kept then 1 else 2 end from placed order by placed.ord;
 end $$;
@@ -192,7 +192,7 @@ ${scheduleFunctions(s)}
 -- Only nodes of earlier releases call this.
 -- Appends the message of a schedule for a time, unless that was done for this time or a later one; a full partition leaves the time open. State as of append; 1 when it was done.
 create or replace function ${s}.headrace_queue_append_due(p_topic integer, p_partition integer, p_message json, p_schedule text, p_at bigint)
-returns integer language plpgsql ${onePlan} as $$
+returns integer language plpgsql ${plannerSettings} as $$
 declare
   done integer;
 begin
@@ -207,19 +207,19 @@ end $$;
 
 -- An append in a transaction of the user's. It takes no lock that others would wait for until the commit: the
 -- messages stand with those that are delayed, due at once, and get their place from whoever looks first.
-create or replace function ${s}.headrace_queue_publish(p_topic integer, p_messages json) returns table (state integer) language plpgsql ${onePlan} as $$
+create or replace function ${s}.headrace_queue_publish(p_topic integer, p_messages json) returns table (state integer) language plpgsql ${plannerSettings} as $$
 #variable_conflict use_column
 begin
   perform pg_notify('${queueChannel}', p_topic || ' ' || p) from (select distinct greatest(p, ${sharedPartition}) as p from json_to_recordset(p_messages) as (p integer)) d;
   return query
   with given as (
     select g.*, row_number() over () as ord,
-      ${waits} as waits,
+      ${isQueued} as waits,
       (select max(q.next - 1 - ${gone}) from ${partsOf('p')}) >= (select messages_max from ${s}.headrace_queue_topic where n = p_topic) as is_full
     from json_to_recordset(p_messages) as g (p integer, i text, k text, h text, b text, t bigint, a bigint)
   ), put as (
     insert into ${s}.headrace_queue_message (topic, partition, name, position, ${names}, due, origin)
-    select p_topic, p, q.name, ${outside} - nextval('${s}.headrace_queue_outside'), i, k, h, b, t, a, greatest(a, ${nowMs}), 0
+    select p_topic, p, q.name, ${externalPositionBase} - nextval('${s}.headrace_queue_outside'), i, k, h, b, t, a, greatest(a, ${nowMsSql}), 0
     from given join ${s}.headrace_queue_group q on q.topic = p_topic where not waits and not is_full order by ord
     on conflict do nothing
   )
@@ -227,61 +227,61 @@ begin
 end $$;
 
 -- Gives delayed messages that are due their place in the order.
-create or replace function ${s}.headrace_queue_promote(p_topic integer, p_partition integer, p_group text) returns void language plpgsql ${onePlan} as $$
+create or replace function ${s}.headrace_queue_promote(p_topic integer, p_partition integer, p_group text) returns void language plpgsql ${plannerSettings} as $$
 declare
   tids tid[];
   counted bigint;
   last bigint;
 begin
   perform ${s}.headrace_queue_lock(p_topic, array[p_partition]);
-  select array_agg(ctid order by due, position desc), count(*) filter (where position >= ${outside}) into tids, counted from (
+  select array_agg(ctid order by due, position desc), count(*) filter (where position >= ${externalPositionBase}) into tids, counted from (
     select m.ctid, m.due, m.position from ${s}.headrace_queue_message m
-    where ${unplaced('m')} and m.due <= ${nowMs} order by m.due, m.position desc limit ${promotedMax} for update) due;
+    where ${unsequenced('m')} and m.due <= ${nowMsSql} order by m.due, m.position desc limit ${promotedMax} for update) due;
   if tids is null then return; end if;
   update ${s}.headrace_queue_part q set next = q.next + cardinality(tids), delayed = q.delayed - counted, waiting = false
-    where ${here('q')} returning q.next - 1 - cardinality(tids) into last;
+    where ${inPartition('q')} returning q.next - 1 - cardinality(tids) into last;
   update ${s}.headrace_queue_message m set position = last + nth, due = null, origin = case when origin < 1 then last + nth else origin end
     from unnest(tids) with ordinality t (tid, nth) where m.ctid = t.tid;
 end $$;
 
 -- The epoch of the lease; null when somebody else has it; no row when there is no such group.
 create or replace function ${s}.headrace_queue_lease(p_topic integer, p_partition integer, p_group text, p_ttl_ms integer)
-returns table (epoch bigint) language plpgsql ${onePlan} as $$
+returns table (epoch bigint) language plpgsql ${plannerSettings} as $$
 #variable_conflict use_column
 declare
   l ${s}.headrace_queue_place;
   stamp timestamptz;
   till timestamptz;
 begin
-  select * into l from ${s}.headrace_queue_place q where ${here('q')} for update;
+  select * into l from ${s}.headrace_queue_place q where ${inPartition('q')} for update;
   if not found then return; end if;
   stamp := clock_timestamp();
   till := stamp + p_ttl_ms * interval '1 millisecond';
   if p_partition >= 0 and l.held and l.ends > stamp then return query select null::bigint; return; end if;
   -- It was not released: its holder died, or stands still.
   if p_partition >= 0 and l.held then
-    update ${s}.headrace_queue_message m set interrupted = true where ${here('m')} and position between l.head and l.taken;
+    update ${s}.headrace_queue_message m set interrupted = true where ${inPartition('m')} and position between l.head and l.taken;
   end if;
   l.epoch := greatest(l.epoch + 1, (extract(epoch from stamp) * 1000000)::bigint);
-  update ${s}.headrace_queue_place q set epoch = l.epoch, held = p_partition >= 0, taken = case when p_partition < 0 then taken else 0 end, ends = till where ${here('q')};
+  update ${s}.headrace_queue_place q set epoch = l.epoch, held = p_partition >= 0, taken = case when p_partition < 0 then taken else 0 end, ends = till where ${inPartition('q')};
   if p_partition < 0 then insert into ${s}.headrace_queue_member (topic, name, epoch, ends) values (p_topic, p_group, l.epoch, till); end if;
   return query select l.epoch;
 end $$;
 
 -- Locks the place of a lease, or raises.
-create or replace function ${s}.headrace_queue_hold(p_topic integer, p_partition integer, p_group text, p_epoch bigint) returns void language plpgsql ${onePlan} as $$
+create or replace function ${s}.headrace_queue_hold(p_topic integer, p_partition integer, p_group text, p_epoch bigint) returns void language plpgsql ${plannerSettings} as $$
 begin
-  perform 1 from ${s}.headrace_queue_place q where ${here('q')} and (p_partition < 0 or q.epoch = p_epoch and q.held) for update;
+  perform 1 from ${s}.headrace_queue_place q where ${inPartition('q')} and (p_partition < 0 or q.epoch = p_epoch and q.held) for update;
   if found and p_partition < 0 then
     perform 1 from ${s}.headrace_queue_member m where m.topic = p_topic and m.name = p_group and m.epoch = p_epoch;
   end if;
-  if not found then raise exception 'the lease is over' using errcode = '${leaseOver}'; end if;
+  if not found then raise exception 'the lease is over' using errcode = '${leaseLostSqlState}'; end if;
 end $$;
 
 -- The next messages of the first of these partitions that has some. When none has: when the next delayed one is due, and word that somebody waits.
 create or replace function ${s}.headrace_queue_take(p_topic integer, p_partitions integer[], p_group text, p_epoch bigint, p_after bigint, p_max integer, p_bytes bigint, p_turn bigint)
 returns table (due_ms bigint, partition integer, "position" bigint, id text, key text, headers text, body text, published_at bigint, available_at bigint,
-  attempts integer, crashes integer, interrupted boolean, redriven integer) language plpgsql ${onePlan} as $$
+  attempts integer, crashes integer, interrupted boolean, redriven integer) language plpgsql ${plannerSettings} as $$
 #variable_conflict use_column
 declare
   p_partition integer;
@@ -292,58 +292,58 @@ declare
 begin
   perform set_config('synchronous_commit', 'off', true);
   next_due := ${nextDue};
-  if next_due <= ${nowMs} then
+  if next_due <= ${nowMsSql} then
     for p_partition in select p from unnest(p_partitions) p order by p loop perform ${s}.headrace_queue_promote(p_topic, p_partition, p_group); end loop;
   end if;
   for attempt in 1..2 loop
     foreach p_partition in array p_partitions loop
-      select greatest(head - 1, case when p_partition < 0 then taken else p_after end) into after from ${s}.headrace_queue_place q where ${here('q')};
-      there := exists (select from ${s}.headrace_queue_message m where ${here('m')} and m.position > after and m.holder is null)
+      select greatest(head - 1, case when p_partition < 0 then taken else p_after end) into after from ${s}.headrace_queue_place q where ${inPartition('q')};
+      there := exists (select from ${s}.headrace_queue_message m where ${inPartition('m')} and m.position > after and m.holder is null)
         and not (select paused from ${s}.headrace_queue_group g where g.topic = p_topic and g.name = p_group);
       exit when there;
     end loop;
     exit when there;
     if attempt = 1 then
-      perform 1 from (select unnest(p_partitions) as p order by 1) given, lateral (select from ${s}.headrace_queue_part q where ${here('q', 'p')} for update) locked;
+      perform 1 from (select unnest(p_partitions) as p order by 1) given, lateral (select from ${s}.headrace_queue_part q where ${inPartition('q', 'p')} for update) locked;
     end if;
   end loop;
   perform ${s}.headrace_queue_hold(p_topic, p_partition, p_group, p_epoch);
   if not there then
     foreach p_partition in array p_partitions loop
-      update ${s}.headrace_queue_part q set waiting = true where ${here('q')} and not q.waiting;
+      update ${s}.headrace_queue_part q set waiting = true where ${inPartition('q')} and not q.waiting;
     end loop;
     -- Looked at again: under the lock, nothing that is put back meanwhile is missed.
-    return query select ${nextDue} - ${nowMs}, null::integer, null::bigint, null, null, null, null, null::bigint, null::bigint, null::integer, null::integer, null::boolean, null::integer;
+    return query select ${nextDue} - ${nowMsSql}, null::integer, null::bigint, null, null, null, null, null::bigint, null::bigint, null::integer, null::integer, null::boolean, null::integer;
     return;
   end if;
   if p_partition < 0 then
     -- It comes late: its client has given it up, and would not hear what it gave.
     if (select m.turn > p_turn from ${s}.headrace_queue_member m where m.topic = p_topic and m.name = p_group and m.epoch = p_epoch) then return; end if;
-    select greatest(head - 1, taken) into after from ${s}.headrace_queue_place q where ${here('q')};
+    select greatest(head - 1, taken) into after from ${s}.headrace_queue_place q where ${inPartition('q')};
   end if;
   -- The last of them; then the same range again.
   select max(c.at) into upto from (
     select n.position as at, sum(octet_length(n.body)) over (order by n.position) as bytes, row_number() over (order by n.position) as nth from (
       select m.position, m.body from ${s}.headrace_queue_message m
-      where ${here('m')} and m.position > after and m.holder is null order by m.position limit p_max) n) c
+      where ${inPartition('m')} and m.position > after and m.holder is null order by m.position limit p_max) n) c
   where c.bytes <= p_bytes or c.nth = 1;
   -- Others may have taken all of it meanwhile.
   if upto is null then return; end if;
-  update ${s}.headrace_queue_place q set taken = upto where ${here('q')};
+  update ${s}.headrace_queue_place q set taken = upto where ${inPartition('q')};
   if p_partition < 0 then
     return query with claimed as (
-      update ${s}.headrace_queue_message m set holder = p_epoch, turn = p_turn where ${here('m')} and m.position > after and m.position <= upto and m.holder is null returning m.*)
+      update ${s}.headrace_queue_message m set holder = p_epoch, turn = p_turn where ${inPartition('m')} and m.position > after and m.position <= upto and m.holder is null returning m.*)
     select null::bigint, m.partition, m.position, m.id, m.key, m.headers, m.body, m.published_at, m.available_at, m.attempts, m.crashes, m.interrupted, m.redriven
       from claimed m order by m.position;
   else
     return query select null::bigint, m.partition, m.position, m.id, m.key, m.headers, m.body, m.published_at, m.available_at, m.attempts, m.crashes, m.interrupted, m.redriven
-      from ${s}.headrace_queue_message m where ${here('m')} and m.position > after and m.position <= upto order by m.position;
+      from ${s}.headrace_queue_message m where ${inPartition('m')} and m.position > after and m.position <= upto order by m.position;
   end if;
 end $$;
 
 -- Messages in these ranges of positions are done.
 create or replace function ${s}.headrace_queue_acknowledge(p_topic integer, p_partition integer, p_group text, p_epoch bigint, p_from bigint[], p_to bigint[])
-returns void language plpgsql ${onePlan} as $$
+returns void language plpgsql ${plannerSettings} as $$
 declare
   removed bigint;
   total bigint := 0;
@@ -353,61 +353,61 @@ begin
   perform ${s}.headrace_queue_hold(p_topic, p_partition, p_group, p_epoch);
   lowest := ${headOf(s)};
   for i in 1..cardinality(p_from) loop
-    delete from ${s}.headrace_queue_message m where ${here('m')} and m.position between greatest(p_from[i], lowest) and p_to[i] and (p_partition >= 0 or m.holder = p_epoch);
+    delete from ${s}.headrace_queue_message m where ${inPartition('m')} and m.position between greatest(p_from[i], lowest) and p_to[i] and (p_partition >= 0 or m.holder = p_epoch);
     get diagnostics removed = row_count;
     total := total + removed;
   end loop;
-  ${countGone(s, 'total')};
+  ${countRemovedSql(s, 'total')};
 end $$;
 
 create or replace function ${s}.headrace_queue_record(p_topic integer, p_partition integer, p_group text, p_epoch bigint, p_positions bigint[], p_attempts integer[], p_crashes integer[])
-returns void language plpgsql ${onePlan} as $$
+returns void language plpgsql ${plannerSettings} as $$
 begin
   perform set_config('synchronous_commit', 'off', true);
   perform ${s}.headrace_queue_hold(p_topic, p_partition, p_group, p_epoch);
   for i in 1..cardinality(p_positions) loop
-    update ${s}.headrace_queue_message m set attempts = p_attempts[i], crashes = p_crashes[i], interrupted = false where ${here('m')} and m.position = p_positions[i];
+    update ${s}.headrace_queue_message m set attempts = p_attempts[i], crashes = p_crashes[i], interrupted = false where ${inPartition('m')} and m.position = p_positions[i];
   end loop;
 end $$;
 
 -- Gives a message of the shared partition back, to be taken after a time.
 create or replace function ${s}.headrace_queue_put_back(p_topic integer, p_partition integer, p_group text, p_epoch bigint, p_position bigint, p_attempts integer, p_crashes integer, p_delay_ms bigint)
-returns void language plpgsql ${onePlan} as $$
+returns void language plpgsql ${plannerSettings} as $$
 declare
   q ${s}.headrace_queue_part;
 begin
   perform set_config('synchronous_commit', 'off', true);
   perform ${s}.headrace_queue_lock(p_topic, array[p_partition]);
-  select * into q from ${s}.headrace_queue_part r where ${here('r')};
+  select * into q from ${s}.headrace_queue_part r where ${inPartition('r')};
   perform ${s}.headrace_queue_hold(p_topic, p_partition, p_group, p_epoch);
-  update ${s}.headrace_queue_message m set position = q.first - 1, due = ${nowMs} + p_delay_ms, holder = null, attempts = p_attempts, crashes = p_crashes, interrupted = false
-    where ${here('m')} and m.position = p_position;
+  update ${s}.headrace_queue_message m set position = q.first - 1, due = ${nowMsSql} + p_delay_ms, holder = null, attempts = p_attempts, crashes = p_crashes, interrupted = false
+    where ${inPartition('m')} and m.position = p_position;
   if not found then return; end if;
-  update ${s}.headrace_queue_part r set first = first - 1, delayed = delayed + 1, waiting = false where ${here('r')};
-  ${countGone(s, '1')};
+  update ${s}.headrace_queue_part r set first = first - 1, delayed = delayed + 1, waiting = false where ${inPartition('r')};
+  ${countRemovedSql(s, '1')};
 end $$;
 
 create or replace function ${s}.headrace_queue_bury(p_topic integer, p_partition integer, p_group text, p_epoch bigint, p_position bigint, p_code text, p_reason text, p_attempts integer)
-returns void language plpgsql ${onePlan} as $$
+returns void language plpgsql ${plannerSettings} as $$
 begin
   perform set_config('synchronous_commit', 'off', true);
   perform ${s}.headrace_queue_hold(p_topic, p_partition, p_group, p_epoch);
-  with gone as (delete from ${s}.headrace_queue_message m where ${here('m')} and m.position = p_position returning *)
+  with gone as (delete from ${s}.headrace_queue_message m where ${inPartition('m')} and m.position = p_position returning *)
   insert into ${s}.headrace_queue_dead (topic, name, partition, position, ${names}, redriven, origin, code, reason, attempts, died_at)
-    select topic, name, partition, position, ${names}, redriven, origin, p_code, p_reason, p_attempts, ${nowMs} from gone;
-  if found then ${countGone(s, '1')}; end if;
+    select topic, name, partition, position, ${names}, redriven, origin, p_code, p_reason, p_attempts, ${nowMsSql} from gone;
+  if found then ${countRemovedSql(s, '1')}; end if;
 end $$;
 
 -- False when the lease is over. The consumers look after each other: messages of those that died are free again.
 create or replace function ${s}.headrace_queue_extend(p_topic integer, p_partition integer, p_group text, p_epoch bigint, p_ttl_ms integer)
-returns boolean language plpgsql ${onePlan} as $$
+returns boolean language plpgsql ${plannerSettings} as $$
 declare
   till timestamptz := clock_timestamp() + p_ttl_ms * interval '1 millisecond';
   dead bigint;
 begin
   perform set_config('synchronous_commit', 'off', true);
   if p_partition >= 0 then
-    update ${s}.headrace_queue_place q set ends = till where ${here('q')} and q.epoch = p_epoch and q.held;
+    update ${s}.headrace_queue_place q set ends = till where ${inPartition('q')} and q.epoch = p_epoch and q.held;
     return found;
   end if;
   for dead in select epoch from ${s}.headrace_queue_member m where m.topic = p_topic and m.name = p_group and m.epoch <> p_epoch and m.ends < clock_timestamp() loop
@@ -419,13 +419,13 @@ end $$;
 
 -- Ends a lease, or only one take of the shared partition, whose answer was lost; what it had is free again.
 create or replace function ${s}.headrace_queue_leave(p_topic integer, p_partition integer, p_group text, p_epoch bigint, p_turn bigint, p_died boolean)
-returns void language plpgsql ${onePlan} as $$
+returns void language plpgsql ${plannerSettings} as $$
 declare
   freed boolean := false;
   l ${s}.headrace_queue_place;
 begin
   if p_partition >= 0 then
-    update ${s}.headrace_queue_place q set held = false where ${here('q')} and q.epoch = p_epoch;
+    update ${s}.headrace_queue_place q set held = false where ${inPartition('q')} and q.epoch = p_epoch;
     return;
   end if;
   perform 1 from ${s}.headrace_queue_place q where q.topic = p_topic and q.name = p_group and q.partition < 0 order by q.partition for update;
@@ -436,19 +436,19 @@ begin
   end if;
   if not found then return; end if;
   for p_partition in ${lowest}..-1 loop
-    select * into l from ${s}.headrace_queue_place q where ${here('q')};
+    select * into l from ${s}.headrace_queue_place q where ${inPartition('q')};
     with free as (
       update ${s}.headrace_queue_message m set holder = null, interrupted = interrupted or p_died
-      where ${here('m')} and m.position between l.head and greatest(l.taken, l.reached) and m.holder = p_epoch and (p_turn is null or m.turn = p_turn) returning position)
+      where ${inPartition('m')} and m.position between l.head and greatest(l.taken, l.reached) and m.holder = p_epoch and (p_turn is null or m.turn = p_turn) returning position)
     update ${s}.headrace_queue_place q set reached = greatest(reached, taken), taken = least(taken, (select min(position) - 1 from free))
-    where ${here('q')} and exists (select from free);
+    where ${inPartition('q')} and exists (select from free);
     freed := freed or found;
   end loop;
   if freed then perform pg_notify('${queueChannel}', p_topic || ' ${sharedPartition}'); end if;
 end $$;
 
 ${statusFunctions(s, queueChannel)}
-${readingFunctions(s)}
+${readOnlyFunctions(s)}
 ${operatorFunctions(s)}
 `
 }

@@ -1,16 +1,16 @@
 /** The statements that the engine sends; the functions that they call are in `sql.ts`. */
 import { hiddenSql } from '../../connections/postgres/shared-tables.ts'
 import { scheduleRecordSql } from './schedule-sql.ts'
-import { promotedMax, queueChannel, quoted, sharedQueue } from './sql.ts'
-import { upkeepCalls } from './polling-sql.ts'
+import { promotedMax, queueChannel, quoteIdentifier, sharedQueueTables } from './sql.ts'
+import { pollingStatements } from './polling-sql.ts'
 
 /** Partitions of groups that one `promote` works on, so that it ends in time. */
 const promotedPartsMax = 8
 
-export type QueueCalls = ReturnType<typeof queueCalls>
+export type QueueStatements = ReturnType<typeof queueStatements>
 
-export function queueCalls(schema: string) {
-  const s = quoted(schema)
+export function queueStatements(schema: string) {
+  const s = quoteIdentifier(schema)
   const call = (name: string, parameters: number): string =>
     `select * from ${s}.headrace_queue_${name}(${Array.from({ length: parameters }, (_, index) => `$${index + 1}`).join(', ')})`
   const due = (partitions: string): string => `${s}.headrace_queue_due($1, ${partitions}, ${promotedMax + 1})`
@@ -19,7 +19,7 @@ export function queueCalls(schema: string) {
   // As text: a client that knows the type of a parameter would make JSON of it again.
   const publish = `select * from ${s}.headrace_queue_publish($1, $2::text::json)`
   return {
-    hidden: hiddenSql(sharedQueue, schema),
+    hidden: hiddenSql(sharedQueueTables, schema),
     tables: `select * from ${s}.headrace_queue_meta`,
     declare: call('declare_reusing', 5),
     open: `select n, partitions, messages_max, reuses_ids from ${s}.headrace_queue_topic where name = $1`,
@@ -36,7 +36,7 @@ export function queueCalls(schema: string) {
     // Of one message, with its partition and id: no row when that is full with those that are not placed.
     publishCounting: `${publish} where ${s}.headrace_queue_admits($1, $3, $4)`,
     lease: call('lease', 4),
-    ...upkeepCalls(s),
+    ...pollingStatements(s),
     take: call('take', 8),
     acknowledge: call('acknowledge', 6),
     // A transaction that locks nothing and waits for the disk, and so for all that was committed before it. Not for a

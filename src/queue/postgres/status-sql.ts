@@ -1,63 +1,63 @@
 /** The functions that keep and read how messages stand (`../status/status.ts`). */
 import { hasHeaderSql, jobHeader } from '../job-identity.ts'
 import { trackHeader } from '../partition.ts'
-import { cancelledRetentionMs, cancelledSql, doneStart } from '../status/status-contract.ts'
-import { nowMs, onePlan, withId } from './query-plans.ts'
+import { cancelledRetentionMs, cancelledSql, donePrefix } from '../status/status-contract.ts'
+import { nowMsSql, plannerSettings, withId } from './query-plans.ts'
 
 /** Old statuses that are dropped beyond the number of new ones. */
-const droppedMore = 9
+const extraDroppedMax = 9
 
 const job = `coalesce(substring(headers from '"${jobHeader}":"([^"]*)"'), '')`
 const tracked = `filter (where ${hasHeaderSql('headers', trackHeader)})`
 
 /** Over rows of messages that were given up: the last two arguments of `headrace_queue_keep_cancelled`. */
-export const trackedAmong = `array_agg(id) ${tracked}, array_agg(${job}) ${tracked}`
+export const trackedIdsAndJobs = `array_agg(id) ${tracked}, array_agg(${job}) ${tracked}`
 
 /** A statement for after `count` statuses were kept. Last in its transaction: who has locked old rows must not wait for another row. */
 export const dropOldStatuses = (s: string, count: string): string => `delete from ${s}.headrace_queue_status where ctid = any (array(
-    select ctid from ${s}.headrace_queue_status where until < ${nowMs} order by until limit ${count} + ${droppedMore} for update skip locked))`
+    select ctid from ${s}.headrace_queue_status where until < ${nowMsSql} order by until limit ${count} + ${extraDroppedMax} for update skip locked))`
 
 export function statusFunctions(s: string, channel: string): string {
   const statuses = `${s}.headrace_queue_status`
-  const kept = `select k.status from ${statuses} k where k.topic = p_topic and k.name = p_group and k.id = p_id`
-  const keep = (rows: string): string => `insert into ${statuses} as k (topic, name, id, status, until) ${rows}
+  const selectStatus = `select k.status from ${statuses} k where k.topic = p_topic and k.name = p_group and k.id = p_id`
+  const upsertStatus = (rows: string): string => `insert into ${statuses} as k (topic, name, id, status, until) ${rows}
     on conflict (topic, name, id) do update set status = excluded.status, until = excluded.until`
   return `
 create or replace function ${s}.headrace_queue_keep_status(p_topic integer, p_group text, p_id text, p_status text, p_retention_ms bigint)
-returns void language plpgsql ${onePlan} as $$
+returns void language plpgsql ${plannerSettings} as $$
 begin
   perform set_config('synchronous_commit', 'off', true);
-  ${keep(`values (p_topic, p_group, p_id, p_status, ${nowMs} + p_retention_ms)`)};
+  ${upsertStatus(`values (p_topic, p_group, p_id, p_status, ${nowMsSql} + p_retention_ms)`)};
   perform pg_notify('${channel}', p_topic || ' ' || p_group || ' ' || p_id);
   ${dropOldStatuses(s, '1')};
 end $$;
 
 -- Of a job that was purged, only the result counts, and only while no newer job has a status. With null for the job, every status counts.
 create or replace function ${s}.headrace_queue_report(p_topic integer, p_group text, p_id text, p_status text, p_retention_ms bigint, p_job text)
-returns void language plpgsql ${onePlan} as $$
+returns void language plpgsql ${plannerSettings} as $$
 begin
   perform 1 from ${s}.headrace_queue_message m where ${withId('m', 'p_id', { group: 'p_group' })} and ${job} = p_job for key share;
-  if found or p_job is null or p_status like '${doneStart}%' and (${kept} for update) = ${cancelledSql('p_job')} then
+  if found or p_job is null or p_status like '${donePrefix}%' and (${selectStatus} for update) = ${cancelledSql('p_job')} then
     perform ${s}.headrace_queue_keep_status(p_topic, p_group, p_id, p_status, p_retention_ms);
   end if;
 end $$;
 
 -- A result stays, unless it is that of another job. Returns the number of ids.
 create or replace function ${s}.headrace_queue_keep_cancelled(p_topic integer, p_group text, p_ids text[], p_jobs text[])
-returns integer language plpgsql ${onePlan} as $$
+returns integer language plpgsql ${plannerSettings} as $$
 begin
   if p_ids is null then return 0; end if;
-  ${keep(`select p_topic, p_group, i, ${cancelledSql('j')}, ${nowMs} + ${cancelledRetentionMs} from unnest(p_ids, p_jobs) u (i, j)`)}
-    where not (k.status like '${doneStart}%' and excluded.status = ${cancelledSql(`coalesce(substring(k.status from '"job":"([^"]*)"}$'), '')`)});
+  ${upsertStatus(`select p_topic, p_group, i, ${cancelledSql('j')}, ${nowMsSql} + ${cancelledRetentionMs} from unnest(p_ids, p_jobs) u (i, j)`)}
+    where not (k.status like '${donePrefix}%' and excluded.status = ${cancelledSql(`coalesce(substring(k.status from '"job":"([^"]*)"}$'), '')`)});
   perform pg_notify('${channel}', p_topic || ' ' || p_group || ' ' || case cardinality(p_ids) when 1 then p_ids[1] else '*' end);
   return cardinality(p_ids);
 end $$;
 
 -- No row when there is no such group.
 create or replace function ${s}.headrace_queue_standing(p_topic integer, p_group text, p_id text)
-returns table (status text, headers text, published_at bigint, redriven integer) language plpgsql stable ${onePlan} as $$
+returns table (status text, headers text, published_at bigint, redriven integer) language plpgsql stable ${plannerSettings} as $$
 begin
-  return query select (${kept}), newest.* from ${s}.headrace_queue_group g left join (
+  return query select (${selectStatus}), newest.* from ${s}.headrace_queue_group g left join (
     select m.headers, m.published_at, m.redriven from ${s}.headrace_queue_message m where ${withId('m', 'p_id', { group: 'p_group' })}
     order by m.published_at desc limit 1) newest on true
   where g.topic = p_topic and g.name = p_group;

@@ -11,7 +11,7 @@ const fields = `
 export const messageColumns = 'id, key, headers, body, published_at, available_at'
 
 /** Messages of transactions of others begin below this position: no lock gives them theirs, and no counter has them. */
-export const outside = -(2 ** 40)
+export const externalPositionBase = -(2 ** 40)
 
 /** Step 1 of `queueTables` in `sql.ts`. In the schema `s`, as SQL quotes it. */
 export const tablesOfVersion1 = (s: string): string => `

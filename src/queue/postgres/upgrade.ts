@@ -8,16 +8,16 @@
  * its first group: it gets the default one.
  */
 import { stepLocks } from '../../connections/postgres/migration-steps.ts'
-import { standardGroup } from '../contract.ts'
+import { defaultGroup } from '../contract.ts'
 import { lowestPartition } from '../partition.ts'
-import { repeatedIdReason } from '../repeated-id.ts'
+import { repeatedIdReasonSql } from '../repeated-id.ts'
 import { messageColumns, tablesOfVersion1 } from './tables.ts'
 
-const replaced = ['part', 'place', 'message', 'delayed', 'trim']
-const made = ['part', 'place', 'message', 'member', 'schedule', 'status']
+const replacedTables = ['part', 'place', 'message', 'delayed', 'trim']
+const createdTables = ['part', 'place', 'message', 'member', 'schedule', 'status']
 
 /** What `queueSetUpLocks` raises when its time is up; the message names what it has waited for. */
-export const setUpBlocked = 'HR002'
+export const setUpBlockedSqlState = 'HR002'
 
 const openTransaction = 'a session that has used them in an open transaction, as pg_dump does'
 
@@ -30,7 +30,7 @@ export const firstFormatVersion = 2
 export const isFirstFormat = (s: string): string =>
   `exists (select from pg_tables where '"' || schemaname || '"' = '${s}' and tablename = 'headrace_queue_trim')`
 
-const lockFirstFormat = (s: string): string => `lock table ${tablesIn(s, ['meta', 'topic', 'group', ...replaced, 'dead'])};`
+const lockFirstFormat = (s: string): string => `lock table ${tablesIn(s, ['meta', 'topic', 'group', ...replacedTables, 'dead'])};`
 
 /** Takes the locks of a set-up in one statement, so that `statement_timeout` bounds the waits for all of them together. */
 export const queueSetUpLocks = (s: string): string => `
@@ -42,10 +42,10 @@ begin
   awaited := '${openTransaction}';
   if ${isFirstFormat(s)} then ${lockFirstFormat(s)} end if;
 exception when query_canceled or lock_not_available then
-  raise exception '%', awaited using errcode = '${setUpBlocked}';
+  raise exception '%', awaited using errcode = '${setUpBlockedSqlState}';
 end $locks$;`
 
-const lockTriesMax = 5
+const lockAttemptsMax = 5
 /** A deadlock ends whoever has waited longest. After this pause that is a call of a node, and not the upgrade. */
 const lockPauseSeconds = 0.2
 
@@ -57,14 +57,14 @@ const lockPauseSeconds = 0.2
  * deadlock with the next lock, loses it, and is repeated by its node.
  */
 export const lockTablesInUse = (s: string): string => `
-for headrace_try in 1..${lockTriesMax} loop
+for headrace_try in 1..${lockAttemptsMax} loop
   begin
     lock table ${tablesIn(s, ['part', 'place'])} in exclusive mode;
     perform pg_sleep(${lockPauseSeconds});
     lock table ${tablesIn(s, ['message', 'place', 'dead', 'status', 'topic', 'meta'])};
     exit;
-  exception when deadlock_detected then if headrace_try = ${lockTriesMax} then raise; end if;
-  when lock_not_available then raise exception '${openTransaction}' using errcode = '${setUpBlocked}';
+  exception when deadlock_detected then if headrace_try = ${lockAttemptsMax} then raise; end if;
+  when lock_not_available then raise exception '${openTransaction}' using errcode = '${setUpBlockedSqlState}';
   -- Step 1 makes it.
   when undefined_table then exit;
   end;
@@ -73,9 +73,9 @@ end loop;`
 /** In the schema `s`, as SQL quotes it. */
 export function queueUpgrade(s: string): string {
   const tables = (names: readonly string[]): string => tablesIn(s, names)
-  const accountsThatMay = (right: string, table: string): string =>
+  const granteesOf = (privilege: string, table: string): string =>
     `(select string_agg(case grantee when 0 then 'public' else grantee::regrole::text end, ', ')
-    from pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner))) where oid = '${tables([table])}'::regclass and privilege_type = '${right}')`
+    from pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner))) where oid = '${tables([table])}'::regclass and privilege_type = '${privilege}')`
   return `
 do $upgrade$
 declare
@@ -84,11 +84,11 @@ declare
   outdated text;
 begin
   ${lockFirstFormat(s)}
-  accounts := ${accountsThatMay('UPDATE', 'part')};
-  readers := ${accountsThatMay('SELECT', 'message')};
+  accounts := ${granteesOf('UPDATE', 'part')};
+  readers := ${granteesOf('SELECT', 'message')};
   with added as (
     insert into ${s}.headrace_queue_group (topic, name)
-    select n, '${standardGroup}' from ${s}.headrace_queue_topic where n not in (select topic from ${s}.headrace_queue_group) returning topic, name
+    select n, '${defaultGroup}' from ${s}.headrace_queue_topic where n not in (select topic from ${s}.headrace_queue_group) returning topic, name
   )
   insert into ${s}.headrace_queue_place (topic, partition, name, acked) select topic, partition, name, 0 from added join ${s}.headrace_queue_part using (topic);
   create temporary table headrace_first_place on commit drop as
@@ -103,7 +103,7 @@ begin
   for outdated in select oid::regprocedure from pg_proc where pronamespace = '${s}'::regnamespace and starts_with(proname, 'headrace_queue1_') loop
     execute 'drop function ' || outdated;
   end loop;
-  drop table ${tables(replaced)};
+  drop table ${tables(replacedTables)};
   alter table ${s}.headrace_queue_dead drop column malformed, drop constraint if exists headrace_queue_dead_topic_name_partition_position_key;
   -- Topics up to this number place their keys as they did.
   alter table ${s}.headrace_queue_meta add column first_format_topics integer, replica identity full;
@@ -112,7 +112,7 @@ ${tablesOfVersion1(s)}
   insert into ${s}.headrace_queue_message (topic, partition, name, position, ${messageColumns}, due, redriven, origin)
     select * from headrace_first_message order by position < 0, abs(position) on conflict do nothing;
   insert into ${s}.headrace_queue_dead (topic, partition, name, position, ${messageColumns}, redriven, origin, code, reason, attempts, died_at)
-    select topic, partition, name, position, ${messageColumns}, redriven, origin, ${repeatedIdReason}, extract(epoch from now()) * 1000
+    select topic, partition, name, position, ${messageColumns}, redriven, origin, ${repeatedIdReasonSql}, extract(epoch from now()) * 1000
     from headrace_first_message join (
       select topic, partition, name, position from headrace_first_message
       except select topic, partition, name, position from ${s}.headrace_queue_message
@@ -128,8 +128,8 @@ ${tablesOfVersion1(s)}
   )
   insert into ${s}.headrace_queue_place (topic, partition, name, gone, epoch) select topic, partition, name, next - 1 - waiting, epoch from counted;
   -- Accounts that could publish go on, and so do those that read, such as that of a backup.
-  execute 'grant select on ${tables([...made, 'outside'])} to ' || readers;
-  execute 'grant select, insert, update, delete on ${tables(made)} to ' || accounts;
+  execute 'grant select on ${tables([...createdTables, 'outside'])} to ' || readers;
+  execute 'grant select, insert, update, delete on ${tables(createdTables)} to ' || accounts;
   execute 'grant usage on sequence ${s}.headrace_queue_outside to ' || accounts;
 end $upgrade$;`
 }

@@ -118,9 +118,9 @@ describe.skipIf(missing !== null)(`publishing within a transaction${missing === 
     await client.query('begin')
     let calls = 0
     const query = async (text: string, values: unknown[]) => {
-      const answer = await client.query(text, values)
+      const result = await client.query(text, values)
       if (calls++ === 0) await client.query(ending)
-      return answer
+      return result
     }
     const published = queue.producer.publish('overtaken', 1, { key: 'a', transaction: { query } })
     await expect(published).rejects.toMatchObject({ code: 'option-invalid' })

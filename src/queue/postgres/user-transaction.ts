@@ -41,12 +41,12 @@ interface AnyClient {
 const markSetting = 'headrace.transaction'
 
 /** `markAt` is the number of the parameter with the mark that is expected, '' for none. */
-const proving = (text: string, markAt: number): string => `with proof as materialized (
+const withTransactionCheck = (text: string, markAt: number): string => `with proof as materialized (
   select txid_current_if_assigned() is not null and coalesce(current_setting('${markSetting}', true), '') = $${markAt}::text as holds)
   select case when holds then (select state from (${text}) published) end as state,
     case when not holds then set_config('${markSetting}', txid_current()::text, true) end as mark from proof`
 
-const noneOpen = (cause?: unknown): HeadraceError =>
+const noTransactionError = (cause?: unknown): HeadraceError =>
   new HeadraceError(
     'option-invalid',
     'The client that was given as transaction has no transaction open, so nothing was published. Pass the transaction (trx, or the client that sent BEGIN), not the pool or the database, and await publish before the transaction ends.',
@@ -57,23 +57,23 @@ const noneOpen = (cause?: unknown): HeadraceError =>
  * Runs a statement of the queue that gives at most one row, with a `state`. Throws 'option-invalid'
  * for what is no open transaction, and 'tables-missing' when it is one of another database.
  */
-export async function callWithin(transaction: unknown, text: string, values: Values): Promise<readonly Row[]> {
+export async function callInTransaction(transaction: unknown, text: string, values: Values): Promise<readonly Row[]> {
   const call = (mark: string): Promise<Row> =>
-    rowWithin(Object(transaction) as AnyClient, proving(text, values.length + 1), [...values, mark])
+    queryRow(Object(transaction) as AnyClient, withTransactionCheck(text, values.length + 1), [...values, mark])
   let row = await call('')
   if (typeof row['mark'] === 'string') row = await call(row['mark'])
-  if (typeof row['mark'] === 'string') throw noneOpen()
+  if (typeof row['mark'] === 'string') throw noTransactionError()
   return row['state'] == null ? [] : [row]
 }
 
-async function rowWithin(client: AnyClient, text: string, values: Values): Promise<Row> {
+async function queryRow(client: AnyClient, text: string, values: Values): Promise<Row> {
   try {
-    const answer = await send(client, text, values)
-    return (Array.isArray(answer) ? answer : (answer as { readonly rows: readonly Row[] }).rows)[0] as Row
+    const result = await send(client, text, values)
+    return (Array.isArray(result) ? result : (result as { readonly rows: readonly Row[] }).rows)[0] as Row
   } catch (thrown) {
     if (HeadraceError.is(thrown)) throw thrown
-    if (hasEnded(client, thrown)) throw noneOpen(thrown)
-    const error = unwrapped(thrown)
+    if (hasEnded(client, thrown)) throw noTransactionError(thrown)
+    const error = unwrapDriverError(thrown)
     if (['42883', '42P01', '3F000'].includes(sqlState(error)))
       throw new HeadraceError(
         'tables-missing',
@@ -85,10 +85,10 @@ async function rowWithin(client: AnyClient, text: string, values: Values): Promi
 }
 
 function send(client: AnyClient, text: string, values: Values): Promise<unknown> {
-  const replaced = (by: (index: number) => string): string => text.replace(/\$(\d+)/g, (_, n) => by(Number(n) - 1))
+  const replaceParameters = (by: (index: number) => string): string => text.replace(/\$(\d+)/g, (_, n) => by(Number(n) - 1))
   // Prisma without a driver adapter sends numbers as bigint.
   const typed = (index: number): string => `$${index + 1}${typeof values[index] === 'number' ? '::integer' : ''}`
-  if (typeof client.$queryRawUnsafe === 'function') return client.$queryRawUnsafe(replaced(typed), ...values)
+  if (typeof client.$queryRawUnsafe === 'function') return client.$queryRawUnsafe(replaceParameters(typed), ...values)
   // A compiled query, as CompiledQuery.raw makes it.
   if (typeof client.executeQuery === 'function')
     return client.executeQuery({
@@ -98,18 +98,18 @@ function send(client: AnyClient, text: string, values: Values): Promise<unknown>
       queryId: { queryId: 'headrace' },
     })
   // Drizzle takes values only in templates of its own.
-  if (typeof client.execute === 'function') return client.execute(replaced((index) => literal(values[index] ?? '')))
+  if (typeof client.execute === 'function') return client.execute(replaceParameters((index) => literal(values[index] ?? '')))
   if (typeof client.unsafe === 'function') return client.unsafe(text, values)
-  const ofSequelize = { bind: values, type: 'SELECT' }
-  if (typeof client.query === 'function') return client.query(text, client.getQueryInterface === undefined ? values : ofSequelize)
-  if (typeof client.sequelize?.query === 'function') return client.sequelize.query(text, { ...ofSequelize, transaction: client })
+  const sequelizeOptions = { bind: values, type: 'SELECT' }
+  if (typeof client.query === 'function') return client.query(text, client.getQueryInterface === undefined ? values : sequelizeOptions)
+  if (typeof client.sequelize?.query === 'function') return client.sequelize.query(text, { ...sequelizeOptions, transaction: client })
   if (typeof client.raw === 'function') {
     const bindings: unknown[] = []
     const bind = (index: number): string => {
       bindings.push(values[index])
       return '?'
     }
-    return client.raw(replaced(bind), bindings)
+    return client.raw(replaceParameters(bind), bindings)
   }
   throw new HeadraceError(
     'option-invalid',
@@ -125,7 +125,7 @@ const hasEnded = (client: AnyClient, thrown: unknown): boolean =>
   client.isCompleted?.() === true
 
 /** The error of the driver. Drizzle and Sequelize wrap it; Prisma keeps its SQLSTATE and its text. */
-function unwrapped(thrown: unknown): unknown {
+function unwrapDriverError(thrown: unknown): unknown {
   const meta = fieldOf(thrown, 'meta')
   const adapted = fieldOf(fieldOf(meta, 'driverAdapterError'), 'cause')
   const code = textFieldOf(adapted, 'originalCode') || textFieldOf(meta, 'code')

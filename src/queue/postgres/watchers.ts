@@ -13,33 +13,33 @@ export class Watchers {
   readonly #listener: PostgresListener
   readonly #waiting = new Map<string, Set<() => void>>()
 
-  /** `life` is that of the engine. */
-  constructor(life: Lifetime, timeoutMs: number, take: () => Promise<PostgresConnection>) {
+  /** `lifetime` is that of the engine. */
+  constructor(lifetime: Lifetime, timeoutMs: number, acquireConnection: () => Promise<PostgresConnection>) {
     const wakeAll = (): void => {
       for (const waiting of this.#waiting.values()) for (const wake of waiting) wake()
     }
     this.#listener = new PostgresListener({
-      life,
+      lifetime,
       timeoutMs,
-      take,
+      acquire: acquireConnection,
       listen: async (send) => {
         await send(`listen ${queueChannel}`)
       },
-      hear: (payload) => this.#hear(payload),
+      onNotification: (payload) => this.#onNotification(payload),
       isWanted: () => this.#waiting.size > 0,
-      lost: wakeAll,
-      gap: wakeAll,
+      onLost: wakeAll,
+      onReconnected: wakeAll,
     })
-    life.atClose(wakeAll)
+    lifetime.onClose(wakeAll)
   }
 
   /** Calls back when there may be something new at a place, as the functions of the queue notify it, or notifications may have been missed; returns the way to stop. */
-  async watch(place: string, wake: () => void): Promise<() => void> {
-    const waiting = this.#waiting.get(place) ?? new Set()
-    this.#waiting.set(place, waiting.add(wake))
+  async watch(watchKey: string, wake: () => void): Promise<() => void> {
+    const waiting = this.#waiting.get(watchKey) ?? new Set()
+    this.#waiting.set(watchKey, waiting.add(wake))
     const stop = (): void => {
       waiting.delete(wake)
-      if (waiting.size === 0 && this.#waiting.get(place) === waiting) this.#waiting.delete(place)
+      if (waiting.size === 0 && this.#waiting.get(watchKey) === waiting) this.#waiting.delete(watchKey)
     }
     try {
       await this.#listener.ready()
@@ -50,10 +50,10 @@ export class Watchers {
     return stop
   }
 
-  #hear(payload: string): void {
+  #onNotification(payload: string): void {
     if (payload.endsWith(' *')) {
       const topic = payload.slice(0, -1)
-      for (const [place, waiting] of this.#waiting) if (place.startsWith(topic)) for (const wake of waiting) wake()
+      for (const [watchKey, waiting] of this.#waiting) if (watchKey.startsWith(topic)) for (const wake of waiting) wake()
       return
     }
     for (const wake of this.#waiting.get(payload) ?? []) wake()

@@ -2,9 +2,9 @@ import { expect, it, onTestFinished } from 'vitest'
 import { queueEngines } from '../../../test/support/queue-engines.ts'
 import { createQueue } from '../queue.ts'
 
-for (const { title, isMissing, place } of queueEngines)
+for (const { title, isMissing, createStore } of queueEngines)
   it.skipIf(isMissing)(`keeps 100,000 messages that are published at once and may wait, on ${title}`, async () => {
-    const queue = createQueue({ engine: (await place())(), onFull: 'wait' })
+    const queue = createQueue({ engine: (await createStore())(), onFull: 'wait' })
     onTestFinished(() => queue.close())
     const topic = await queue.declare('mails', { partitions: 1 })
     await Promise.all(Array.from({ length: 100_000 }, (_, index) => queue.producer.publish('mails', index)))

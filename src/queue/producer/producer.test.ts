@@ -2,7 +2,7 @@ import { getEventListeners } from 'node:events'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { Appended, NewMessage, QueueTopic } from '../contract.ts'
 import { pause } from '../../std/async/backoff.ts'
-import { within } from '../../std/async/timeout.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { checkQueueLimits } from '../options.ts'
@@ -10,7 +10,7 @@ import { allPartitions } from '../partition.ts'
 import { type Published, TopicProducer } from './producer.ts'
 
 /** A topic that answers when it is told to. */
-function slowTopic(partitions = 1): { readonly topic: QueueTopic; readonly sent: string[]; answer(): void } {
+function slowTopic(partitions = 1): { readonly topic: QueueTopic; readonly sent: string[]; respond(): void } {
   const sent: string[] = []
   let waiting = deferred<void>()
   return {
@@ -24,7 +24,7 @@ function slowTopic(partitions = 1): { readonly topic: QueueTopic; readonly sent:
       },
     } as unknown as QueueTopic,
     sent,
-    answer() {
+    respond() {
       const now = waiting
       waiting = deferred<void>()
       now.resolve()
@@ -38,11 +38,11 @@ describe('a producer', () => {
   it('has a lane for every partition, however many lanes there are', async () => {
     const partitions = allPartitions(4)
     for (const appendLanes of [1, 2, 3, 4]) {
-      const { topic, sent, answer } = slowTopic(4)
+      const { topic, sent, respond } = slowTopic(4)
       const producer = new TopicProducer(topic, checkQueueLimits({ appendLanes }), 'refuse')
       const published = partitions.map((partition) => producer.publish({ ...message(`p${partition}`), partition }))
       await expect.poll(() => sent.length).toBe(partitions.length)
-      answer()
+      respond()
       await Promise.all(published)
       expect(producer.inFlight).toBe(0)
     }
@@ -62,8 +62,8 @@ describe('a message that the engine refuses', () => {
     } as unknown as QueueTopic
     const producer = new TopicProducer(topic, checkQueueLimits({}), 'refuse')
     const published = ['a', 'large-1', 'b', 'large-2', 'c'].map((id) => producer.publish(message(id)))
-    const answers = await Promise.allSettled(published)
-    expect(answers.map((answer) => (answer.status === 'fulfilled' ? answer.value.id : String(answer.reason.message)))).toEqual([
+    const results = await Promise.allSettled(published)
+    expect(results.map((result) => (result.status === 'fulfilled' ? result.value.id : String(result.reason.message)))).toEqual([
       'a',
       'large-1 is too large.',
       'b',
@@ -76,7 +76,7 @@ describe('a message that the engine refuses', () => {
 
 describe('a producer that waits for room', () => {
   it('lets nobody overtake a publisher that waits, not even in the moment in which room comes', async () => {
-    const { topic, sent, answer } = slowTopic()
+    const { topic, sent, respond } = slowTopic()
     const producer = new TopicProducer(topic, checkQueueLimits({ inFlightMax: 1 }), 'wait')
     const late: Promise<Published>[] = []
     const first = producer.publish(message('a'))
@@ -86,31 +86,31 @@ describe('a producer that waits for room', () => {
     })
     await expect.poll(() => sent.length).toBe(1)
     expect(producer.inFlight).toBe(1)
-    answer()
+    respond()
     await third
     await expect.poll(() => sent.length).toBe(2)
-    answer()
+    respond()
     await second
     await expect.poll(() => sent.length).toBe(3)
-    answer()
+    respond()
     await Promise.all(late)
     expect(sent).toEqual(['a', 'b', 'c'])
     expect(producer.inFlight).toBe(0)
   })
 
   it('counts a message that its caller gave up once, and has room again', async () => {
-    const { topic, sent, answer } = slowTopic()
+    const { topic, sent, respond } = slowTopic()
     const producer = new TopicProducer(topic, checkQueueLimits({ inFlightMax: 1 }), 'refuse')
     const stop = new AbortController()
-    const given = producer.publish(message('a'), stop.signal)
+    const cancelled = producer.publish(message('a'), stop.signal)
     await expect.poll(() => sent.length).toBe(1)
     stop.abort(new Error('given up'))
-    await expect(given).rejects.toThrow('given up')
+    await expect(cancelled).rejects.toThrow('given up')
     expect(producer.inFlight).toBe(0)
     const next = producer.publish(message('b'))
-    answer()
+    respond()
     await expect.poll(() => sent.length).toBe(2)
-    answer()
+    respond()
     expect(await next).toEqual({ id: 'b', duplicate: false })
     expect(producer.inFlight).toBe(0)
   })
@@ -121,59 +121,59 @@ const codeOf = (work: Promise<unknown>): Promise<unknown> => work.catch((error: 
 
 describe('the line of those who wait for room', () => {
   it('keeps a large message in front of a later small one that would fit', async () => {
-    const { topic, sent, answer } = slowTopic()
+    const { topic, sent, respond } = slowTopic()
     const producer = new TopicProducer(topic, checkQueueLimits({ inFlightBytesMax: 10_000, appendMessagesMax: 1 }), 'wait')
     const all = [sized('a', 4_000), sized('b', 4_000), sized('large', 7_000), sized('small', 1)].map((each) => producer.publish(each))
     for (let count = 1; count <= all.length; count++) {
       await expect.poll(() => sent.length, { interval: 1 }).toBe(count)
-      answer()
+      respond()
     }
     await Promise.all(all)
     expect(sent).toEqual(['a', 'b', 'large', 'small'])
   })
 
   it('gives room to as many as fit', async () => {
-    const { topic, answer } = slowTopic()
+    const { topic, respond } = slowTopic()
     const producer = new TopicProducer(topic, checkQueueLimits({ inFlightBytesMax: 10_000 }), 'wait')
     const large = producer.publish(sized('large', 9_700))
     const small = Array.from({ length: 20 }, (_, index) => producer.publish(message(`small-${index}`)))
     await pause(0)
-    answer()
+    respond()
     await large
     await pause(0)
     expect(producer.inFlight).toBe(20)
-    answer()
+    respond()
     await Promise.all(small)
   })
 
   it('goes on when one signal ends a message on its way and the next in line', async () => {
-    const { topic, sent, answer } = slowTopic()
+    const { topic, sent, respond } = slowTopic()
     const producer = new TopicProducer(topic, checkQueueLimits({ inFlightMax: 1 }), 'wait')
     const request = new AbortController()
     const first = producer.publish(message('first'))
     const both = Promise.allSettled(['a', 'b'].map((id) => producer.publish(message(id), request.signal)))
     const other = producer.publish(message('other'))
     await pause(0)
-    answer()
+    respond()
     await first
     await pause(0)
     request.abort()
     await both
-    answer()
+    respond()
     await pause(0)
     expect(sent).toEqual(['first', 'a', 'other'])
-    answer()
+    respond()
     await other
   })
 })
 
 describe('the time limit of a publisher', () => {
   it('holds while the engine is silent: on its way, behind that, and in the line', async () => {
-    const { topic, answer } = slowTopic()
+    const { topic, respond } = slowTopic()
     const producer = new TopicProducer(topic, checkQueueLimits({ publishTimeoutMs: 10, inFlightMax: 2, appendMessagesMax: 1 }), 'wait')
     const codes = Promise.all(['a', 'b', 'c'].map((id) => codeOf(producer.publish(message(id)))))
-    expect(await within(codes, 10_000)).toEqual(['engine-timeout', 'engine-timeout', 'engine-timeout'])
-    answer()
+    expect(await withTimeout(codes, 10_000)).toEqual(['engine-timeout', 'engine-timeout', 'engine-timeout'])
+    respond()
     await producer.close()
   })
 
@@ -184,7 +184,7 @@ describe('the time limit of a publisher', () => {
     const limits = checkQueueLimits({ publishTimeoutMs: 10, retryBaseMs: 60_000, retryMaxMs: 60_000 })
     const producer = new TopicProducer({ name: 'orders', partitions: 1, append }, limits, 'wait')
     const ends = Promise.all([codeOf(producer.publish(message('a'))), producer.close()])
-    expect(await within(ends, 10_000)).toEqual([code, undefined])
+    expect(await withTimeout(ends, 10_000)).toEqual([code, undefined])
   })
 })
 
@@ -193,10 +193,10 @@ describe('many publishers at once', () => {
   afterEach(() => void vi.useRealTimers())
 
   /** Each call takes 10 seconds, a third of `publishTimeoutMs`. */
-  function producerOn(answer: (message: NewMessage, index: number) => Appended, limits = {}, onFull: 'wait' | 'refuse' = 'wait') {
+  function producerOn(respond: (message: NewMessage, index: number) => Appended, limits = {}, onFull: 'wait' | 'refuse' = 'wait') {
     const append = async (messages: readonly NewMessage[]): Promise<Appended[]> => {
       await new Promise((resolve) => setTimeout(resolve, 10_000))
-      return messages.map(answer)
+      return messages.map(respond)
     }
     const all = checkQueueLimits({ inFlightMax: 10, appendMessagesMax: 2, appendLanes: 1, ...limits })
     const producer = new TopicProducer({ name: 'orders', partitions: 4, append }, all, onFull)
@@ -214,16 +214,16 @@ describe('many publishers at once', () => {
   it.each([
     ['is slow', (): Appended => 'kept'],
     ['has room for one at a time', (_: NewMessage, index: number): Appended => (index === 0 ? 'kept' : 'full')],
-  ])('wait beyond publishTimeoutMs for an engine that %s', async (_, answer) => {
-    const { ends, publish } = producerOn(answer)
+  ])('wait beyond publishTimeoutMs for an engine that %s', async (_, respond) => {
+    const { ends, publish } = producerOn(respond)
     publish(40)
     await vi.advanceTimersByTimeAsync(600_000)
     expect(ends).toEqual(Array(40).fill('kept'))
   })
 
   it('are all refused publishTimeoutMs after the last progress', async () => {
-    let room = 10
-    const { ends, publish } = producerOn(() => (room-- > 0 ? 'kept' : 'full'))
+    let capacity = 10
+    const { ends, publish } = producerOn(() => (capacity-- > 0 ? 'kept' : 'full'))
     publish(40)
     await vi.advanceTimersByTimeAsync(79_000)
     expect(ends).toEqual(Array(10).fill('kept'))

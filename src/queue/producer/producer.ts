@@ -9,15 +9,15 @@
  * One timer, set for the oldest message, refuses those whose time is up, wherever
  * they are. The time of those in the line begins anew with the progress of any lane.
  */
-import { answerLimit } from '../../std/async/io-timeout.ts'
+import { ioTimeout } from '../../std/async/io-timeout.ts'
 import { Deque } from '../../std/collections/deque.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { AppendLane, type OnFull, type Target } from './append-lane.ts'
+import { AppendLane, type OnFull, type AppendTarget } from './append-lane.ts'
 import { fullRetryAfterMs, type NewMessage, queueClosed } from '../contract.ts'
 import type { QueueLimits } from '../options.ts'
 import { lowestPartition } from '../partition.ts'
-import { notDurableInTime, Pending } from './pending-message.ts'
+import { publishTimeoutError, PendingMessage } from './pending-message.ts'
 
 /** What became of a message that is durable. */
 export interface Published {
@@ -27,22 +27,22 @@ export interface Published {
 }
 
 export class TopicProducer {
-  readonly #topic: Target
+  readonly #topic: AppendTarget
   readonly #limits: QueueLimits
   readonly #onFull: OnFull
   readonly #lanes: AppendLane[]
-  readonly #life = new Lifetime(queueClosed)
+  readonly #lifetime = new Lifetime(queueClosed)
   /** Messages that wait for room, and among them some whose publishers have left. */
-  #line = new Deque<Pending>()
+  #backlog = new Deque<PendingMessage>()
   /** One listener for each signal: adding a listener takes time by the number of those that a signal has. */
-  readonly #bySignal = new Map<AbortSignal, Set<Pending>>()
+  readonly #bySignal = new Map<AbortSignal, Set<PendingMessage>>()
   #waiting = 0
   #waitingBytes = 0
   #inFlight = 0
-  #bytes = 0
-  #endLimit: (() => void) | null = null
+  #inFlightBytes = 0
+  #cancelTimeout: (() => void) | null = null
 
-  constructor(topic: Target, limits: QueueLimits, onFull: OnFull) {
+  constructor(topic: AppendTarget, limits: QueueLimits, onFull: OnFull) {
     this.#topic = topic
     this.#limits = limits
     this.#onFull = onFull
@@ -55,115 +55,117 @@ export class TopicProducer {
 
   /** Resolves when the message is durable. */
   publish(message: NewMessage, signal?: AbortSignal): Promise<Published> {
-    if (this.#life.isOver) return Promise.reject(queueClosed())
+    if (this.#lifetime.isClosed) return Promise.reject(queueClosed())
     if (signal?.aborted === true) return Promise.reject(signal.reason)
-    const pending = new Pending(message, this.#limits.publishTimeoutMs, this.#answered)
+    const pending = new PendingMessage(message, this.#limits.publishTimeoutMs, this.#onSettled)
     if (this.#waiting === 0 && this.#fits(pending)) this.#admit(pending)
     else {
-      const bound = this.#boundAgainst(pending)
+      const bound = this.#exceededLimit(pending)
       if (bound !== null) return Promise.reject(overloaded(this.#topic.name, bound, this.#limits[bound], this.#onFull))
-      this.#line.push(pending)
+      this.#backlog.push(pending)
       this.#countWaiting(pending, 1)
     }
-    this.#endLimit ??= answerLimit(this.#limits.publishTimeoutMs, this.#expire)
-    return signal === undefined ? pending.answer : this.#answerUnless(signal, pending)
+    this.#cancelTimeout ??= ioTimeout(this.#limits.publishTimeoutMs, this.#expire)
+    return signal === undefined ? pending.result : this.#resultWithAbort(signal, pending)
   }
 
   /** Resolves when nothing is on its way any more; refuses what waits for room, and what comes after. */
   close(): Promise<void> {
-    return this.#life.close(() => {
-      for (const pending of [...this.#line]) pending.refuse(queueClosed())
+    return this.#lifetime.close(() => {
+      for (const pending of [...this.#backlog]) pending.reject(queueClosed())
       return Promise.all(this.#lanes.map((lane) => lane.close()))
     })
   }
 
-  async #answerUnless(signal: AbortSignal, pending: Pending): Promise<Published> {
+  async #resultWithAbort(signal: AbortSignal, pending: PendingMessage): Promise<Published> {
     const all = this.#bySignal.get(signal) ?? new Set()
-    if (all.size === 0) signal.addEventListener('abort', this.#aborted)
+    if (all.size === 0) signal.addEventListener('abort', this.#onAbort)
     this.#bySignal.set(signal, all.add(pending))
     try {
-      return await pending.answer
+      return await pending.result
     } finally {
       all.delete(pending)
       if (all.size === 0) {
         this.#bySignal.delete(signal)
-        signal.removeEventListener('abort', this.#aborted)
+        signal.removeEventListener('abort', this.#onAbort)
       }
     }
   }
 
-  readonly #aborted = ({ target }: Event): void => {
+  readonly #onAbort = ({ target }: Event): void => {
     const signal = target as AbortSignal
-    for (const pending of this.#bySignal.get(signal) ?? []) pending.refuse(signal.reason)
-    for (const lane of this.#lanes) lane.dropped()
+    for (const pending of this.#bySignal.get(signal) ?? []) pending.reject(signal.reason)
+    for (const lane of this.#lanes) lane.onCancelled()
   }
 
   /** The option that refuses a message which has no room; null when the message may wait. */
-  #boundAgainst({ bytes }: Pending): keyof QueueLimits | null {
+  #exceededLimit({ bytes }: PendingMessage): keyof QueueLimits | null {
     if (this.#onFull === 'refuse') return this.#inFlight >= this.#limits.inFlightMax ? 'inFlightMax' : 'inFlightBytesMax'
     if (this.#waiting >= this.#limits.publishersMax) return 'publishersMax'
     return this.#waitingBytes + bytes > this.#limits.publishersBytesMax ? 'publishersBytesMax' : null
   }
 
-  #countWaiting({ bytes }: Pending, change: 1 | -1): void {
+  #countWaiting({ bytes }: PendingMessage, change: 1 | -1): void {
     this.#waiting += change
     this.#waitingBytes += change * bytes
   }
 
-  #deadlineInLine(pending: Pending | undefined): number {
-    return this.#lanes.reduce((latest, lane) => Math.max(latest, lane.extendedTo), pending?.deadline ?? Number.POSITIVE_INFINITY)
+  #backlogDeadline(pending: PendingMessage | undefined): number {
+    return this.#lanes.reduce((latest, lane) => Math.max(latest, lane.extendedDeadline), pending?.deadline ?? Number.POSITIVE_INFINITY)
   }
 
-  #fits({ bytes }: Pending): boolean {
-    return this.#inFlight === 0 || (this.#inFlight < this.#limits.inFlightMax && this.#bytes + bytes <= this.#limits.inFlightBytesMax)
+  #fits({ bytes }: PendingMessage): boolean {
+    return (
+      this.#inFlight === 0 || (this.#inFlight < this.#limits.inFlightMax && this.#inFlightBytes + bytes <= this.#limits.inFlightBytesMax)
+    )
   }
 
-  #admit(pending: Pending): void {
+  #admit(pending: PendingMessage): void {
     pending.isAdmitted = true
     this.#inFlight += 1
-    this.#bytes += pending.bytes
+    this.#inFlightBytes += pending.bytes
     this.#laneOf(pending).push(pending)
   }
 
-  #laneOf({ message }: Pending): AppendLane {
+  #laneOf({ message }: PendingMessage): AppendLane {
     return this.#lanes[(message.partition - lowestPartition) % this.#lanes.length] as AppendLane
   }
 
-  readonly #answered = (pending: Pending): void => {
+  readonly #onSettled = (pending: PendingMessage): void => {
     if (pending.isAdmitted) {
       this.#inFlight -= 1
-      this.#bytes -= pending.bytes
+      this.#inFlightBytes -= pending.bytes
     } else this.#countWaiting(pending, -1)
-    if (this.#line.length > 0) this.#moveUp()
+    if (this.#backlog.length > 0) this.#admitBacklog()
     if (this.#inFlight + this.#waiting > 0) return
-    this.#endLimit?.()
-    this.#endLimit = null
+    this.#cancelTimeout?.()
+    this.#cancelTimeout = null
   }
 
-  #moveUp(): void {
-    for (let first = this.#line.peek(); first !== undefined; first = this.#line.peek()) {
-      if (!first.isOver && (this.#life.isOver || !this.#fits(first))) break
-      this.#line.shift()
-      if (first.isOver) continue
+  #admitBacklog(): void {
+    for (let first = this.#backlog.peek(); first !== undefined; first = this.#backlog.peek()) {
+      if (!first.isSettled && (this.#lifetime.isClosed || !this.#fits(first))) break
+      this.#backlog.shift()
+      if (first.isSettled) continue
       this.#countWaiting(first, -1)
-      if (!this.#laneOf(first).isFull(first.message.partition)) first.deadline = this.#deadlineInLine(first)
+      if (!this.#laneOf(first).isFull(first.message.partition)) first.deadline = this.#backlogDeadline(first)
       this.#admit(first)
     }
     // Publishers may come and leave without end behind one that stays.
-    if (this.#line.length - this.#waiting <= this.#waiting) return
-    const line = new Deque<Pending>()
-    for (const pending of this.#line) if (!pending.isOver) line.push(pending)
-    this.#line = line
+    if (this.#backlog.length - this.#waiting <= this.#waiting) return
+    const backlog = new Deque<PendingMessage>()
+    for (const pending of this.#backlog) if (!pending.isSettled) backlog.push(pending)
+    this.#backlog = backlog
   }
 
   /** Refuses the messages whose time was up at that moment, and sets the timer for the next one. */
   readonly #expire = (now: number): void => {
     // The line first: room that the lanes make is not for these.
-    for (let first = this.#line.peek(); first !== undefined && this.#deadlineInLine(first) <= now; first = this.#line.peek())
-      first.refuse(notDurableInTime(this.#topic.name, this.#limits.publishTimeoutMs))
+    for (let first = this.#backlog.peek(); first !== undefined && this.#backlogDeadline(first) <= now; first = this.#backlog.peek())
+      first.reject(publishTimeoutError(this.#topic.name, this.#limits.publishTimeoutMs))
     for (const lane of this.#lanes) lane.expire(now)
-    const next = Math.min(this.#deadlineInLine(this.#line.peek()), ...this.#lanes.map((lane) => lane.nextDeadline))
-    this.#endLimit = next === Number.POSITIVE_INFINITY ? null : answerLimit(Math.max(1, next - performance.now()), this.#expire)
+    const next = Math.min(this.#backlogDeadline(this.#backlog.peek()), ...this.#lanes.map((lane) => lane.nextDeadline))
+    this.#cancelTimeout = next === Number.POSITIVE_INFINITY ? null : ioTimeout(Math.max(1, next - performance.now()), this.#expire)
   }
 }
 

@@ -4,21 +4,21 @@
  */
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { type GiveBack, within } from '../../std/async/timeout.ts'
+import { type Release, withTimeout } from '../../std/async/timeout.ts'
 import type { RabbitConnection } from './connection.ts'
 import { channelError, isOutOfChannels, warnOfTimeout } from './errors.ts'
-import type { KnownOptions } from './options.ts'
+import type { ResolvedOptions } from './options.ts'
 
 /**
  * Acknowledges messages in as few calls as can be, and returns how many: the broker is
- * slow with single ones. Those before `firstLeft`, the delivery tag of the first message
+ * slow with single ones. Those before `firstRemainingTag`, the delivery tag of the first message
  * that stays, go in one.
  */
-export function acknowledge(channel: Channel, gone: readonly ConsumeMessage[], firstLeft: number): number {
+export function acknowledge(channel: Channel, messages: readonly ConsumeMessage[], firstRemainingTag: number): number {
   let calls = 0
   let last: ConsumeMessage | null = null
-  for (const raw of gone) {
-    if (raw.fields.deliveryTag < firstLeft) {
+  for (const raw of messages) {
+    if (raw.fields.deliveryTag < firstRemainingTag) {
       if (last === null || raw.fields.deliveryTag > last.fields.deliveryTag) last = raw
       continue
     }
@@ -36,17 +36,17 @@ export function acknowledge(channel: Channel, gone: readonly ConsumeMessage[], f
  * has written those to disk. Consumers come and go by the same way, in order: the
  * first one is answered when the queue has the thirty, the second when it has all.
  */
-export async function settled(channel: Channel, options: KnownOptions, queue: string): Promise<void> {
-  const what = `acknowledging in '${queue}'`
-  await answered(options, what, channel.prefetch(1))
+export async function flushAcknowledgements(channel: Channel, options: ResolvedOptions, queue: string): Promise<void> {
+  const action = `acknowledging in '${queue}'`
+  await brokerCall(options, action, channel.prefetch(1))
   for (let round = 0; round < 2; round++) {
-    const { consumerTag } = await answered(
+    const { consumerTag } = await brokerCall(
       options,
-      what,
+      action,
       // It gets nothing while another one has room.
       channel.consume(queue, () => {}, { priority: -1 }),
     )
-    await answered(options, what, channel.cancel(consumerTag))
+    await brokerCall(options, action, channel.cancel(consumerTag))
   }
 }
 
@@ -60,36 +60,36 @@ export interface QueueState {
 const countMsMax = 250
 
 /** Asks again when the queue may only have been too busy to answer, for up to `timeoutMs`. */
-export async function stateOf(channel: Channel, options: KnownOptions, queue: string): Promise<QueueState> {
-  const what = `inspecting queue '${queue}'`
+export async function queueStateOf(channel: Channel, options: ResolvedOptions, queue: string): Promise<QueueState> {
+  const action = `inspecting queue '${queue}'`
   const deadline = performance.now() + options.timeoutMs
-  for (let roundTripMs = Number.POSITIVE_INFINITY, asked = 0; ; asked++) {
-    const askedAt = performance.now()
-    const { messageCount: ready, consumerCount: consumers } = await answered(options, what, channel.checkQueue(queue))
-    const answeredAt = performance.now()
-    if (ready > 0 || consumers > 0 || answeredAt - askedAt < countMsMax) return { ready, consumers }
+  for (let roundTripMs = Number.POSITIVE_INFINITY, attempt = 0; ; attempt++) {
+    const sentAt = performance.now()
+    const { messageCount: ready, consumerCount: consumers } = await brokerCall(options, action, channel.checkQueue(queue))
+    const repliedAt = performance.now()
+    if (ready > 0 || consumers > 0 || repliedAt - sentAt < countMsMax) return { ready, consumers }
     // A broker that is far away takes as long for a call that asks no queue. One slow call may be this process standing still.
-    await answered(options, what, channel.cancel('nobody'))
-    roundTripMs = Math.min(roundTripMs, performance.now() - answeredAt)
-    if (asked === 0) continue
-    if (answeredAt - askedAt - roundTripMs < countMsMax / 2) return { ready, consumers }
-    if (answeredAt > deadline) throw unanswered(options, what)
+    await brokerCall(options, action, channel.cancel('nobody'))
+    roundTripMs = Math.min(roundTripMs, performance.now() - repliedAt)
+    if (attempt === 0) continue
+    if (repliedAt - sentAt - roundTripMs < countMsMax / 2) return { ready, consumers }
+    if (repliedAt > deadline) throw timeoutError(options, action)
   }
 }
 
-const unanswered = ({ target, timeoutMs }: KnownOptions, what: string): HeadraceError =>
-  new HeadraceError('engine-timeout', `RabbitMQ at ${target.address} did not answer within ${timeoutMs} ms while ${what}.`)
+const timeoutError = ({ target, timeoutMs }: ResolvedOptions, action: string): HeadraceError =>
+  new HeadraceError('engine-timeout', `RabbitMQ at ${target.address} did not answer within ${timeoutMs} ms while ${action}.`)
 
-/** Bounds and translates an answer of the broker. `what` names the call: 'declaring queue x'. */
-export async function answered<T>(options: KnownOptions, what: string, work: Promise<T>, giveBack?: GiveBack<T>): Promise<T> {
+/** Bounds and translates an answer of the broker. `action` names the call: 'declaring queue x'. */
+export async function brokerCall<T>(options: ResolvedOptions, action: string, work: Promise<T>, release?: Release<T>): Promise<T> {
   const { target, timeoutMs } = options
-  const whenLate = (): never => {
-    throw unanswered(options, what)
+  const onTimeout = (): never => {
+    throw timeoutError(options, action)
   }
   try {
-    return await within(work, timeoutMs, whenLate, giveBack)
+    return await withTimeout(work, timeoutMs, onTimeout, release)
   } catch (error) {
-    throw channelError(target, what, error)
+    throw channelError(target, action, error)
   }
 }
 
@@ -97,7 +97,7 @@ export async function answered<T>(options: KnownOptions, what: string, work: Pro
  * Opens a channel, on a further connection when this one has as many as the broker
  * allows. What goes wrong on it is told by its calls and its 'close' event.
  */
-export async function openChannel(connection: RabbitConnection, options: KnownOptions): Promise<Channel> {
+export async function openChannel(connection: RabbitConnection, options: ResolvedOptions): Promise<Channel> {
   const model = await connection.acquire(options.timeoutMs)
   const opening = model.createChannel().then(
     (channel) => channel.on('error', (error) => warnOfTimeout(options, error)),
@@ -106,23 +106,23 @@ export async function openChannel(connection: RabbitConnection, options: KnownOp
       throw error
     },
   )
-  const channel = await answered(options, 'opening a channel', opening, (unwanted) => unwanted && closeChannel(options, unwanted))
-  return channel ?? openChannel(connection.further(), options)
+  const channel = await brokerCall(options, 'opening a channel', opening, (unwanted) => unwanted && closeChannel(options, unwanted))
+  return channel ?? openChannel(connection.overflowConnection(), options)
 }
 
 /** Closes a channel, unless it is closed; what it holds unacknowledged goes back to its queues, in order. Never rejects. */
-export async function closeChannel(options: KnownOptions, channel: Channel): Promise<void> {
+export async function closeChannel(options: ResolvedOptions, channel: Channel): Promise<void> {
   const closed = new Promise((resolve) => {
     // When the connection is lost meanwhile, the client never answers the call.
     channel.once('close', resolve)
     channel.close().catch(resolve)
   })
-  await within(closed, options.timeoutMs)
+  await withTimeout(closed, options.timeoutMs)
 }
 
 export async function withChannel<T>(
   connection: RabbitConnection,
-  options: KnownOptions,
+  options: ResolvedOptions,
   run: (channel: Channel) => Promise<T>,
 ): Promise<T> {
   const channel = await openChannel(connection, options)

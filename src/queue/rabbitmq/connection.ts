@@ -16,18 +16,18 @@
 import { EventEmitter } from 'node:events'
 import type { Socket } from 'node:net'
 import { type ChannelModel, connect } from 'amqplib'
-import { tell } from '../../std/diagnostics.ts'
+import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError, isTlsFailure } from '../../std/errors/errors.ts'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { shown } from '../../std/text/escape.ts'
+import { escapeForDisplay } from '../../std/text/escape.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
-import { within } from '../../std/async/timeout.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
 import { queueClosed } from '../contract.ts'
 import { connectError, isChannelLimit } from './errors.ts'
-import type { KnownOptions } from './options.ts'
+import type { ResolvedOptions } from './options.ts'
 
 const reconnectBaseMs = 50
 const reconnectMaxMs = 5_000
@@ -45,24 +45,24 @@ interface ConnectionEvents {
 }
 
 export class RabbitConnection extends EventEmitter<ConnectionEvents> {
-  readonly #options: KnownOptions
+  readonly #options: ResolvedOptions
   readonly #role: string
   readonly #number: number
-  #further: RabbitConnection | null = null
-  readonly #waiting = new Set<Deferred<ChannelModel>>()
-  readonly #life = new Lifetime(queueClosed)
+  #overflow: RabbitConnection | null = null
+  readonly #waiters = new Set<Deferred<ChannelModel>>()
+  readonly #lifetime = new Lifetime(queueClosed)
   /** Of the newest socket, from before it connects. */
-  #socketLife = new Lifetime()
+  #socketLifetime = new Lifetime()
   #model: ChannelModel | null = null
   #isConnecting = false
   #hasWarnedOfLimit = false
   #failures = 0
   #upSince = 0
-  #opened = 0
-  #blocked: string | null = null
+  #openCount = 0
+  #blockedReason: string | null = null
   #lastError: HeadraceError | null = null
 
-  constructor(options: KnownOptions, role: string, number = 1) {
+  constructor(options: ResolvedOptions, role: string, number = 1) {
     super()
     this.setMaxListeners(0)
     this.#options = options
@@ -75,23 +75,23 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
   }
 
   get isClosed(): boolean {
-    return this.#life.isOver
+    return this.#lifetime.isClosed
   }
 
   /** Why the broker takes no messages from us; null while it does. */
   get blocked(): string | null {
-    return this.#blocked
+    return this.#blockedReason
   }
 
   /** Calls `tell` when the broker says that it takes no messages. Returns what takes that back. */
-  onBlocked(tell: () => void): () => void {
-    this.on('blocked', tell)
-    return () => this.off('blocked', tell)
+  onBlocked(listener: () => void): () => void {
+    this.on('blocked', listener)
+    return () => this.off('blocked', listener)
   }
 
   /** How often it was opened again, further ones included. */
   get reconnects(): number {
-    return Math.max(0, this.#opened - 1) + (this.#further?.reconnects ?? 0)
+    return Math.max(0, this.#openCount - 1) + (this.#overflow?.reconnects ?? 0)
   }
 
   get lastError(): HeadraceError | null {
@@ -100,69 +100,69 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
 
   /** The open connection. Rejects after `timeoutMs`, or at once when the broker refuses us. */
   async acquire(timeoutMs: number): Promise<ChannelModel> {
-    this.#life.check()
+    this.#lifetime.throwIfClosed()
     if (this.#model !== null) return this.#model
     const waiter = deferred<ChannelModel>()
-    this.#waiting.add(waiter)
+    this.#waiters.add(waiter)
     if (!this.#isConnecting) detach(this.#connect())
     try {
-      return await within(this.#life.during(waiter.promise), timeoutMs, () => {
+      return await withTimeout(this.#lifetime.untilClosed(waiter.promise), timeoutMs, () => {
         throw this.#lastError ?? connectError(this.#options.target, new Error('connect ETIMEDOUT'))
       })
     } finally {
-      this.#waiting.delete(waiter)
+      this.#waiters.delete(waiter)
     }
   }
 
   /** The next connection, for channels that this one has no room for. */
-  further(): RabbitConnection {
-    this.#life.check()
+  overflowConnection(): RabbitConnection {
+    this.#lifetime.throwIfClosed()
     if (this.#number >= connectionsMax)
       throw new HeadraceError(
         'engine-unavailable',
         `All channels of ${connectionsMax} connections to RabbitMQ at ${this.#options.target.address} are in use. Raise channel_max on the broker: each consumed partition uses two channels.`,
       )
-    this.#further ??= new RabbitConnection(this.#options, this.#role, this.#number + 1)
-    return this.#further
+    this.#overflow ??= new RabbitConnection(this.#options, this.#role, this.#number + 1)
+    return this.#overflow
   }
 
   close(): Promise<void> {
-    return this.#life.close(async () => {
-      const further = this.#further?.close()
+    return this.#lifetime.close(async () => {
+      const overflowClosed = this.#overflow?.close()
       const model = this.#model
-      if (model !== null) await within(this.#socketLife.during(model.close()), closeTimeoutMs).catch(() => {})
-      this.#socketLife.end()
-      await further
+      if (model !== null) await withTimeout(this.#socketLifetime.untilClosed(model.close()), closeTimeoutMs).catch(() => {})
+      this.#socketLifetime.end()
+      await overflowClosed
     })
   }
 
   async #connect(): Promise<void> {
     this.#isConnecting = true
-    while (this.#waiting.size > 0 && !this.isClosed) {
-      if (this.#failures > 0) await pause(backoffMs(this.#failures - 1, reconnectBaseMs, reconnectMaxMs), this.#life.signal)
-      if (this.#waiting.size === 0 || this.isClosed) break
-      const socketLife = new Lifetime()
-      this.#socketLife = socketLife
+    while (this.#waiters.size > 0 && !this.isClosed) {
+      if (this.#failures > 0) await pause(backoffMs(this.#failures - 1, reconnectBaseMs, reconnectMaxMs), this.#lifetime.signal)
+      if (this.#waiters.size === 0 || this.isClosed) break
+      const socketLifetime = new Lifetime()
+      this.#socketLifetime = socketLifetime
       try {
-        const model = await this.#open(socketLife.signal)
-        this.#take(model, socketLife)
-        for (const waiter of this.#waiting) waiter.resolve(model)
-        this.#waiting.clear()
+        const model = await this.#open(socketLifetime.signal)
+        this.#attach(model, socketLifetime)
+        for (const waiter of this.#waiters) waiter.resolve(model)
+        this.#waiters.clear()
       } catch (error) {
-        socketLife.end()
-        if (!this.isClosed) this.#failed(connectError(this.#options.target, error))
+        socketLifetime.end()
+        if (!this.isClosed) this.#onConnectFailed(connectError(this.#options.target, error))
       }
     }
     this.#isConnecting = false
   }
 
-  #failed(why: HeadraceError): void {
+  #onConnectFailed(error: HeadraceError): void {
     this.#failures += 1
-    this.#lastError = why
+    this.#lastError = error
     // TLS that has never worked is a wrong setting; later it is a certificate that will be renewed.
-    if (why.retryable && !(isTlsFailure(why) && this.#opened === 0)) return
-    for (const waiter of this.#waiting) waiter.reject(why)
-    this.#waiting.clear()
+    if (error.retryable && !(isTlsFailure(error) && this.#openCount === 0)) return
+    for (const waiter of this.#waiters) waiter.reject(error)
+    this.#waiters.clear()
   }
 
   /**
@@ -185,57 +185,57 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     )
   }
 
-  #take(model: ChannelModel, socketLife: Lifetime): void {
+  #attach(model: ChannelModel, socketLifetime: Lifetime): void {
     model.on('error', (error) => {
-      if (!socketLife.isOver) this.#lastError = connectError(this.#options.target, error)
+      if (!socketLifetime.isClosed) this.#lastError = connectError(this.#options.target, error)
     })
     const { stream } = model.connection as { readonly stream?: Socket }
     // Its end may have come in one piece with its beginning, before anybody listened.
     if (stream?.writable === false) throw new Error('it has closed the connection')
-    if (stream !== undefined) writeTogether(stream)
+    if (stream !== undefined) coalesceWrites(stream)
     this.#model = model
     this.#upSince = performance.now()
-    this.#opened += 1
+    this.#openCount += 1
     this.#lastError = null
-    socketLife.atClose(() => this.#lose())
+    socketLifetime.onClose(() => this.#onLost())
     model.on('close', (error) => {
       if (error !== undefined && !this.isClosed) {
         this.#lastError = connectError(this.#options.target, error)
         if (isChannelLimit(error)) this.#warnOfLimit(this.#lastError)
-        this.#notice(
-          `The ${this.#role} connection to RabbitMQ at ${this.#options.target.address} was lost: ${this.#options.target.clean(errorMessage(error))}`,
+        this.#publishNotice(
+          `The ${this.#role} connection to RabbitMQ at ${this.#options.target.address} was lost: ${this.#options.target.redact(errorMessage(error))}`,
         )
       }
-      socketLife.end()
+      socketLifetime.end()
     })
     model.on('blocked', (reason) => {
-      this.#blocked = this.#options.target.clean(reason)
-      this.#notice(
-        `RabbitMQ at ${this.#options.target.address} is not accepting messages: ${this.#blocked}. Free up memory or disk space on the broker. Publishing then resumes automatically.`,
+      this.#blockedReason = this.#options.target.redact(reason)
+      this.#publishNotice(
+        `RabbitMQ at ${this.#options.target.address} is not accepting messages: ${this.#blockedReason}. Free up memory or disk space on the broker. Publishing then resumes automatically.`,
       )
       this.emit('blocked')
     })
     model.on('unblocked', () => {
-      this.#blocked = null
+      this.#blockedReason = null
       this.emit('unblocked')
     })
   }
 
-  #lose(): void {
+  #onLost(): void {
     this.#model = null
-    this.#blocked = null
+    this.#blockedReason = null
     this.#failures = performance.now() - this.#upSince < stableMs ? this.#failures + 1 : 0
     this.emit('lost')
   }
 
   /** Calls hear only that their channel has ended. */
   #warnOfLimit({ message }: HeadraceError): void {
-    if (!this.#hasWarnedOfLimit) process.emitWarning(shown(message), { code: 'HEADRACE_CHANNEL_LIMIT' })
+    if (!this.#hasWarnedOfLimit) process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_CHANNEL_LIMIT' })
     this.#hasWarnedOfLimit = true
   }
 
-  #notice(message: string): void {
-    tell('headrace:notice', () => ({ app: 'rabbitmq', level: 'warn', message }))
+  #publishNotice(message: string): void {
+    publish('headrace:notice', () => ({ app: 'rabbitmq', level: 'warn', message }))
   }
 }
 
@@ -244,7 +244,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
  * system and often a packet. What it writes in one turn goes out together, at
  * the end of that turn.
  */
-function writeTogether(socket: Socket): void {
+function coalesceWrites(socket: Socket): void {
   const write = socket.write.bind(socket) as (...args: unknown[]) => boolean
   let corked = false
   const uncork = (): void => {

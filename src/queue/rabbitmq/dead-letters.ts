@@ -9,28 +9,28 @@
 import { createHash, randomBytes } from 'node:crypto'
 import type { ConsumeMessage } from 'amqplib'
 import { type DeadMessage, type DeathReason, type QueueMessage, type RedriveOptions, reasonCharactersMax } from '../contract.ts'
-import { Permits } from '../../std/async/semaphore.ts'
+import { Semaphore } from '../../std/async/semaphore.ts'
 import { type Partitioning, trackHeader } from '../partition.ts'
-import { browse, type Forget } from './inspection/browse.ts'
+import { browse, type RemoveMessages } from './inspection/browse.ts'
 import { withChannel } from './channel-calls.ts'
 import { countEvicted, type Eviction, evictionsOf } from './evicted-messages.ts'
-import { CountsBesideLooks, type LookHost } from './inspection/inspection-lock.ts'
-import { checkKept, type Confirmation, type Outgoing } from './publishing/publisher.ts'
+import { InspectionSafeCounts, type InspectionHost } from './inspection/inspection-lock.ts'
+import { checkConfirmed, type Confirmation, type Outgoing } from './publishing/publisher.ts'
 import type { Change, NotedMessage } from './status/status-index.ts'
-import { deadName, evictedName, messagesName } from './topology.ts'
+import { deadLetterQueueName, evictedQueueName, partitionQueueName } from './topology.ts'
 import {
   crashesHeader,
-  firstHeader,
+  firstPositionHeader,
   headerNumber,
   headerText,
   messageFrom,
-  placeFor,
-  propertiesAgain,
+  partitionFor,
+  republishProperties,
   propertiesOf,
   redrivenHeader,
 } from './message-format.ts'
 
-const letterHeader = 'headrace:letter'
+const deadLetterNameHeader = 'headrace:letter'
 const positionHeader = 'headrace:position'
 const codeHeader = 'headrace:death-code'
 const reasonHeader = 'headrace:death-message'
@@ -38,20 +38,23 @@ const attemptsHeader = 'headrace:attempts'
 const diedHeader = 'headrace:died-at'
 
 /** What a letter has, and its message has not when it is redriven: its tries count anew. */
-const letterOnly = Object.fromEntries(
-  [letterHeader, positionHeader, codeHeader, reasonHeader, attemptsHeader, crashesHeader, diedHeader].map((name) => [name, undefined]),
+const clearedDeadLetterHeaders = Object.fromEntries(
+  [deadLetterNameHeader, positionHeader, codeHeader, reasonHeader, attemptsHeader, crashesHeader, diedHeader].map((name) => [
+    name,
+    undefined,
+  ]),
 )
 
-export interface DeadLettersHost extends LookHost, Partitioning {
+export interface DeadLettersHost extends InspectionHost, Partitioning {
   /** Sends messages; rejects unless all of them are kept. */
-  keep(messages: readonly Outgoing[]): Promise<void>
+  sendConfirmed(messages: readonly Outgoing[]): Promise<void>
   /** Tells followers what an operator has done. Never rejects: it is done, whatever becomes of the note. */
-  note(group: string, change: Change, messages: readonly NotedMessage[]): Promise<void>
+  noteChange(group: string, change: Change, messages: readonly NotedMessage[]): Promise<void>
 }
 
-interface Letter {
+interface DeadLetterEntry {
   readonly raw: ConsumeMessage
-  readonly letter: string
+  readonly deadLetterName: string
   readonly partition: number
   /** Why the broker has put it here, if it has. */
   readonly eviction: Eviction | undefined
@@ -61,133 +64,144 @@ export class DeadLetters {
   readonly #host: DeadLettersHost
   readonly #queue: string
   readonly #group: string
-  readonly #counts: CountsBesideLooks
+  readonly #counts: InspectionSafeCounts
   /** Calls in this process wait here in order, so that only one at a time asks the broker for the inspection lock. */
-  readonly #turn = new Permits(1)
+  readonly #mutex = new Semaphore(1)
   /** The time in the name of the last letter, in microseconds since 1970: it grows with each. */
-  #buriedUs = 0
+  #lastDiedUs = 0
   #wasFull = false
 
   constructor(host: DeadLettersHost, group: string) {
     this.#host = host
     this.#group = group
-    this.#counts = new CountsBesideLooks(host)
-    this.#queue = deadName(host.name, group)
+    this.#counts = new InspectionSafeCounts(host)
+    this.#queue = deadLetterQueueName(host.name, group)
   }
 
   /** Writes a letter durably. `raw` is the message as it came, when it says more than ours. */
-  async bury(message: QueueMessage, reason: DeathReason, raw: ConsumeMessage | null): Promise<void> {
-    this.#buriedUs = Math.max(this.#buriedUs + 1, Date.now() * 1_000)
+  async add(message: QueueMessage, reason: DeathReason, raw: ConsumeMessage | null): Promise<void> {
+    this.#lastDiedUs = Math.max(this.#lastDiedUs + 1, Date.now() * 1_000)
     const { position, redriven } = message
-    const death: Record<string, string> = {
+    const deathHeaders: Record<string, string> = {
       // The time tells where the letter stood when it is gone. The rest is by chance: others may bury in the same moment.
-      [letterHeader]: `d${this.#buriedUs}-${randomBytes(8).toString('hex')}`,
+      [deadLetterNameHeader]: `d${this.#lastDiedUs}-${randomBytes(8).toString('hex')}`,
       [positionHeader]: String(position),
       [codeHeader]: reason.code,
       [reasonHeader]: reason.message.slice(0, reasonCharactersMax),
       [attemptsHeader]: String(reason.attempts),
       [diedHeader]: String(Date.now()),
-      [firstHeader]: (raw === null ? undefined : headerText(raw, firstHeader)) ?? String(position),
+      [firstPositionHeader]: (raw === null ? undefined : headerText(raw, firstPositionHeader)) ?? String(position),
       [redrivenHeader]: String(redriven),
     }
-    const ours = propertiesOf(message)
-    const properties = raw === null ? { ...ours, headers: { ...ours.headers, ...death } } : propertiesAgain(raw, death)
-    const letter = [{ exchange: '', routingKey: this.#queue, content: raw === null ? Buffer.from(message.body) : raw.content, properties }]
-    const send = (): Promise<Confirmation[]> => this.#host.publisher.send(letter)
+    const ownProperties = propertiesOf(message)
+    const properties =
+      raw === null ? { ...ownProperties, headers: { ...ownProperties.headers, ...deathHeaders } } : republishProperties(raw, deathHeaders)
+    const outgoing = [
+      { exchange: '', routingKey: this.#queue, content: raw === null ? Buffer.from(message.body) : raw.content, properties },
+    ]
+    const send = (): Promise<Confirmation[]> => this.#host.publisher.send(outgoing)
     // What a look holds does not count towards the length of the queue, and needs its room again.
-    const answers = await (this.#wasFull ? this.#turn.use(send) : send())
-    this.#wasFull = answers[0] === 'refused'
-    checkKept(letter, answers)
+    const confirmations = await (this.#wasFull ? this.#mutex.use(send) : send())
+    this.#wasFull = confirmations[0] === 'refused'
+    checkConfirmed(outgoing, confirmations)
   }
 
   /** Letters after the one named, in the order in which they died. It reads all, whatever the limit: the oldest may have come back last. */
   async list(after: string | undefined, limit: number): Promise<DeadMessage[]> {
-    return this.#look(async (letters) => {
-      const from = after === undefined ? 0 : indexAfter(letters, after)
-      return letters.slice(from, from + limit).map((letter) => this.#read(letter))
+    return this.#browse(async (entries) => {
+      const from = after === undefined ? 0 : indexAfter(entries, after)
+      return entries.slice(from, from + limit).map((entry) => this.#toDeadMessage(entry))
     })
   }
 
   async count(): Promise<number> {
     const { consuming, options } = this.#host
-    const there = await withChannel(consuming, options, (channel) => this.#counts.of(channel, this.#queue))
-    return there + (await countEvicted(consuming, options, this.#queue))
+    const queued = await withChannel(consuming, options, (channel) => this.#counts.count(channel, this.#queue))
+    return queued + (await countEvicted(consuming, options, this.#queue))
   }
 
   redrive({ letters: names, limit }: RedriveOptions): Promise<number> {
-    return this.#look(async (letters, forget) => {
-      const asked = names === undefined ? letters.slice(0, limit) : letters.filter(({ letter }) => names.includes(letter))
+    return this.#browse(async (entries, remove) => {
+      const requested =
+        names === undefined ? entries.slice(0, limit) : entries.filter(({ deadLetterName }) => names.includes(deadLetterName))
       let latest = 0
-      const chosen = asked
-        .map((letter) => {
+      const chosen = requested
+        .map((entry) => {
           // One that no consumer has buried has no position: it stays behind those before it.
-          const first = headerNumber(letter.raw, firstHeader) ?? latest
+          const first = headerNumber(entry.raw, firstPositionHeader) ?? latest
           latest = Math.max(latest, first)
-          return { ...letter, first }
+          return { ...entry, first }
         })
         .sort((a, b) => a.first - b.first)
         .slice(0, limit)
       const outgoing = chosen.map(({ raw, partition }) => ({
         exchange: '',
-        routingKey: messagesName(this.#host.name, this.#group, partition),
+        routingKey: partitionQueueName(this.#host.name, this.#group, partition),
         content: raw.content,
-        properties: propertiesAgain(raw, { ...letterOnly, [redrivenHeader]: String((headerNumber(raw, redrivenHeader) ?? 0) + 1) }),
+        properties: republishProperties(raw, {
+          ...clearedDeadLetterHeaders,
+          [redrivenHeader]: String((headerNumber(raw, redrivenHeader) ?? 0) + 1),
+        }),
       }))
-      const answers = await this.#host.publisher.send(outgoing)
-      const back = chosen.filter((_, index) => answers[index] === 'confirmed')
+      const confirmations = await this.#host.publisher.send(outgoing)
+      const redriven = chosen.filter((_, index) => confirmations[index] === 'confirmed')
       // Only now that they are in their queue: a crash in between gives them twice, under their ids.
-      await forget(back.map(({ raw }) => raw))
-      const messages = back.filter(({ raw }) => headerText(raw, trackHeader) !== undefined).map((letter) => this.#read(letter).message)
-      await this.#host.note(
+      await remove(redriven.map(({ raw }) => raw))
+      const messages = redriven
+        .filter(({ raw }) => headerText(raw, trackHeader) !== undefined)
+        .map((entry) => this.#toDeadMessage(entry).message)
+      await this.#host.noteChange(
         this.#group,
         'queued',
         messages.map((message) => ({ ...message, availableAt: null, redriven: message.redriven + 1 })),
       )
-      checkKept(outgoing, answers)
-      return back.length
+      checkConfirmed(outgoing, confirmations)
+      return redriven.length
     })
   }
 
   drop(names: readonly string[]): Promise<number> {
-    return this.#look(async (letters, forget) => {
-      const chosen = letters.filter(({ letter }) => names.includes(letter))
-      await forget(chosen.map(({ raw }) => raw))
+    return this.#browse(async (entries, remove) => {
+      const chosen = entries.filter(({ deadLetterName }) => names.includes(deadLetterName))
+      await remove(chosen.map(({ raw }) => raw))
       // No consumer has ended the status of these.
-      const evicted = chosen.filter(({ raw }) => headerText(raw, letterHeader) === undefined).map((letter) => this.#read(letter).message)
-      await this.#host.note(this.#group, 'cancelled', evicted)
+      const evicted = chosen
+        .filter(({ raw }) => headerText(raw, deadLetterNameHeader) === undefined)
+        .map((entry) => this.#toDeadMessage(entry).message)
+      await this.#host.noteChange(this.#group, 'cancelled', evicted)
       return chosen.length
     })
   }
 
-  #look<T>(run: (letters: readonly Letter[], forget: Forget) => Promise<T>): Promise<T> {
-    return this.#turn.use(() => browse(this.#host, this.#queue, (messages, forget) => run(this.#letters(messages), forget)))
+  #browse<T>(run: (entries: readonly DeadLetterEntry[], remove: RemoveMessages) => Promise<T>): Promise<T> {
+    return this.#mutex.use(() => browse(this.#host, this.#queue, (messages, remove) => run(this.#toEntries(messages), remove)))
   }
 
   /** A name is for one letter, whatever was dropped before. Copies are numbered. */
-  #letters(messages: readonly ConsumeMessage[]): Letter[] {
+  #toEntries(messages: readonly ConsumeMessage[]): DeadLetterEntry[] {
     const copies = new Map<string, number>()
-    const own = [this.#queue, evictedName(this.#queue)]
-    const letters = messages.map((raw) => {
+    const own = [this.#queue, evictedQueueName(this.#queue)]
+    const entries = messages.map((raw) => {
       const name = nameOf(raw)
       const copy = copies.get(name) ?? 0
       copies.set(name, copy + 1)
       const evictions = evictionsOf(raw)
       const rounds = evictions.find(({ queue }) => queue === this.#queue)?.count ?? 0
       const eviction = evictions.find(({ queue }) => !own.includes(queue))
-      return { raw, letter: copy === 0 ? name : `${name}-${copy}`, partition: placeFor(raw, this.#host), eviction, rounds }
+      return { raw, deadLetterName: copy === 0 ? name : `${name}-${copy}`, partition: partitionFor(raw, this.#host), eviction, rounds }
     })
     // Those that were evicted from here have come back behind younger ones. Within one second, the older has had more looks.
-    const isTurned = letters.some(({ rounds }) => rounds > 0)
-    return isTurned ? letters.sort((a, b) => diedUsOf(a) - diedUsOf(b) || b.rounds - a.rounds) : letters
+    const isReordered = entries.some(({ rounds }) => rounds > 0)
+    return isReordered ? entries.sort((a, b) => diedUsOf(a) - diedUsOf(b) || b.rounds - a.rounds) : entries
   }
 
-  #read({ raw, letter, partition, eviction }: Letter): DeadMessage {
+  #toDeadMessage({ raw, deadLetterName, partition, eviction }: DeadLetterEntry): DeadMessage {
     return {
-      letter,
+      letter: deadLetterName,
       message: messageFrom(raw, partition, this.#host, headerNumber(raw, positionHeader) ?? 0),
       reason: {
         code: headerText(raw, codeHeader) ?? (eviction === undefined ? 'unknown' : 'message-evicted'),
-        message: headerText(raw, reasonHeader) ?? (eviction === undefined ? '' : whyEvicted(eviction)),
+        message: headerText(raw, reasonHeader) ?? (eviction === undefined ? '' : evictionMessage(eviction)),
         attempts: headerNumber(raw, attemptsHeader) ?? 0,
       },
       diedAt: headerNumber(raw, diedHeader) ?? eviction?.at ?? 0,
@@ -196,23 +210,23 @@ export class DeadLetters {
 }
 
 /** Where the letters after one begin. One that is gone stood before the first that died later; without a time in its name, before all. */
-function indexAfter(letters: readonly Letter[], name: string): number {
-  const found = letters.findIndex(({ letter }) => letter === name)
-  const diedUs = timeIn(name)
+function indexAfter(entries: readonly DeadLetterEntry[], name: string): number {
+  const found = entries.findIndex(({ deadLetterName }) => deadLetterName === name)
+  const diedUs = timeInName(name)
   if (found >= 0 || diedUs === null) return found + 1
-  const later = letters.findIndex((letter) => diedUsOf(letter) >= diedUs)
-  return later < 0 ? letters.length : later
+  const later = entries.findIndex((entry) => diedUsOf(entry) >= diedUs)
+  return later < 0 ? entries.length : later
 }
 
 /** The broker counts in seconds, and evicts when a consumer ends: after what that has buried in the same second. */
-const diedUsOf = ({ letter, raw, eviction }: Letter): number =>
-  timeIn(letter) ?? (headerNumber(raw, diedHeader) ?? (eviction === undefined ? 0 : eviction.at + 999)) * 1_000
+const diedUsOf = ({ deadLetterName, raw, eviction }: DeadLetterEntry): number =>
+  timeInName(deadLetterName) ?? (headerNumber(raw, diedHeader) ?? (eviction === undefined ? 0 : eviction.at + 999)) * 1_000
 
-const whyEvicted = ({ queue, reason }: Eviction): string =>
+const evictionMessage = ({ queue, reason }: Eviction): string =>
   `RabbitMQ removed the message from '${queue}' (${reason}). Its handler may never have run. Exempt the queues headrace:* from that policy, and redrive the message.`
 
 /** Letters of earlier releases and of other programs have none. */
-function timeIn(name: string): number | null {
+function timeInName(name: string): number | null {
   const digits = /^d(\d{16})-/.exec(name)?.[1]
   return digits === undefined ? null : Number(digits)
 }
@@ -222,10 +236,10 @@ function timeIn(name: string): number | null {
  * a key alike (their names begin with a dash): those are told apart by what they hold.
  */
 function nameOf(raw: ConsumeMessage): string {
-  const name = headerText(raw, letterHeader)
+  const name = headerText(raw, deadLetterNameHeader)
   if (name !== undefined && !name.startsWith('-')) return name
   // The broker puts headers into another order when it delivers a message again.
-  const { headers, ...properties } = propertiesAgain(raw, {})
-  const held = JSON.stringify([properties, Object.entries(headers ?? {}).sort()])
-  return `${name ?? 'foreign'}-${createHash('sha256').update(held).update(raw.content).digest('hex').slice(0, 16)}`
+  const { headers, ...properties } = republishProperties(raw, {})
+  const fingerprint = JSON.stringify([properties, Object.entries(headers ?? {}).sort()])
+  return `${name ?? 'foreign'}-${createHash('sha256').update(fingerprint).update(raw.content).digest('hex').slice(0, 16)}`
 }

@@ -1,7 +1,7 @@
 /** The moment before delayed messages are due, by a clock that jumps. */
 import type { ConsumeMessage } from 'amqplib'
 import { afterEach, expect, it, vi } from 'vitest'
-import { DueSoon } from './delay-queues.ts'
+import { DueBuffer } from './delay-queues.ts'
 
 afterEach(() => {
   vi.useRealTimers()
@@ -15,15 +15,15 @@ for (const backMs of [3_600_000, 30 * 86_400_000])
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date'] })
     const start = 1_800_000_000_000
     vi.setSystemTime(start)
-    const told: string[] = []
-    const soon = new DueSoon((due) => told.push(...due.map((raw) => raw.properties.messageId as string)), new AbortController().signal)
-    expect(soon.keeps(message('a', start + 90))).toBe(true)
+    const dueIds: string[] = []
+    const soon = new DueBuffer((due) => dueIds.push(...due.map((raw) => raw.properties.messageId as string)), new AbortController().signal)
+    expect(soon.tryAdd(message('a', start + 90))).toBe(true)
     vi.advanceTimersByTime(50)
     vi.setSystemTime(start + 50 - backMs)
     vi.advanceTimersByTime(200)
-    expect(told).toEqual([])
+    expect(dueIds).toEqual([])
     vi.setSystemTime(start + 250)
-    expect(soon.keeps(message('b', start + 340))).toBe(true)
+    expect(soon.tryAdd(message('b', start + 340))).toBe(true)
     vi.advanceTimersByTime(500)
-    expect(told).toEqual(['a', 'b'])
+    expect(dueIds).toEqual(['a', 'b'])
   })

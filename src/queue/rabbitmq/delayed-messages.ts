@@ -1,119 +1,121 @@
 /** The delayed messages of a topic, for operators: they are looked at, moved and cancelled in the queues where they wait. */
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { Permits } from '../../std/async/semaphore.ts'
+import { Semaphore } from '../../std/async/semaphore.ts'
 import type { QueueMessage } from '../contract.ts'
-import { browse, browseMax, type Forget, type Holding, wholeQueue } from './inspection/browse.ts'
-import { stateOf, withChannel } from './channel-calls.ts'
+import { browse, browseMax, type RemoveMessages, type BrowseOptions, browseWholeQueue } from './inspection/browse.ts'
+import { queueStateOf, withChannel } from './channel-calls.ts'
 import type { DeadLettersHost } from './dead-letters.ts'
-import { countIntake, CountsBesideLooks, withLookTurn } from './inspection/inspection-lock.ts'
+import { countIntake, InspectionSafeCounts, withInspectionLock } from './inspection/inspection-lock.ts'
 import { allGroups, type Change } from './status/status-index.ts'
-import { intakeName, intakePrefetch, queuePrefix, waitName, waitSteps } from './topology.ts'
-import { delayed, dueOf, targetOf } from './delay-queues.ts'
-import { idOf, messageFrom, placeFor, propertiesAgain } from './message-format.ts'
+import { intakeName, intakePrefetch, queuePrefix, delayQueueName, delayStepsMs } from './topology.ts'
+import { toDelayed, dueAtOf, targetQueueOf } from './delay-queues.ts'
+import { idOf, messageFrom, partitionFor, republishProperties } from './message-format.ts'
 
-type Look = (messages: readonly ConsumeMessage[], forget: Forget) => Promise<void>
+type Visitor = (messages: readonly ConsumeMessage[], remove: RemoveMessages) => Promise<void>
 
 /** A message that is held does not become due, so a list hardly waits for those that have gone on since they were counted. */
-const briefly: Holding = { ...wholeQueue, quietMs: 100 }
+const quickBrowse: BrowseOptions = { ...browseWholeQueue, quietMs: 100 }
 
 export class DelayedMessages {
   readonly #host: DeadLettersHost
-  readonly #counts: CountsBesideLooks
+  readonly #counts: InspectionSafeCounts
   /** Calls in this process wait here in order, so that only one at a time asks the broker for the inspection lock. */
-  readonly #turn = new Permits(1)
+  readonly #mutex = new Semaphore(1)
 
   constructor(host: DeadLettersHost) {
     this.#host = host
-    this.#counts = new CountsBesideLooks(host)
+    this.#counts = new InspectionSafeCounts(host)
   }
 
   /** With all of the intake: nobody can tell which of those are due. */
   async count(channel: Channel): Promise<number> {
     const { name, options } = this.#host
-    const waiting = await this.#countWaits(channel)
-    return waiting.reduce((sum, each) => sum + each) + (await stateOf(channel, options, intakeName(name))).ready
+    const waiting = await this.#countDelayQueues(channel)
+    return waiting.reduce((sum, each) => sum + each) + (await queueStateOf(channel, options, intakeName(name))).ready
   }
 
   /** Not those of the intake: it has the messages of other clients, too, whose order a `delivery-limit` would turn. */
   async list(group: string, limit: number): Promise<QueueMessage[]> {
     const { name, consuming, options } = this.#host
-    const waiting = await withChannel(consuming, options, (channel) => this.#countWaits(channel))
+    const waiting = await withChannel(consuming, options, (channel) => this.#countDelayQueues(channel))
     if (waiting.some((count) => count > browseMax))
-      throw tooMany(
+      throw tooManyDelayedError(
         name,
         waiting.reduce((sum, each) => sum + each),
       )
     const found: QueueMessage[] = []
-    const list: Look = async (messages) => {
+    const list: Visitor = async (messages) => {
       for (const raw of messages) {
         // A retry waits for its group alone.
-        if (targetOf(raw)?.startsWith(`${queuePrefix(name)}${group}:`) === false) continue
-        const message = messageFrom(raw, placeFor(raw, this.#host), this.#host, 0)
-        found.push({ ...message, availableAt: Math.floor(dueOf(raw)) })
+        if (targetQueueOf(raw)?.startsWith(`${queuePrefix(name)}${group}:`) === false) continue
+        const message = messageFrom(raw, partitionFor(raw, this.#host), this.#host, 0)
+        found.push({ ...message, availableAt: Math.floor(dueAtOf(raw)) })
       }
     }
-    await this.#turn.use(() => this.#lookAtWaits(list, briefly))
+    await this.#mutex.use(() => this.#browseDelayQueues(list, quickBrowse))
     if (found.length === 0) {
       const ready = await this.#countIntake()
-      if (ready > 0) throw inIntake(name, ready)
+      if (ready > 0) throw intakeNotEmptyError(name, ready)
     }
     return found.sort((a, b) => (a.availableAt ?? 0) - (b.availableAt ?? 0)).slice(0, limit)
   }
 
   async reschedule(id: string, dueAt: number): Promise<boolean> {
     const { name } = this.#host
-    const moved = await this.#takeOut([id], (messages) =>
-      this.#host.keep(messages.map((raw) => delayed(name, raw.content, propertiesAgain(raw, {}), dueAt, targetOf(raw)))),
+    const moved = await this.#remove([id], (messages) =>
+      this.#host.sendConfirmed(
+        messages.map((raw) => toDelayed(name, raw.content, republishProperties(raw, {}), dueAt, targetQueueOf(raw))),
+      ),
     )
-    await this.#note('moved', moved, dueAt)
+    await this.#noteChange('moved', moved, dueAt)
     return moved.length > 0
   }
 
   /** What waits in a partition belongs to its consumer, and stays. */
   async cancel(ids: readonly string[]): Promise<number> {
-    const gone = await this.#takeOut(ids, async () => {})
-    await this.#note('cancelled', gone, null)
-    return new Set(gone.map((raw) => idOf(raw))).size
+    const removed = await this.#remove(ids, async () => {})
+    await this.#noteChange('cancelled', removed, null)
+    return new Set(removed.map((raw) => idOf(raw))).size
   }
 
-  async #note(change: Change, changed: readonly ConsumeMessage[], availableAt: number | null): Promise<void> {
+  async #noteChange(change: Change, changed: readonly ConsumeMessage[], availableAt: number | null): Promise<void> {
     const host = this.#host
-    const groupOf = (raw: ConsumeMessage): string => targetOf(raw)?.slice(queuePrefix(host.name).length).split(':')[0] ?? allGroups
-    const read = (raw: ConsumeMessage): QueueMessage => ({ ...messageFrom(raw, placeFor(raw, host), host, 0), availableAt })
+    const groupOf = (raw: ConsumeMessage): string => targetQueueOf(raw)?.slice(queuePrefix(host.name).length).split(':')[0] ?? allGroups
+    const read = (raw: ConsumeMessage): QueueMessage => ({ ...messageFrom(raw, partitionFor(raw, host), host, 0), availableAt })
     for (const group of new Set(changed.map(groupOf)))
-      await host.note(group, change, changed.filter((raw) => groupOf(raw) === group).map(read))
+      await host.noteChange(group, change, changed.filter((raw) => groupOf(raw) === group).map(read))
   }
 
-  /** `before` is done with them while they are still there. */
-  async #takeOut(ids: readonly string[], before: (messages: readonly ConsumeMessage[]) => Promise<void>): Promise<ConsumeMessage[]> {
-    const gone: ConsumeMessage[] = []
+  /** `beforeRemove` is done with them while they are still there. */
+  async #remove(ids: readonly string[], beforeRemove: (messages: readonly ConsumeMessage[]) => Promise<void>): Promise<ConsumeMessage[]> {
+    const removed: ConsumeMessage[] = []
     const missing = new Set(ids)
-    const take: Look = async (messages, forget) => {
+    const take: Visitor = async (messages, remove) => {
       const chosen = messages.filter((raw) => ids.includes(idOf(raw) ?? ''))
-      await before(chosen)
-      await forget(chosen)
-      gone.push(...chosen)
+      await beforeRemove(chosen)
+      await remove(chosen)
+      removed.push(...chosen)
       for (const raw of chosen) missing.delete(idOf(raw) ?? '')
     }
     // In one turn: else another process could move a message to a queue that was looked at already.
-    const everywhere = async (turn: Channel): Promise<void> => {
-      const holding = { ...wholeQueue, turn }
-      await this.#lookAtWaits(take, holding)
+    const browseAll = async (lockChannel: Channel): Promise<void> => {
+      const browseOptions = { ...browseWholeQueue, lockChannel }
+      await this.#browseDelayQueues(take, browseOptions)
       // Also when all are found: what was published twice under its id is there twice.
-      await this.#lookAtIntake({ ...holding, held: intakePrefetch }, take)
+      await this.#browseIntake({ ...browseOptions, prefetch: intakePrefetch }, take)
       if (missing.size === 0) return
       // One that is missed would come: that is worse than an order that turns.
-      const { ready } = await stateOf(turn, this.#host.options, intakeName(this.#host.name))
-      if (ready > intakePrefetch) await this.#lookAtIntake(holding, take)
+      const { ready } = await queueStateOf(lockChannel, this.#host.options, intakeName(this.#host.name))
+      if (ready > intakePrefetch) await this.#browseIntake(browseOptions, take)
     }
-    await this.#turn.use(() => withLookTurn(this.#host, everywhere))
-    return gone
+    await this.#mutex.use(() => withInspectionLock(this.#host, browseAll))
+    return removed
   }
 
-  async #countWaits(channel: Channel): Promise<number[]> {
+  async #countDelayQueues(channel: Channel): Promise<number[]> {
     const counts: number[] = []
-    for (const ms of waitSteps) counts.push(await this.#counts.of(channel, waitName(this.#host.name, ms)))
+    for (const ms of delayStepsMs) counts.push(await this.#counts.count(channel, delayQueueName(this.#host.name, ms)))
     return counts
   }
 
@@ -123,29 +125,29 @@ export class DelayedMessages {
   }
 
   /** Messages go from longer waits to shorter ones, so these are looked at last. */
-  async #lookAtWaits(look: Look, holding: Holding): Promise<void> {
-    for (const ms of waitSteps.toReversed()) await browse(this.#host, waitName(this.#host.name, ms), look, holding)
+  async #browseDelayQueues(visit: Visitor, browseOptions: BrowseOptions): Promise<void> {
+    for (const ms of delayStepsMs.toReversed()) await browse(this.#host, delayQueueName(this.#host.name, ms), visit, browseOptions)
   }
 
   /** Without a consumer of the topic, messages stay there between two waits. To hold more than `intakePrefetch` of them is for a second look. */
-  async #lookAtIntake(holding: Holding, look: Look): Promise<void> {
-    const waiting: Look = (messages, forget) =>
-      look(
-        messages.filter((raw) => dueOf(raw) > 0),
-        forget,
+  async #browseIntake(browseOptions: BrowseOptions, visit: Visitor): Promise<void> {
+    const waiting: Visitor = (messages, remove) =>
+      visit(
+        messages.filter((raw) => dueAtOf(raw) > 0),
+        remove,
       )
-    await browse(this.#host, intakeName(this.#host.name), waiting, holding)
+    await browse(this.#host, intakeName(this.#host.name), waiting, browseOptions)
   }
 }
 
-const tooMany = (topic: string, count: number): HeadraceError =>
+const tooManyDelayedError = (topic: string, count: number): HeadraceError =>
   new HeadraceError(
     'queue-unsupported',
     `The topic '${topic}' has ${count} delayed messages. RabbitMQ can list them only by holding them back, and with more than ${browseMax} they would be delivered late. Use counts instead.`,
     { details: { topic, delayed: count } },
   )
 
-const inIntake = (topic: string, intake: number): HeadraceError =>
+const intakeNotEmptyError = (topic: string, intake: number): HeadraceError =>
   new HeadraceError(
     'queue-unsupported',
     `The intake of '${topic}' has ${intake} waiting. These may be delayed messages, and RabbitMQ cannot show them without taking them. Try again when a consumer of the topic has forwarded them.`,

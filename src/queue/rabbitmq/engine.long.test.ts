@@ -10,9 +10,17 @@ import { type RabbitmqQueueEngine, rabbitmqQueue } from '../../entries/rabbitmq.
 import { type QueueLease, type QueueTopic, sharedPartition, type TopicOptions } from '../contract.ts'
 import type { DeadLettersHost } from './dead-letters.ts'
 import { rabbitmqHarness } from './test-support/harness.ts'
-import { LeaseToken, type TokenHost } from './leases/lease-token.ts'
-import { stateOf, withChannel } from './channel-calls.ts'
-import { deadName, declareDefinition, definitionName, intakeName, leaseName, messagesName, scheduleName } from './topology.ts'
+import { LeaseToken, type BrokerContext } from './leases/lease-token.ts'
+import { queueStateOf, withChannel } from './channel-calls.ts'
+import {
+  deadLetterQueueName,
+  declareDefinition,
+  definitionName,
+  intakeName,
+  leaseName,
+  partitionQueueName,
+  scheduleName,
+} from './topology.ts'
 
 const missing = serverMissing('rabbitmq')
 
@@ -47,7 +55,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
       const topic = await engine.declare({ name: 'positions', partitions: 1, groups: ['g'], messagesMax: 1_000 })
       const message = { partition: 0, key: 'k', headers: {}, body: '{}', publishedAt: 1, availableAt: null }
       for (const at of [1, 2]) await topic.appendDue('tick', at, { ...message, id: `at-${at}` })
-      const token = await LeaseToken.claim(topic as unknown as TokenHost, scheduleName('tick'))
+      const token = await LeaseToken.claim(topic as unknown as BrokerContext, scheduleName('tick'))
       expect(token?.base).toBe(0)
       const positions: number[] = []
       while (positions.length < 2) {
@@ -68,25 +76,25 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
     const engine = rabbitmqQueue({ url })
     try {
       const topic = await engine.declare(topicOf('late', ['g']))
-      const host = topic as unknown as TokenHost & DeadLettersHost
+      const host = topic as unknown as BrokerContext & DeadLettersHost
       const queue = leaseName('late', 'g', 0)
       const claimed = async (): Promise<LeaseToken> => (await LeaseToken.claim(host, queue)) ?? claimed()
       await (await topic.lease({ group: 'g', partition: 0, ttlMs: 60_000 }))?.release()
-      const [holder, tries] = [await claimed(), { attempts: 3, crashes: 2 }]
-      await holder.note([['m', tries]])
+      const [holder, attemptCounts] = [await claimed(), { attempts: 3, crashes: 2 }]
+      await holder.recordAttempts([['m', attemptCounts]])
       await holder.release(70)
       const stale = { kind: 'lease', epoch: 1, reserved: 7, isHeld: true, tries: {}, nonce: 'n' }
       const properties = { messageId: 'lease-n', persistent: true, mandatory: true }
-      await host.keep([{ exchange: '', routingKey: queue, content: Buffer.from(JSON.stringify(stale)), properties }])
+      await host.sendConfirmed([{ exchange: '', routingKey: queue, content: Buffer.from(JSON.stringify(stale)), properties }])
       const next = await claimed()
-      expect(next.triesOf('m')).toEqual(tries)
+      expect(next.attemptCountsOf('m')).toEqual(attemptCounts)
       expect(next.previousDied).toBe(false)
       expect(next.base).toBe(70)
       // Whatever it notes, and whoever asks meanwhile, one record is left.
-      await next.note([['m', tries]])
+      await next.recordAttempts([['m', attemptCounts]])
       expect(await LeaseToken.claim(host, queue)).toBeNull()
       await next.release(80)
-      const state = () => withChannel(host.consuming, host.options, (channel) => stateOf(channel, host.options, queue))
+      const state = () => withChannel(host.consuming, host.options, (channel) => queueStateOf(channel, host.options, queue))
       await expect.poll(state).toEqual({ ready: 1, consumers: 0 })
     } finally {
       await engine.close()
@@ -96,14 +104,14 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
   it('finds no topic of which only some groups are declared: the others would miss what is published', async ({ expect }) => {
     const [engine, another] = [rabbitmqQueue({ url }), rabbitmqQueue({ url })]
     try {
-      const { consuming, options } = (await engine.declare(topicOf('other', ['g']))) as unknown as TokenHost
+      const { consuming, options } = (await engine.declare(topicOf('other', ['g']))) as unknown as BrokerContext
       const half = topicOf('half', ['mail', 'stock'])
       // A queue in the way ends the declaration in the middle, as a crash does.
-      const inTheWay = messagesName(half.name, 'stock', 1)
-      await withChannel(consuming, options, (channel) => channel.assertQueue(inTheWay))
+      const conflictingQueue = partitionQueueName(half.name, 'stock', 1)
+      await withChannel(consuming, options, (channel) => channel.assertQueue(conflictingQueue))
       await expect(engine.declare(half)).rejects.toMatchObject({ code: 'topic-differs' })
       for (const groups of [[], ['stock']]) await expect(another.find?.(half.name, groups)).rejects.toMatchObject({ code: 'topic-unknown' })
-      await withChannel(consuming, options, (channel) => channel.deleteQueue(inTheWay))
+      await withChannel(consuming, options, (channel) => channel.deleteQueue(conflictingQueue))
       await engine.declare(half)
       for (const groups of [[], ['stock']]) expect(await another.find?.(half.name, groups)).toMatchObject({ partitions: half.partitions })
       // To look makes no queue, also when somebody has deleted it.
@@ -124,10 +132,10 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
       const message = { partition: 0, key: 'k', id: 'a', headers: {}, body: '1', publishedAt: 1, availableAt: null }
       // Afterwards both know how much room there is, and send at once.
       for (const topic of [there, gone]) await topic.append([{ ...message, id: 'first' }])
-      const { consuming, options } = gone as unknown as TokenHost
-      await withChannel(consuming, options, (channel) => channel.deleteQueue(messagesName('gone', 'g', 0)))
-      const answers = await Promise.allSettled([there.append([message]), gone.append([message])])
-      expect(answers).toMatchObject([{ value: ['kept'] }, { reason: { code: 'topic-unknown' } }])
+      const { consuming, options } = gone as unknown as BrokerContext
+      await withChannel(consuming, options, (channel) => channel.deleteQueue(partitionQueueName('gone', 'g', 0)))
+      const results = await Promise.allSettled([there.append([message]), gone.append([message])])
+      expect(results).toMatchObject([{ value: ['kept'] }, { reason: { code: 'topic-unknown' } }])
     } finally {
       await engine.close()
     }
@@ -138,19 +146,19 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
     try {
       const topic = await engine.declare(topicOf('alike', ['g']))
       // Versions 0.1.0 and 0.2.0 may have named several alike, and other programs name none.
-      const letterOf = (messageId: string, headers: Record<string, string>) => ({
+      const deadLetterOf = (messageId: string, headers: Record<string, string>) => ({
         exchange: '',
-        routingKey: deadName('alike', 'g'),
+        routingKey: deadLetterQueueName('alike', 'g'),
         content: Buffer.from('1'),
         properties: { persistent: true, mandatory: true, messageId, headers },
       })
       const ids = ['a', 'b', 'c', 'd', 'e', 'f', 'f']
-      await (topic as unknown as DeadLettersHost).keep(
-        ids.map((id, index) => letterOf(id, { z: '1', ...(index < 4 ? { 'headrace:letter': '-1-1766534400000001' } : {}), a: '1' })),
+      await (topic as unknown as DeadLettersHost).sendConfirmed(
+        ids.map((id, index) => deadLetterOf(id, { z: '1', ...(index < 4 ? { 'headrace:letter': '-1-1766534400000001' } : {}), a: '1' })),
       )
-      const letters = await topic.deadLetters({ group: 'g', limit: 10 })
-      expect(new Set(letters.map(({ letter }) => letter)).size).toBe(ids.length)
-      const named = (id: string) => letters.filter(({ message }) => message.id === id).map(({ letter }) => letter)
+      const deadLetters = await topic.deadLetters({ group: 'g', limit: 10 })
+      expect(new Set(deadLetters.map(({ letter }) => letter)).size).toBe(ids.length)
+      const named = (id: string) => deadLetters.filter(({ message }) => message.id === id).map(({ letter }) => letter)
       for (const id of ['a', 'b', 'e']) expect(await topic.drop({ group: 'g', letters: named(id) })).toBe(1)
       expect(await topic.redrive({ group: 'g', letters: named('c'), limit: 10 })).toBe(1)
       expect((await topic.deadLetters({ group: 'g', limit: 10 })).map(({ message }) => message.id)).toEqual(['d', 'f', 'f'])
@@ -163,8 +171,8 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
     const [engine, another] = [rabbitmqQueue({ url }), rabbitmqQueue({ url })]
     try {
       const topic = await engine.declare({ name: 'moved', partitions: 1, groups: ['g'], messagesMax: 3 })
-      const { consuming, options, keep } = topic as unknown as DeadLettersHost
-      const full = messagesName('moved', 'full', 0)
+      const { consuming, options, sendConfirmed } = topic as unknown as DeadLettersHost
+      const full = partitionQueueName('moved', 'full', 0)
       const bound = { 'x-queue-type': 'quorum', 'x-max-length': 1, 'x-overflow': 'reject-publish' }
       await withChannel(consuming, options, (channel) => channel.assertQueue(full, { arguments: bound }))
       const ids = Array.from({ length: 10 }, (_, index) => String(index))
@@ -174,16 +182,16 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
         content: Buffer.from('1'),
         properties: { persistent: true, mandatory: true, messageId, headers: { 'headrace:key': 'k', ...headers } },
       })
-      const toGone = sent('gone', { 'headrace:to': messagesName('moved', 'gone', 0) })
+      const toGone = sent('gone', { 'headrace:to': partitionQueueName('moved', 'gone', 0) })
       const toFull = ['a', 'b', 'c', 'd'].map((id) => sent(id, { 'headrace:to': full }))
-      await keep.call(topic, [toGone, ...toFull, ...ids.map((id) => sent(id))])
+      await sendConfirmed.call(topic, [toGone, ...toFull, ...ids.map((id) => sent(id))])
       const late = { partition: 0, key: 'k', id: 'late', headers: {}, body: '1', publishedAt: 1, availableAt: Date.now() + 500 }
       expect(await topic.append([late])).toEqual(['kept'])
       expect(await taken(topic, ids.length + 1)).toEqual([...ids, 'late'])
       await engine.close()
       // What has no queue any more is gone; the others wait.
-      const waiting = (queue: string) => withChannel(next.consuming, next.options, (channel) => stateOf(channel, next.options, queue))
-      const next = (await another.declare({ name: 'moved', partitions: 1, groups: ['g'], messagesMax: 3 })) as unknown as TokenHost
+      const waiting = (queue: string) => withChannel(next.consuming, next.options, (channel) => queueStateOf(channel, next.options, queue))
+      const next = (await another.declare({ name: 'moved', partitions: 1, groups: ['g'], messagesMax: 3 })) as unknown as BrokerContext
       await expect.poll(async () => (await waiting(full)).ready + (await waiting(intakeName('moved'))).ready).toBe(toFull.length)
     } finally {
       await Promise.all([engine.close(), another.close()])
@@ -200,8 +208,8 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
       for (const id of ids) {
         // The sixth process is another one.
         if (id === '6') vi.resetModules()
-        const { delayed } = await import('./delay-queues.ts')
-        await (topic as unknown as DeadLettersHost).keep([delayed('moment', Buffer.from('1'), properties(id), dueAt)])
+        const { toDelayed } = await import('./delay-queues.ts')
+        await (topic as unknown as DeadLettersHost).sendConfirmed([toDelayed('moment', Buffer.from('1'), properties(id), dueAt)])
         await pause(20)
       }
       await pause(dueAt - Date.now() + 100)
@@ -218,7 +226,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
       const topic = await closing.declare(declared)
       const again = await next.declare(declared)
       const ids = Array.from({ length: 5_000 }, (_, index) => String(index))
-      await (topic as unknown as DeadLettersHost).keep(
+      await (topic as unknown as DeadLettersHost).sendConfirmed(
         ids.map((messageId) => ({
           exchange: '',
           routingKey: intakeName('closing'),
@@ -263,8 +271,8 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
           await one?.putBack(deadly, { attempts: 2, crashes: 2 }, 0)
           back += 1
         }
-      const given = await Promise.all([next(one), next(two)])
-      expect(given.map((messages) => messages.map(({ crashes }) => crashes))).toEqual([[2], [2]])
+      const batches = await Promise.all([next(one), next(two)])
+      expect(batches.map((messages) => messages.map(({ crashes }) => crashes))).toEqual([[2], [2]])
     } finally {
       await engine.close()
     }
@@ -305,7 +313,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
       windows.add(confirmWindow)
       await new Promise((resolve) => setImmediate(resolve))
     }
-    assert.ok((await appending).every((answer) => answer === 'kept'))
+    assert.ok((await appending).every((result) => result === 'kept'))
     return { most, windows: [...windows] }
   }
 

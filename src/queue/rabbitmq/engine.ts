@@ -22,9 +22,9 @@ import {
   queueClosed,
 } from '../contract.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { within } from '../../std/async/timeout.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
 import { RabbitConnection } from './connection.ts'
-import { type KnownOptions, knownOptions, type RabbitmqQueueOptions } from './options.ts'
+import { type ResolvedOptions, resolveOptions, type RabbitmqQueueOptions } from './options.ts'
 import { findPartitions, hasExchange, hasFirstFormat } from './inspection/find-topic.ts'
 import { Publisher } from './publishing/publisher.ts'
 import { RabbitTopic } from './topic.ts'
@@ -33,7 +33,7 @@ import { checkNotUpgrading, upgradeTopic, warnOfOldQueues } from './upgrade.ts'
 import { withOldCapabilities } from '../../deprecated/queue/capabilities.ts'
 
 /** How long a closing queue waits for the broker to have what it moves, in milliseconds. */
-const lastSentMs = 2_000
+const closeFlushMs = 2_000
 
 export const rabbitmqQueueCapabilities: QueueCapabilities = withOldCapabilities({
   expires: false,
@@ -74,15 +74,15 @@ export function rabbitmqQueue(options: RabbitmqQueueOptions = {}): RabbitmqQueue
 class RabbitQueueEngine implements RabbitmqQueueEngine {
   readonly engine = 'rabbitmq'
   readonly capabilities = rabbitmqQueueCapabilities
-  readonly options: KnownOptions
+  readonly options: ResolvedOptions
   readonly consuming: RabbitConnection
   readonly publisher: Publisher
   readonly #publishing: RabbitConnection
   readonly #topics = new Map<string, RabbitTopic>()
-  readonly #life = new Lifetime(queueClosed)
+  readonly #lifetime = new Lifetime(queueClosed)
 
   constructor(options: RabbitmqQueueOptions) {
-    this.options = knownOptions(options)
+    this.options = resolveOptions(options)
     this.#publishing = new RabbitConnection(this.options, 'publisher')
     this.consuming = new RabbitConnection(this.options, 'consumer')
     this.publisher = new Publisher(this.#publishing, this.options)
@@ -104,23 +104,23 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
 
   async declare(options: TopicOptions): Promise<QueueTopic> {
     checkTopic(options)
-    this.#life.check()
+    this.#lifetime.throwIfClosed()
     const { name, partitions } = options
-    const known = this.#topics.get(name)
-    if (known !== undefined && known.partitions !== partitions) throw partitionsDiffer(name, known.partitions, partitions)
+    const existing = this.#topics.get(name)
+    if (existing !== undefined && existing.partitions !== partitions) throw partitionsDiffer(name, existing.partitions, partitions)
     await checkNotUpgrading(this, name, options.groups)
-    const isFirstFormat = known?.isFirstFormat ?? (await hasFirstFormat(this.consuming, this.options, name))
+    const isFirstFormat = existing?.isFirstFormat ?? (await hasFirstFormat(this.consuming, this.options, name))
     const areGuarded = await declareTopic(this.consuming, this.options, options, isFirstFormat)
-    if (!areGuarded && known === undefined) warnOfOldQueues(this, name, options.groups)
+    if (!areGuarded && existing === undefined) warnOfOldQueues(this, name, options.groups)
     const reusesIds = options.reusesIds ?? (await hasExchange(this.consuming, this.options, reusesIdsName(name)))
     const topic = this.#topic(name, partitions, isFirstFormat)
-    topic.know({ ...options, reusesIds })
+    topic.applyDeclaration({ ...options, reusesIds })
     return topic
   }
 
   async open(name: string): Promise<QueueTopic> {
     checkQueueName('topic', name)
-    this.#life.check()
+    this.#lifetime.throwIfClosed()
     const topic = this.#topics.get(name)
     if (topic === undefined) throw topicUnknown(name)
     return topic
@@ -128,7 +128,7 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
 
   async find(name: string, groups: readonly string[]): Promise<QueueTopic> {
     checkQueueName('topic', name)
-    this.#life.check()
+    this.#lifetime.throwIfClosed()
     await checkNotUpgrading(this, name, groups)
     const partitions = await findPartitions(this.consuming, this.options, name, groups)
     const isFirstFormat = await hasFirstFormat(this.consuming, this.options, name)
@@ -136,14 +136,14 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
     if (isFirstFormat) await declareTopic(this.consuming, this.options, { name, partitions, groups }, true)
     const reusesIds = await hasExchange(this.consuming, this.options, reusesIdsName(name))
     const topic = this.#topic(name, partitions, isFirstFormat)
-    topic.know({ groups, reusesIds })
+    topic.applyDeclaration({ groups, reusesIds })
     return topic
   }
 
   async upgrade(name: string, groups: readonly string[]): Promise<Upgraded> {
     checkQueueName('topic', name)
-    this.#life.check()
-    return this.#life.during(upgradeTopic(this, name, groups, this.#life.signal))
+    this.#lifetime.throwIfClosed()
+    return this.#lifetime.untilClosed(upgradeTopic(this, name, groups, this.#lifetime.signal))
   }
 
   async topics(): Promise<string[]> {
@@ -151,7 +151,7 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
   }
 
   close(): Promise<void> {
-    return this.#life.close(() => this.#close())
+    return this.#lifetime.close(() => this.#close())
   }
 
   /** A logged engine shows where it goes, never how it logs in. */
@@ -161,14 +161,14 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
 
   /** While the broker was asked, another call may have made it, or the engine been closed. */
   #topic(name: string, partitions: number, isFirstFormat: boolean): RabbitTopic {
-    this.#life.check()
+    this.#lifetime.throwIfClosed()
     const topic = this.#topics.get(name) ?? new RabbitTopic(this, name, partitions, isFirstFormat)
     this.#topics.set(name, topic)
     return topic
   }
 
   async #close(): Promise<void> {
-    await within(Promise.all([...this.#topics.values()].map((topic) => topic.close())), lastSentMs)
+    await withTimeout(Promise.all([...this.#topics.values()].map((topic) => topic.close())), closeFlushMs)
     this.publisher.close()
     await Promise.all([this.#publishing.close(), this.consuming.close()])
   }

@@ -4,9 +4,9 @@
  */
 import { tlsFailure } from '../../connections/tls.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { shown } from '../../std/text/escape.ts'
+import { escapeForDisplay } from '../../std/text/escape.ts'
 import { errorMessage, fieldOf } from '../../std/errors/thrown.ts'
-import type { KnownOptions, Target } from './options.ts'
+import type { ResolvedOptions, BrokerTarget } from './options.ts'
 
 /** An error of the client may carry the reply code of the broker. */
 export function replyCode(error: unknown): number | null {
@@ -15,59 +15,59 @@ export function replyCode(error: unknown): number | null {
 }
 
 /** Why a connection could not be opened. */
-export function connectError(target: Target, error: unknown): HeadraceError {
+export function connectError(target: BrokerTarget, error: unknown): HeadraceError {
   if (HeadraceError.is(error)) return error
   const where = `RabbitMQ at ${target.address}`
-  const said = errorMessage(error)
-  const failure = tlsFailure(where, said)
+  const text = errorMessage(error)
+  const failure = tlsFailure(where, text)
   if (failure !== null) return failure
-  if (/ACCESS[_-]REFUSED|Login was refused/i.test(said))
+  if (/ACCESS[_-]REFUSED|Login was refused/i.test(text))
     return new HeadraceError('engine-refused', `${where} refused the user '${target.username}' or its password. Correct them in its url.`)
   if (isChannelLimit(error))
     return new HeadraceError(
       'engine-unavailable',
-      `${where} allows no more channels: ${target.clean(reasonIn(said))}. Raise that limit: each consumed partition uses two channels.`,
+      `${where} allows no more channels: ${target.redact(brokerReasonOf(text))}. Raise that limit: each consumed partition uses two channels.`,
     )
   // The client tells only that the broker closed the connection instead of opening the virtual host.
-  if (/Expected ConnectionOpenOk; got <ConnectionClose/.test(said) || /NOT[_-]ALLOWED/.test(said)) {
+  if (/Expected ConnectionOpenOk; got <ConnectionClose/.test(text) || /NOT[_-]ALLOWED/.test(text)) {
     const { vhost, username } = target
     return new HeadraceError(
       'engine-refused',
       `${where} does not open the virtual host '${vhost}' for the user '${username}': the virtual host does not exist, the user has no permissions on it, or a connection limit is reached. Run rabbitmqctl add_vhost '${vhost}' and rabbitmqctl set_permissions -p '${vhost}' ${username} '.*' '.*' '.*', or correct the url.`,
     )
   }
-  if (/SASL mechanism/.test(said))
+  if (/SASL mechanism/.test(text))
     return new HeadraceError(
       'engine-refused',
-      `${where} offers no login by user and password: ${target.clean(said)}. Enable PLAIN on the broker.`,
+      `${where} offers no login by user and password: ${target.redact(text)}. Enable PLAIN on the broker.`,
     )
-  if (/^connect ETIMEDOUT$/.test(said))
+  if (/^connect ETIMEDOUT$/.test(text))
     return new HeadraceError('engine-unavailable', `${where} did not answer while connecting. Start it, or correct its address.`)
-  return new HeadraceError('engine-unavailable', `${where} cannot be reached: ${target.clean(said)}. Start it, or correct its address.`)
+  return new HeadraceError('engine-unavailable', `${where} cannot be reached: ${target.redact(text)}. Start it, or correct its address.`)
 }
 
-/** What ended a call on a channel. `what` names the call: 'declaring queue x'. */
-export function channelError(target: Target, what: string, error: unknown): HeadraceError {
+/** What ended a call on a channel. `action` names the call: 'declaring queue x'. */
+export function channelError(target: BrokerTarget, action: string, error: unknown): HeadraceError {
   if (HeadraceError.is(error)) return error
   const where = `RabbitMQ at ${target.address}`
-  const said = target.clean(errorMessage(error))
+  const text = target.redact(errorMessage(error))
   switch (replyCode(error)) {
     case 403:
       return new HeadraceError(
         'engine-refused',
-        `${where} denied the user '${target.username}' permission for ${what}: ${reasonIn(said)}. Give the user configure, write and read permissions on headrace:.* (rabbitmqctl set_permissions).`,
+        `${where} denied the user '${target.username}' permission for ${action}: ${brokerReasonOf(text)}. Give the user configure, write and read permissions on headrace:.* (rabbitmqctl set_permissions).`,
       )
     case 404:
       return new HeadraceError(
         'topic-unknown',
-        `${where} has lost a queue or exchange that is needed for ${what}: ${reasonIn(said)}. Declare the topic again.`,
+        `${where} has lost a queue or exchange that is needed for ${action}: ${brokerReasonOf(text)}. Declare the topic again.`,
       )
     case 405:
-      return new HeadraceError('engine-refused', `${where} reported a locked resource while ${what}: ${reasonIn(said)}.`)
+      return new HeadraceError('engine-refused', `${where} reported a locked resource while ${action}: ${brokerReasonOf(text)}.`)
     case 406:
-      return new HeadraceError('engine-failed', `${where} refused ${what}: ${reasonIn(said)}.`)
+      return new HeadraceError('engine-failed', `${where} refused ${action}: ${brokerReasonOf(text)}.`)
     default:
-      return new HeadraceError('engine-unavailable', `${where} became unavailable while ${what}: ${said}.`)
+      return new HeadraceError('engine-unavailable', `${where} became unavailable while ${action}: ${text}.`)
   }
 }
 
@@ -78,7 +78,7 @@ export const isChannelLimit = (error: unknown): boolean => errorMessage(error).i
 export const isOutOfChannels = (error: unknown): boolean => errorMessage(error).includes('No channels left')
 
 /** The broker has closed a channel. No call hears of it when that was for a message held too long. */
-export function warnOfTimeout({ target, consumerTimeoutMs }: KnownOptions, error: unknown): void {
+export function warnOfTimeout({ target, consumerTimeoutMs }: ResolvedOptions, error: unknown): void {
   const ms = /acknowledgement .* timed out\. Timeout value used: (\d+) ms/.exec(errorMessage(error))?.[1]
   if (ms === undefined) return
   const remedy =
@@ -86,16 +86,16 @@ export function warnOfTimeout({ target, consumerTimeoutMs }: KnownOptions, error
       ? `Set consumerTimeoutMs: ${ms} in rabbitmqQueue.`
       : 'Give a key to messages whose handlers run this long, or raise consumer_timeout on the broker.'
   const message = `RabbitMQ at ${target.address} has closed a consumer that held a message for ${ms} ms, so the consumer's messages are redelivered. ${remedy}`
-  process.emitWarning(shown(message), { code: 'HEADRACE_CONSUMER_TIMEOUT' })
+  process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_CONSUMER_TIMEOUT' })
 }
 
-/** For what moves messages by itself, with no caller to tell. `what` says which ones find no room. */
-export function warnOfFull({ target }: KnownOptions, what: string): void {
-  const message = `RabbitMQ at ${target.address} has no room for ${what}. The messages stay on the broker. Consume or drop the messages that fill the target queue, or raise the max-length of its policy.`
-  process.emitWarning(shown(message), { code: 'HEADRACE_QUEUE_FULL' })
+/** For what moves messages by itself, with no caller to tell. `action` says which ones find no room. */
+export function warnOfFull({ target }: ResolvedOptions, action: string): void {
+  const message = `RabbitMQ at ${target.address} has no room for ${action}. The messages stay on the broker. Consume or drop the messages that fill the target queue, or raise the max-length of its policy.`
+  process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_QUEUE_FULL' })
 }
 
 /** The part that the broker wrote. */
-export function reasonIn(said: string): string {
-  return (/with message "(.*)"\.?$/.exec(said)?.[1] ?? said).replace(/\.$/, '')
+export function brokerReasonOf(text: string): string {
+  return (/with message "(.*)"\.?$/.exec(text)?.[1] ?? text).replace(/\.$/, '')
 }

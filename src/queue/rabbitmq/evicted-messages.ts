@@ -11,17 +11,17 @@ import type { Channel, ConsumeMessage, Message } from 'amqplib'
 import { pause } from '../../std/async/backoff.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { fieldOf } from '../../std/errors/thrown.ts'
-import { answered, stateOf, withChannel } from './channel-calls.ts'
+import { brokerCall, queueStateOf, withChannel } from './channel-calls.ts'
 import type { RabbitConnection } from './connection.ts'
 import { warnOfFull } from './errors.ts'
-import type { KnownOptions } from './options.ts'
-import { evictedName, hasEvicted } from './topology.ts'
+import type { ResolvedOptions } from './options.ts'
+import { evictedQueueName, hasEvictedQueue } from './topology.ts'
 
 /** The broker keeps the order of so many that are rejected at once. */
 const rejectedMax = 32
 /** How long nothing may arrive before the rest is not waited for, in milliseconds, and how often that is looked at. */
 const quietMs = 1_000
-const lookMs = 10
+const pollMs = 10
 
 export interface Eviction {
   readonly queue: string
@@ -32,7 +32,7 @@ export interface Eviction {
   /** How often it has left that queue for that reason. */
   readonly count: number
   /** It has expired, and its sender had given it an `expiration`. */
-  readonly isWanted: boolean
+  readonly isExpiredBySender: boolean
 }
 
 /** The newest first. Any client may have written the header. */
@@ -47,34 +47,34 @@ export function evictionsOf({ properties }: Message): Eviction[] {
           reason,
           at: seconds * 1_000,
           count: Number(fieldOf(death, 'count')) || 1,
-          isWanted: reason === 'expired' && fieldOf(death, 'original-expiration') !== undefined,
+          isExpiredBySender: reason === 'expired' && fieldOf(death, 'original-expiration') !== undefined,
         }
       : []
   })
 }
 
 /** Sends back what is evicted from a queue, until the channel ends. Returns how to ask for their number. */
-export async function rejectEvicted(channel: Channel, options: KnownOptions, queue: string): Promise<() => number> {
+export async function rejectEvicted(channel: Channel, options: ResolvedOptions, queue: string): Promise<() => number> {
   let rejected = 0
   const reject = (raw: ConsumeMessage | null): void => {
     if (raw === null) return
     try {
-      if (evictionsOf(raw)[0]?.isWanted === true) return channel.ack(raw)
+      if (evictionsOf(raw)[0]?.isExpiredBySender === true) return channel.ack(raw)
       channel.reject(raw, false)
       rejected += 1
     } catch {
       // Without its channel the broker gives it to the next one.
     }
   }
-  const calls = [channel.prefetch(rejectedMax), channel.consume(evictedName(queue), reject)]
-  await answered(options, `consuming '${evictedName(queue)}'`, Promise.all(calls))
+  const calls = [channel.prefetch(rejectedMax), channel.consume(evictedQueueName(queue), reject)]
+  await brokerCall(options, `consuming '${evictedQueueName(queue)}'`, Promise.all(calls))
   return () => rejected
 }
 
 /** How many messages of a queue wait to be brought back. */
-export async function countEvicted(connection: RabbitConnection, options: KnownOptions, queue: string): Promise<number> {
+export async function countEvicted(connection: RabbitConnection, options: ResolvedOptions, queue: string): Promise<number> {
   try {
-    return (await withChannel(connection, options, (channel) => stateOf(channel, options, evictedName(queue)))).ready
+    return (await withChannel(connection, options, (channel) => queueStateOf(channel, options, evictedQueueName(queue)))).ready
   } catch (error) {
     if (isMissing(error)) return 0
     throw error
@@ -85,23 +85,23 @@ export async function countEvicted(connection: RabbitConnection, options: KnownO
 const isMissing = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'topic-unknown'
 
 /** Resolves when a queue has what was evicted from it, or no more comes. `expected` messages are known to belong there: those on their way show nowhere. */
-export async function bringBack(connection: RabbitConnection, options: KnownOptions, queue: string, expected = 0): Promise<void> {
-  if (!hasEvicted(queue)) return
+export async function restoreEvicted(connection: RabbitConnection, options: ResolvedOptions, queue: string, expected = 0): Promise<void> {
+  if (!hasEvictedQueue(queue)) return
   try {
     await withChannel(connection, options, async (channel) => {
-      const readyIn = async (name: string): Promise<number> => (await stateOf(channel, options, name)).ready
-      const evicted = await readyIn(evictedName(queue))
+      const readyIn = async (name: string): Promise<number> => (await queueStateOf(channel, options, name)).ready
+      const evicted = await readyIn(evictedQueueName(queue))
       if (evicted === 0 && expected === 0) return
-      let there = await readyIn(queue)
-      const all = Math.max(expected, there + evicted)
+      let present = await readyIn(queue)
+      const all = Math.max(expected, present + evicted)
       const rejected = await rejectEvicted(channel, options, queue)
-      for (let grownAt = performance.now(); there < all && performance.now() - grownAt < quietMs; ) {
-        await pause(lookMs)
+      for (let grownAt = performance.now(); present < all && performance.now() - grownAt < quietMs; ) {
+        await pause(pollMs)
         const ready = await readyIn(queue)
-        if (ready > there) [there, grownAt] = [ready, performance.now()]
+        if (ready > present) [present, grownAt] = [ready, performance.now()]
       }
-      if (there < all && rejected() > 0 && (await stateOf(channel, options, queue)).consumers === 0)
-        warnOfFull(options, `${all - there} messages that a delivery-limit has removed from '${queue}'`)
+      if (present < all && rejected() > 0 && (await queueStateOf(channel, options, queue)).consumers === 0)
+        warnOfFull(options, `${all - present} messages that a delivery-limit has removed from '${queue}'`)
     })
   } catch (error) {
     if (!isMissing(error)) throw error

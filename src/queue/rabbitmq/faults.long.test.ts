@@ -11,17 +11,17 @@ import { sharedPartition } from '../contract.ts'
 import {
   closeClients,
   declare,
-  firsts,
-  granted,
+  distinctNumbers,
+  acquireLease,
   group,
-  home,
+  keyPartition,
   newClient,
   newTopic,
-  numbered,
+  numberedMessages,
   partitions,
-  published,
+  publishNumbered,
   refusal,
-  takenUpTo,
+  takeMessages,
   upTo,
 } from '../test-support/rabbitmq-fixture.ts'
 
@@ -41,25 +41,25 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
   /** How many messages the broker has ready for the group. */
   async function depth(name: string): Promise<number> {
     const { engine } = await newClient(server)
-    return (await (await declare(engine, name)).counts(group))[home]?.depth ?? 0
+    return (await (await declare(engine, name)).counts(group))[keyPartition]?.depth ?? 0
   }
 
   it('publishes again, in order, what was not confirmed when the connection was cut', async () => {
     const { engine, proxy } = await newClient(server)
     const name = newTopic()
     const topic = await declare(engine, name)
-    await topic.append(numbered(0, 1))
+    await topic.append(numberedMessages(0, 1))
     proxy.hold('down')
-    const sending = [topic.append(numbered(1, 20)), topic.append(numbered(21, 20))]
+    const sending = [topic.append(numberedMessages(1, 20)), topic.append(numberedMessages(21, 20))]
     // The broker has them all, and its confirms do not arrive.
     await expect.poll(() => depth(name)).toBe(41)
     proxy.heal()
     proxy.drop()
     await Promise.all(sending)
     expect(engine.status().republished).toBeGreaterThan(0)
-    await topic.append(numbered(41, 5))
-    const messages = await takenUpTo(await granted(topic), 46)
-    expect(firsts(messages)).toEqual(upTo(46))
+    await topic.append(numberedMessages(41, 5))
+    const messages = await takeMessages(await acquireLease(topic), 46)
+    expect(distinctNumbers(messages)).toEqual(upTo(46))
     // What the broker had already came a second time, under the same ids, in order too.
     const numbers = messages.map(({ body }) => Number(body))
     const repeated = numbers.filter((number, index) => numbers.indexOf(number) < index)
@@ -87,22 +87,22 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
   it('loses nothing when the connection is cut before the messages arrive', async () => {
     const { engine, proxy } = await newClient(server)
     const topic = await declare(engine, newTopic())
-    await topic.append(numbered(0, 1))
+    await topic.append(numberedMessages(0, 1))
     proxy.hold('up')
-    const sending = topic.append(numbered(1, 30))
+    const sending = topic.append(numberedMessages(1, 30))
     await expect.poll(() => engine.status().unconfirmed).toBe(30)
     proxy.heal()
     proxy.drop()
     await sending
-    expect(firsts(await takenUpTo(await granted(topic), 31))).toEqual(upTo(31))
+    expect(distinctNumbers(await takeMessages(await acquireLease(topic), 31))).toEqual(upTo(31))
   })
 
   it('gives everything again when the connection is cut before an acknowledgement arrives', async () => {
     const { engine, proxy } = await newClient(server)
     const topic = await declare(engine, newTopic())
-    await topic.append(numbered(0, 10))
-    const lease = await granted(topic)
-    const taken = await takenUpTo(lease, 10)
+    await topic.append(numberedMessages(0, 10))
+    const lease = await acquireLease(topic)
+    const taken = await takeMessages(lease, 10)
     proxy.hold('up')
     const acknowledging = refusal(lease.acknowledge(taken[5]?.position ?? 0))
     proxy.heal()
@@ -111,9 +111,9 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     expect(['lease-lost', 'engine-unavailable']).toContain(code)
     expect(lease.lost.aborted).toBe(true)
     expect((await refusal(lease.take(now))).code).toBe('lease-lost')
-    const next = await granted(topic)
-    const again = await takenUpTo(next, 10)
-    expect(firsts(again)).toEqual(upTo(10))
+    const next = await acquireLease(topic)
+    const again = await takeMessages(next, 10)
+    expect(distinctNumbers(again)).toEqual(upTo(10))
     expect(again[0]?.position).toBeGreaterThan(taken[9]?.position ?? 0)
   })
 
@@ -121,9 +121,9 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     const { engine, proxy } = await newClient(server)
     const name = newTopic()
     const topic = await declare(engine, name)
-    await topic.append(numbered(0, 10))
-    const lease = await granted(topic)
-    const taken = await takenUpTo(lease, 10)
+    await topic.append(numberedMessages(0, 10))
+    const lease = await acquireLease(topic)
+    const taken = await takeMessages(lease, 10)
     proxy.hold('down')
     const acknowledging = refusal(lease.acknowledge(taken[5]?.position ?? 0))
     // Another connection is behind ours at the broker: when it is answered, ours was heard.
@@ -131,40 +131,40 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     proxy.heal()
     proxy.drop()
     await acknowledging.catch(() => {})
-    const again = await takenUpTo(await granted(topic), 4)
-    expect(firsts(again)).toEqual([6, 7, 8, 9])
+    const again = await takeMessages(await acquireLease(topic), 4)
+    expect(distinctNumbers(again)).toEqual([6, 7, 8, 9])
   })
 
   it('gives the rest of a batch, in order, when its consumer is killed in the middle', async () => {
     const { engine } = await newClient(server)
     const name = newTopic()
     const topic = await declare(engine, name)
-    await topic.append(numbered(0, 20))
-    const told = { url: server.url, name, partitions, group, partition: home, count: 10 }
+    await topic.append(numberedMessages(0, 20))
+    const childOptions = { url: server.url, name, partitions, group, partition: keyPartition, count: 10 }
     const script = fileURLToPath(new URL('../test-support/rabbitmq-consumer.mjs', import.meta.url))
-    const child = spawn(process.execPath, [script, JSON.stringify(told)], { stdio: ['ignore', 'pipe', 'inherit'] })
-    const [said] = (await once(child.stdout, 'data')) as [Buffer]
-    const { taken, position } = JSON.parse(said.toString()) as { taken: number[]; position: number }
+    const child = spawn(process.execPath, [script, JSON.stringify(childOptions)], { stdio: ['ignore', 'pipe', 'inherit'] })
+    const [output] = (await once(child.stdout, 'data')) as [Buffer]
+    const { taken, position } = JSON.parse(output.toString()) as { taken: number[]; position: number }
     expect(taken.slice(0, 10)).toEqual(upTo(10))
     child.kill('SIGKILL')
     await once(child, 'exit')
-    const rest = await takenUpTo(await granted(topic), 17)
-    expect(firsts(rest)).toEqual(upTo(20).slice(3))
+    const rest = await takeMessages(await acquireLease(topic), 17)
+    expect(distinctNumbers(rest)).toEqual(upTo(20).slice(3))
     expect(rest[0]?.position).toBeGreaterThan(position)
   })
 
   it('holds at most the window in flight and the bound waiting, and refuses the rest at once', async () => {
     const { engine, proxy } = await newClient(server, { confirmWindow: 8, waitingMax: 50 })
     const topic = await declare(engine, newTopic())
-    await topic.append(numbered(0, 1))
+    await topic.append(numberedMessages(0, 1))
     proxy.hold('down')
-    const first = topic.append(numbered(1, 30))
-    const second = topic.append(numbered(31, 25))
+    const first = topic.append(numberedMessages(1, 30))
+    const second = topic.append(numberedMessages(31, 25))
     await expect.poll(() => engine.status()).toMatchObject({ unconfirmed: 8, waiting: 47 })
-    expect((await refusal(topic.append(numbered(56, 4)))).code).toBe('overloaded')
+    expect((await refusal(topic.append(numberedMessages(56, 4)))).code).toBe('overloaded')
     proxy.heal()
     await Promise.all([first, second])
-    expect(firsts(await takenUpTo(await granted(topic), 56))).toEqual(upTo(56))
+    expect(distinctNumbers(await takeMessages(await acquireLease(topic), 56))).toEqual(upTo(56))
   })
 
   it('keeps its connection while the event loop is busy for less than the heartbeat, and gets over it when it is busy for longer', async () => {
@@ -173,19 +173,19 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     }
     const { engine } = await newClient(server)
     const topic = await declare(engine, newTopic())
-    await topic.append(numbered(0, 5))
+    await topic.append(numberedMessages(0, 5))
     busy(3_000)
-    await topic.append(numbered(5, 5))
+    await topic.append(numberedMessages(5, 5))
     expect(engine.status().reconnects).toBe(0)
     const { engine: hasty } = await newClient(server, { heartbeatSeconds: 1 })
     const there = await declare(hasty, topic.name)
-    await there.append(numbered(10, 5))
-    const sending = there.append(numbered(15, 5))
+    await there.append(numberedMessages(10, 5))
+    const sending = there.append(numberedMessages(15, 5))
     busy(6_000)
     await sending
-    await there.append(numbered(20, 5))
+    await there.append(numberedMessages(20, 5))
     expect(hasty.status().reconnects).toBeGreaterThan(0)
-    expect(firsts(await takenUpTo(await granted(topic), 25))).toEqual(upTo(25))
+    expect(distinctNumbers(await takeMessages(await acquireLease(topic), 25))).toEqual(upTo(25))
   }, 60_000)
 
   const alarms = [
@@ -198,33 +198,33 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
       const { engine } = await newClient(server, { timeoutMs: 100_000 })
       const name = newTopic()
       const topic = await declare(engine, name)
-      await topic.append(numbered(0, 10))
-      const lease = await granted(topic)
-      const taken = await takenUpTo(lease, 10)
+      await topic.append(numberedMessages(0, 10))
+      const lease = await acquireLease(topic)
+      const taken = await takeMessages(lease, 10)
       const notices: string[] = []
       const stop = listen('headrace:notice', ({ message }) => notices.push(message))
       const { engine: quiet } = await newClient(server, { timeoutMs: 100_000 })
       const holder = await declare(quiet, name)
-      const others = { group, partition: (home + 1) % partitions, ttlMs: 60_000 }
+      const others = { group, partition: (keyPartition + 1) % partitions, ttlMs: 60_000 }
       await expect.poll(() => holder.lease(others)).not.toBeNull()
       await holder.consumers(group)
       await server.ctl(...raise)
       try {
-        const sending = topic.append(numbered(10, 5))
+        const sending = topic.append(numberedMessages(10, 5))
         await expect.poll(() => engine.status().blocked).toContain(`low on ${what}`)
         expect(notices.join()).toContain(`is not accepting messages: low on ${what}`)
         const { engine: hasty } = await newClient(server, { timeoutMs: 5_000 })
         const there = await declare(hasty, name)
-        const refused = await refusal(there.append(numbered(90, 1)))
+        const refused = await refusal(there.append(numberedMessages(90, 1)))
         expect(refused.code).toBe('engine-timeout')
-        await expect.poll(async () => (await refusal(there.append(numbered(91, 1)))).message).toContain(`low on ${what}`)
+        await expect.poll(async () => (await refusal(there.append(numberedMessages(91, 1)))).message).toContain(`low on ${what}`)
         // Nobody can take a partition now: who asks hears why, and who has one hears of no consumer to give it to.
-        expect((await refusal(there.lease({ ...others, partition: home }))).message).toContain(`low on ${what}`)
+        expect((await refusal(there.lease({ ...others, partition: keyPartition }))).message).toContain(`low on ${what}`)
         await there.lease({ ...others, partition: sharedPartition })
         expect((await refusal(holder.consumers(group))).message).toContain(`low on ${what}`)
         // It sends nothing more: the broker would not read it.
         const { unconfirmed } = engine.status()
-        const waiting = topic.append(numbered(15, 5))
+        const waiting = topic.append(numberedMessages(15, 5))
         await expect.poll(() => engine.status()).toMatchObject({ unconfirmed, waiting: 5 })
         // What frees room must go on.
         await lease.acknowledge(taken[9]?.position ?? 0)
@@ -232,8 +232,8 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
         await Promise.all([sending, waiting])
         expect(engine.status()).toMatchObject({ blocked: null, unconfirmed: 0 })
         await expect.poll(() => holder.consumers(group)).toBe(1)
-        const rest = await takenUpTo(lease, 10)
-        expect(firsts(rest).filter((number) => number < 90)).toEqual([10, 11, 12, 13, 14, 15, 16, 17, 18, 19])
+        const rest = await takeMessages(lease, 10)
+        expect(distinctNumbers(rest).filter((number) => number < 90)).toEqual([10, 11, 12, 13, 14, 15, 16, 17, 18, 19])
       } finally {
         stop()
         await server.ctl(...clear)
@@ -244,13 +244,13 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
   it('ends every call within its bound while the broker stands still, and goes on when it runs again', async () => {
     const { engine } = await newClient(server, { heartbeatSeconds: 3, timeoutMs: 10_000, connectTimeoutMs: 3_000 })
     const topic = await declare(engine, newTopic())
-    await topic.append(numbered(0, 10))
-    const lease = await granted(topic)
-    const taken = await takenUpTo(lease, 10)
+    await topic.append(numberedMessages(0, 10))
+    const lease = await acquireLease(topic)
+    const taken = await takeMessages(lease, 10)
     server.pause()
     try {
       const start = performance.now()
-      const sending = refusal(topic.append(numbered(10, 1)))
+      const sending = refusal(topic.append(numberedMessages(10, 1)))
       const acknowledging = refusal(lease.acknowledge(taken[2]?.position ?? 0))
       expect(['engine-timeout', 'engine-unavailable']).toContain((await sending).code)
       expect(['lease-lost', 'engine-timeout', 'engine-unavailable']).toContain((await acknowledging).code)
@@ -260,9 +260,9 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     } finally {
       server.resume()
     }
-    await published(topic, 10, 10)
+    await publishNumbered(topic, 10, 10)
     // The broker may have read the acknowledgement when it woke up: then three are done.
-    const again = firsts(await takenUpTo(await granted(topic), 17))
+    const again = distinctNumbers(await takeMessages(await acquireLease(topic), 17))
     expect([0, 3]).toContain(again[0])
     expect(again).toEqual(upTo(20).slice(again[0]))
   })
@@ -275,10 +275,10 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     it(`keeps what was confirmed, in order, when the broker is ${how} under load`, async () => {
       const { engine } = await newClient(server, { timeoutMs: 5_000 })
       const topic = await declare(engine, newTopic())
-      const lease = await granted(topic)
+      const lease = await acquireLease(topic)
       let count = 0
       const load = async (): Promise<void> => {
-        await published(topic, count, 10)
+        await publishNumbered(topic, count, 10)
         count += 10
       }
       // RabbitMQ writes down some seconds later that a queue was made; a node killed before that has it without a leader.
@@ -287,12 +287,12 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
       for (const end = count + 200; count < end; ) await load()
       await restarting
       expect(lease.lost.aborted).toBe(true)
-      const next = await granted(topic)
-      const messages = await takenUpTo(next, count, true)
-      expect(firsts(messages)).toEqual(upTo(count))
+      const next = await acquireLease(topic)
+      const messages = await takeMessages(next, count, true)
+      expect(distinctNumbers(messages)).toEqual(upTo(count))
       expect(engine.status().reconnects).toBeGreaterThan(0)
       await next.release()
-      expect(await (await granted(topic)).take({ ...now, waitMs: 300 })).toEqual([])
+      expect(await (await acquireLease(topic)).take({ ...now, waitMs: 300 })).toEqual([])
     })
   }
 })

@@ -13,86 +13,86 @@ import { detach } from '../../std/async/detach.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { warnOfFull } from './errors.ts'
 import type { Outgoing } from './publishing/publisher.ts'
-import type { TokenHost } from './leases/lease-token.ts'
+import type { BrokerContext } from './leases/lease-token.ts'
 
 /** Messages that go to one queue at once. */
-const togetherMax = 512
+const batchMax = 512
 const retryBaseMs = 50
 const retryMaxMs = 5_000
 /** The same when the exchange refuses: each try reaches the groups that have room once more. */
 const refusedRetryMaxMs = 60_000
 /** Refusals in a row that are worth a warning. */
-const refusalsTold = 5
+const refusalsBeforeWarning = 5
 
-export interface Forwarded {
+export interface ForwardedMessage {
   readonly raw: ConsumeMessage
   readonly outgoing: Outgoing
   /** Whether it has no reader any more when its queue is gone. */
-  readonly mayVanish: boolean
+  readonly dropIfUnroutable: boolean
   /** Of a message that goes to wait: gives it another place if this is no longer the right one, and answers so. */
-  readonly movesOn?: () => boolean
+  readonly reroute?: () => boolean
 }
 
-export class Forwarding {
-  readonly #host: TokenHost
+export class Forwarder {
+  readonly #host: BrokerContext
   readonly #channel: Channel
-  readonly #life: Lifetime
-  readonly #lines = new Map<string, Forwarded[]>()
+  readonly #lifetime: Lifetime
+  readonly #backlogs = new Map<string, ForwardedMessage[]>()
 
-  /** `channel` is where the messages came from. When `life` is over nothing more is sent; it keeps what is on its way. */
-  constructor(host: TokenHost, channel: Channel, life: Lifetime) {
+  /** `channel` is where the messages came from. When `lifetime` is over nothing more is sent; it keeps what is on its way. */
+  constructor(host: BrokerContext, channel: Channel, lifetime: Lifetime) {
     this.#host = host
     this.#channel = channel
-    this.#life = life
+    this.#lifetime = lifetime
   }
 
-  add(message: Forwarded): void {
+  add(message: ForwardedMessage): void {
     const { exchange, routingKey } = message.outgoing
-    const place = `${exchange}/${routingKey}`
-    const line = this.#lines.get(place)
-    if (line !== undefined) {
-      line.push(message)
+    const destination = `${exchange}/${routingKey}`
+    const backlog = this.#backlogs.get(destination)
+    if (backlog !== undefined) {
+      backlog.push(message)
       return
     }
-    const begun = [message]
-    this.#lines.set(place, begun)
-    detach(this.#life.keep(this.#run(place, begun)))
+    const newBacklog = [message]
+    this.#backlogs.set(destination, newBacklog)
+    detach(this.#lifetime.track(this.#run(destination, newBacklog)))
   }
 
-  async #run(place: string, line: Forwarded[]): Promise<void> {
+  async #run(destination: string, backlog: ForwardedMessage[]): Promise<void> {
     // What was added in one go leaves together.
     await Promise.resolve()
-    for (let together = togetherMax, failures = 0, refusals = 0; line.length > 0 && !this.#life.isOver; ) {
-      const sent = line.slice(0, together)
-      const { left, isRefused } = await this.#send(sent)
-      line.splice(0, sent.length, ...left)
+    for (let batchSize = batchMax, failures = 0, refusals = 0; backlog.length > 0 && !this.#lifetime.isClosed; ) {
+      const sent = backlog.slice(0, batchSize)
+      const { unsent, isRefused } = await this.#send(sent)
+      backlog.splice(0, sent.length, ...unsent)
       refusals = isRefused ? refusals + 1 : 0
-      if (left.length === 0) {
-        together = Math.min(togetherMax, together * 2)
+      if (unsent.length === 0) {
+        batchSize = Math.min(batchMax, batchSize * 2)
         failures = 0
         continue
       }
       // A full queue has room now and then: a later one must not take it first.
-      together = 1
-      const { exchange, routingKey } = (left[0] as Forwarded).outgoing
-      if (refusals === refusalsTold)
+      batchSize = 1
+      const { exchange, routingKey } = (unsent[0] as ForwardedMessage).outgoing
+      if (refusals === refusalsBeforeWarning)
         warnOfFull(this.#host.options, `messages of an intake in '${exchange === '' ? routingKey : `${exchange}:GROUP:${routingKey}`}'`)
-      await pause(backoffMs(failures++, retryBaseMs, isRefused && exchange !== '' ? refusedRetryMaxMs : retryMaxMs), this.#life.signal)
-      for (const message of line.splice(0)) if (message.movesOn?.() !== true) line.push(message)
+      await pause(backoffMs(failures++, retryBaseMs, isRefused && exchange !== '' ? refusedRetryMaxMs : retryMaxMs), this.#lifetime.signal)
+      for (const message of backlog.splice(0)) if (message.reroute?.() !== true) backlog.push(message)
     }
     // In one go with the last look at it: the next message begins another line.
-    this.#lines.delete(place)
+    this.#backlogs.delete(destination)
   }
 
   /** Those that must be sent again. */
-  async #send(sent: readonly Forwarded[]): Promise<{ readonly left: Forwarded[]; readonly isRefused: boolean }> {
-    const answers = await this.#host.publisher.send(sent.map(({ outgoing }) => outgoing)).catch(() => [])
-    const left = sent.filter(({ raw, mayVanish }, index) => {
-      const isDone = answers[index] === 'confirmed' || (answers[index] === 'returned' && mayVanish)
+  async #send(sent: readonly ForwardedMessage[]): Promise<{ readonly unsent: ForwardedMessage[]; readonly isRefused: boolean }> {
+    const confirmations = await this.#host.publisher.send(sent.map(({ outgoing }) => outgoing)).catch(() => [])
+    const unsent = sent.filter(({ raw, dropIfUnroutable }, index) => {
+      const isDone = confirmations[index] === 'confirmed' || (confirmations[index] === 'returned' && dropIfUnroutable)
       if (isDone) this.#acknowledge(raw)
       return !isDone
     })
-    return { left, isRefused: answers.some((answer) => answer === 'refused') }
+    return { unsent, isRefused: confirmations.some((confirmation) => confirmation === 'refused') }
   }
 
   #acknowledge(raw: ConsumeMessage): void {

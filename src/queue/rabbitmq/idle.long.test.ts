@@ -1,7 +1,7 @@
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { newVirtualHost } from '../../../test/support/shared-servers.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { meddled } from '../test-support/protocol-proxy.ts'
+import { interceptedUrl } from '../test-support/protocol-proxy.ts'
 import { rabbitmqQueue } from './engine.ts'
 
 const missing = serverMissing('rabbitmq')
@@ -11,7 +11,7 @@ const channelOpen = Buffer.from([0, 20, 0, 10, 0, 0xce])
 describe.skipIf(missing !== null)(`idle consumers on RabbitMQ${missing === null ? '' : ` (${missing})`}`, () => {
   it('count each other on one channel, and on another when that is lost', async () => {
     let [opened, cuts] = [0, 0]
-    const url = await meddled(await newVirtualHost(), (piece) => {
+    const url = await interceptedUrl(await newVirtualHost(), (piece) => {
       if (piece.includes(channelOpen)) opened += 1
       return piece.includes('counted') && cuts-- > 0 ? null : piece
     })
@@ -19,7 +19,7 @@ describe.skipIf(missing !== null)(`idle consumers on RabbitMQ${missing === null 
     onTestFinished(() => engine.close())
     const topic = await engine.declare({ name: 'counted', partitions: 1, groups: ['g'], messagesMax: 10 })
     opened = 0
-    for (let look = 0; look < 5; look++) await topic.consumers('g')
+    for (let probe = 0; probe < 5; probe++) await topic.consumers('g')
     expect(opened).toBe(1)
     cuts = 1
     await expect(topic.consumers('g')).rejects.toMatchObject({ retryable: true })

@@ -14,21 +14,21 @@ import { deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { partitionName } from '../contract.ts'
-import { answered, closeChannel, openChannel, settled } from './channel-calls.ts'
+import { brokerCall, closeChannel, openChannel, flushAcknowledgements } from './channel-calls.ts'
 import { rejectEvicted } from './evicted-messages.ts'
-import { type Forwarded, Forwarding } from './forwarding.ts'
+import { type ForwardedMessage, Forwarder } from './forwarding.ts'
 import type { LeaseHost } from './leases/lease.ts'
 import type { Outgoing } from './publishing/publisher.ts'
 import { declareEvicted, exchangeName, intakeName, intakePrefetch, queuePrefix } from './topology.ts'
-import { dueOf, DueSoon, nextWait, targetOf, waitingOnly } from './delay-queues.ts'
-import { placeFor, propertiesAgain } from './message-format.ts'
+import { dueAtOf, DueBuffer, nextDelayQueue, targetQueueOf, clearedDelayHeaders } from './delay-queues.ts'
+import { partitionFor, republishProperties } from './message-format.ts'
 
 const retryBaseMs = 50
 const retryMaxMs = 5_000
 
-export class Intake {
+export class IntakeRouter {
   readonly #host: LeaseHost
-  readonly #life = new Lifetime()
+  readonly #lifetime = new Lifetime()
   #isStarted = false
 
   constructor(host: LeaseHost) {
@@ -43,85 +43,85 @@ export class Intake {
 
   /** Resolves when what was on its way is where it belongs: else the next process would send it again. */
   stop(): Promise<void> {
-    return this.#life.close()
+    return this.#lifetime.close()
   }
 
   async #run(): Promise<void> {
     const { options, consuming } = this.#host
-    const life = this.#life
-    for (let failures = 0; !life.isOver; failures++) {
+    const lifetime = this.#lifetime
+    for (let failures = 0; !lifetime.isClosed; failures++) {
       try {
-        const channel = await life.during(openChannel(consuming, options), (unwanted) => closeChannel(options, unwanted))
-        await life.keep(this.#serve(channel))
+        const channel = await lifetime.untilClosed(openChannel(consuming, options), (unwanted) => closeChannel(options, unwanted))
+        await lifetime.track(this.#serve(channel))
         failures = 0
       } catch {
         // The leases tell of a broker that is away; here it is only waited for.
       }
-      await pause(backoffMs(failures, retryBaseMs, retryMaxMs), life.signal)
+      await pause(backoffMs(failures, retryBaseMs, retryMaxMs), lifetime.signal)
     }
   }
 
   /** Ends with its channel or its consumer, or by `stop`. */
   async #serve(channel: Channel): Promise<void> {
     const { options, name } = this.#host
-    const turn = new Lifetime()
+    const session = new Lifetime()
     const ended = deferred<void>()
-    turn.atClose(ended.resolve)
-    channel.on('close', () => turn.end())
-    const forget = this.#life.atClose(() => turn.end())
-    const forwarding = new Forwarding(this.#host, channel, turn)
-    const forward = (raw: ConsumeMessage): void => forwarding.add({ raw, ...this.#next(raw, place) })
-    const place = (raw: ConsumeMessage): void => {
-      if (!turn.isOver && !soon.keeps(raw)) forward(raw)
+    session.onClose(ended.resolve)
+    channel.on('close', () => session.end())
+    const unregister = this.#lifetime.onClose(() => session.end())
+    const forwarder = new Forwarder(this.#host, channel, session)
+    const forward = (raw: ConsumeMessage): void => forwarder.add({ raw, ...this.#nextHop(raw, route) })
+    const route = (raw: ConsumeMessage): void => {
+      if (!session.isClosed && !dueBuffer.tryAdd(raw)) forward(raw)
     }
-    const soon = new DueSoon((due) => due.forEach(forward), turn.signal)
+    const dueBuffer = new DueBuffer((due) => due.forEach(forward), session.signal)
     try {
       // A topic of an earlier release that was found, not declared, has none.
       await declareEvicted(channel, options, intakeName(name))
       await rejectEvicted(channel, options, intakeName(name))
-      await answered(options, 'setting the prefetch', channel.prefetch(intakePrefetch))
-      turn.check()
-      await answered(
+      await brokerCall(options, 'setting the prefetch', channel.prefetch(intakePrefetch))
+      session.throwIfClosed()
+      await brokerCall(
         options,
         `consuming '${intakeName(name)}'`,
         channel.consume(intakeName(name), (raw) => {
-          if (raw === null) turn.end()
-          else place(raw)
+          if (raw === null) session.end()
+          else route(raw)
         }),
       )
       await ended.promise
-      await turn.settled()
-      if (this.#life.isOver) await settled(channel, options, intakeName(name))
+      await session.settled()
+      if (this.#lifetime.isClosed) await flushAcknowledgements(channel, options, intakeName(name))
     } finally {
-      forget()
-      turn.end()
+      unregister()
+      session.end()
       await closeChannel(options, channel)
     }
   }
 
-  /** Where a message goes from here. `place` takes it as if it had just come. */
-  #next(raw: ConsumeMessage, place: (raw: ConsumeMessage) => void): Omit<Forwarded, 'raw'> {
+  /** Where a message goes from here. `route` takes it as if it had just come. */
+  #nextHop(raw: ConsumeMessage, route: (raw: ConsumeMessage) => void): Omit<ForwardedMessage, 'raw'> {
     const { name } = this.#host
     const { content } = raw
-    const to = (exchange: string, routingKey: string, changes = waitingOnly): Outgoing => ({
+    const to = (exchange: string, routingKey: string, changes = clearedDelayHeaders): Outgoing => ({
       exchange,
       routingKey,
       content,
-      properties: propertiesAgain(raw, changes),
+      properties: republishProperties(raw, changes),
     })
-    const dueAt = dueOf(raw)
+    const dueAt = dueAtOf(raw)
     if (dueAt > Date.now()) {
-      const wait = nextWait(name, dueAt)
-      const movesOn = (): boolean => {
-        if (wait !== intakeName(name) && nextWait(name, dueAt) === wait) return false
-        place(raw)
+      const delayQueue = nextDelayQueue(name, dueAt)
+      const reroute = (): boolean => {
+        if (delayQueue !== intakeName(name) && nextDelayQueue(name, dueAt) === delayQueue) return false
+        route(raw)
         return true
       }
-      return { outgoing: to('', wait, {}), mayVanish: false, movesOn }
+      return { outgoing: to('', delayQueue, {}), dropIfUnroutable: false, reroute }
     }
-    const target = targetOf(raw)
+    const target = targetQueueOf(raw)
     // A retry, for its group alone. The queues of a group go when nobody wants its messages any more.
-    if (target?.startsWith(queuePrefix(name)) === true) return { outgoing: to('', target), mayVanish: true }
-    return { outgoing: to(exchangeName(name), partitionName(placeFor(raw, this.#host))), mayVanish: false }
+    if (target?.startsWith(queuePrefix(name)) === true) return { outgoing: to('', target), dropIfUnroutable: true }
+    return { outgoing: to(exchangeName(name), partitionName(partitionFor(raw, this.#host))), dropIfUnroutable: false }
   }
 }

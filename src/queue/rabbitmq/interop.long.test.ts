@@ -12,15 +12,15 @@ import { freePort, type RabbitmqServer, serverMissing, startRabbitmq } from '../
 import {
   closeClients,
   declare,
-  firsts,
-  granted,
+  distinctNumbers,
+  acquireLease,
   group,
-  home,
+  keyPartition,
   newClient,
   newTopic,
-  numbered,
+  numberedMessages,
   refusal,
-  takenUpTo,
+  takeMessages,
   upTo,
 } from '../test-support/rabbitmq-fixture.ts'
 
@@ -94,9 +94,9 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
         )
       expect(handled[0]?.headers).toEqual({ type: 'order.placed', attempt: '3' })
       await expect.poll(async () => (await topic.deadLetters()).length).toBe(4)
-      const letters = await topic.deadLetters()
-      expect(new Set(letters.map(({ reason }) => reason.code))).toEqual(new Set(['message-malformed']))
-      const why = letters.map(({ reason }) => reason.message).join('\n')
+      const deadLetters = await topic.deadLetters()
+      expect(new Set(deadLetters.map(({ reason }) => reason.code))).toEqual(new Set(['message-malformed']))
+      const why = deadLetters.map(({ reason }) => reason.message).join('\n')
       for (const expected of [/needs a unique id/, /not UTF-8/, /not JSON/, /headrace:key must be a string/]) expect(why).toMatch(expected)
       await publisher.close()
       await other.close()
@@ -109,10 +109,10 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       const other = new Connection(server.url)
       const publisher = other.createPublisher({ confirm: true })
       const at = { exchange: `headrace:${topic.name}`, durable: true }
-      const wrong = ['x', 'y', 'z', 'v', 'w'].find((key) => partitionOf(key, topic.partitions) !== home) as string
-      await publisher.send({ ...at, routingKey: String(home), messageId: 'p-0', headers: { 'headrace:key': 'k' } }, 0)
-      await publisher.send({ ...at, routingKey: String(home), messageId: 'p-1', headers: { 'headrace:key': wrong } }, 1)
-      const [right, misplaced] = await takenUpTo(await granted(topic), 2)
+      const wrong = ['x', 'y', 'z', 'v', 'w'].find((key) => partitionOf(key, topic.partitions) !== keyPartition) as string
+      await publisher.send({ ...at, routingKey: String(keyPartition), messageId: 'p-0', headers: { 'headrace:key': 'k' } }, 0)
+      await publisher.send({ ...at, routingKey: String(keyPartition), messageId: 'p-1', headers: { 'headrace:key': wrong } }, 1)
+      const [right, misplaced] = await takeMessages(await acquireLease(topic), 2)
       expect(right).toMatchObject({ id: 'p-0', key: 'k', body: '0', malformed: null })
       expect(misplaced?.malformed).toMatch(/belongs to partition \d, not \d/)
       await publisher.close()
@@ -124,7 +124,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       const name = newTopic()
       const topic = await engine.declare({ name, partitions: 1, groups: [group, 'outside'], messagesMax: 1_000 })
       await topic.append(
-        numbered(0, 20, { partition: 0, headers: { type: 'order.placed' } }).map((one) => ({
+        numberedMessages(0, 20, { partition: 0, headers: { type: 'order.placed' } }).map((one) => ({
           ...one,
           body: JSON.stringify({ n: Number(one.body) }),
         })),
@@ -220,16 +220,20 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
     it('refuses a message that is too large for the broker, alone: those beside it are kept', async () => {
       const { engine } = await newClient(server)
       const topic = await declare(engine, newTopic())
-      const large = numbered(90, 1, { body: 'x'.repeat(messageBytesMax + 1) })
-      const [before, refused, after] = [topic.append(numbered(0, 10)), refusal(topic.append(large)), topic.append(numbered(10, 10))]
+      const large = numberedMessages(90, 1, { body: 'x'.repeat(messageBytesMax + 1) })
+      const [before, refused, after] = [
+        topic.append(numberedMessages(0, 10)),
+        refusal(topic.append(large)),
+        topic.append(numberedMessages(10, 10)),
+      ]
       await Promise.all([before, after])
       expect(await refused).toMatchObject({ code: 'message-too-large' })
       expect((await refused).message).toMatch(/accepts at most 1000000.*max_message_size/)
       // The broker is not asked again, which would repeat all that is on its way.
       const { republished } = engine.status()
-      await Promise.all([topic.append(numbered(20, 10)), refusal(topic.append(large))])
+      await Promise.all([topic.append(numberedMessages(20, 10)), refusal(topic.append(large))])
       expect(engine.status().republished).toBe(republished)
-      expect(firsts(await takenUpTo(await granted(topic), 30))).toEqual(upTo(30))
+      expect(distinctNumbers(await takeMessages(await acquireLease(topic), 30))).toEqual(upTo(30))
     })
 
     it('gets each message of an outbox, of its topic and of others, twice at most beside some that are too large', async () => {
@@ -254,12 +258,12 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       const { engine } = await newClient(server)
       const [stuck, fine] = [await declare(engine, newTopic()), await declare(engine, newTopic())]
       const process = `whereis('%2F_headrace:${stuck.name}:${group}:0')`
-      await stuck.append(numbered(0, 1))
+      await stuck.append(numberedMessages(0, 1))
       await server.ctl('eval', `sys:suspend(${process}).`)
-      const waiting = stuck.append(numbered(1, 1))
+      const waiting = stuck.append(numberedMessages(1, 1))
       try {
         await expect.poll(() => engine.status().unconfirmed).toBe(1)
-        expect(await fine.append(numbered(0, 1, { body: 'x'.repeat(2_000) }))).toEqual(['kept'])
+        expect(await fine.append(numberedMessages(0, 1, { body: 'x'.repeat(2_000) }))).toEqual(['kept'])
       } finally {
         await Promise.all([server.ctl('eval', `sys:resume(${process}).`), waiting.catch(() => {})])
       }
@@ -268,23 +272,25 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
     it('tells the publisher when a message has no queue, or its exchange is gone', async () => {
       const { engine } = await newClient(server)
       const topic = await declare(engine, newTopic())
-      await rawly((channel) => channel.unbindQueue(`headrace:${topic.name}:${group}:${home}`, `headrace:${topic.name}`, String(home)))
-      const unbound = await refusal(topic.append(numbered(0, 3)))
+      await rawly((channel) =>
+        channel.unbindQueue(`headrace:${topic.name}:${group}:${keyPartition}`, `headrace:${topic.name}`, String(keyPartition)),
+      )
+      const unbound = await refusal(topic.append(numberedMessages(0, 3)))
       expect(unbound.code).toBe('topic-unknown')
       expect(unbound.message).toMatch(/No queue is bound to partition/)
       await declare(engine, topic.name)
-      await topic.append(numbered(0, 3))
+      await topic.append(numberedMessages(0, 3))
       await rawly((channel) => channel.deleteExchange(`headrace:${topic.name}`))
-      expect((await refusal(topic.append(numbered(3, 1)))).code).toBe('topic-unknown')
+      expect((await refusal(topic.append(numberedMessages(3, 1)))).code).toBe('topic-unknown')
       await declare(engine, topic.name)
-      await topic.append(numbered(3, 1))
-      expect(firsts(await takenUpTo(await granted(topic), 4))).toEqual(upTo(4))
+      await topic.append(numberedMessages(3, 1))
+      expect(distinctNumbers(await takeMessages(await acquireLease(topic), 4))).toEqual(upTo(4))
     })
 
     it("answers 'full' when a policy bounds the queue, and takes messages again when some are acknowledged", async () => {
       const { engine } = await newClient(server)
       const topic = await declare(engine, newTopic())
-      await topic.append(numbered(0, 5))
+      await topic.append(numberedMessages(0, 5))
       await server.ctl(
         'set_policy',
         'bound',
@@ -295,16 +301,16 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       )
       try {
         let next = 5
-        let kept = 5
+        let stored = 5
         // The broker lets a few through before it refuses.
         const one = async (): Promise<string | undefined> => {
-          const [answer] = await topic.append(numbered(next++, 1))
-          if (answer === 'kept') kept += 1
-          return answer
+          const [result] = await topic.append(numberedMessages(next++, 1))
+          if (result === 'kept') stored += 1
+          return result
         }
         await expect.poll(one, { interval: 20 }).toBe('full')
-        const lease = await granted(topic)
-        const messages = await takenUpTo(lease, kept)
+        const lease = await acquireLease(topic)
+        const messages = await takeMessages(lease, stored)
         await lease.acknowledge(messages.at(-1)?.position ?? 0)
         await expect.poll(one, { interval: 20 }).toBe('kept')
       } finally {
@@ -315,8 +321,8 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
     it('is told when the queue of a lease is deleted', async () => {
       const { engine } = await newClient(server)
       const topic = await declare(engine, newTopic())
-      const lease = await granted(topic)
-      await rawly((channel) => channel.deleteQueue(`headrace:${topic.name}:${group}:${home}`))
+      const lease = await acquireLease(topic)
+      await rawly((channel) => channel.deleteQueue(`headrace:${topic.name}:${group}:${keyPartition}`))
       await expect.poll(() => lease.lost.aborted).toBe(true)
     })
   })

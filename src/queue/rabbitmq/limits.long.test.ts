@@ -6,25 +6,25 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { type RabbitmqServer, serverMissing, startRabbitmq } from '../../dev-servers/test-support/servers.ts'
 import { type QueueTopic, sharedPartition } from '../contract.ts'
 import { createInbox, createQueue, Unprocessable } from '../index.ts'
-import { meddled } from '../test-support/protocol-proxy.ts'
+import { interceptedUrl } from '../test-support/protocol-proxy.ts'
 import {
   closeClients,
   declare,
-  firsts,
-  granted,
+  distinctNumbers,
+  acquireLease,
   group,
   newClient,
   newTopic,
-  numbered,
+  numberedMessages,
   partitions,
   refusal,
-  takenUpTo,
+  takeMessages,
   upTo,
   warningsOf,
 } from '../test-support/rabbitmq-fixture.ts'
 import type { RabbitmqQueueOptions } from './options.ts'
 import type { RabbitTopic } from './topic.ts'
-import { againName, intakeName, messagesName, waitName } from './topology.ts'
+import { againQueueName, intakeName, partitionQueueName, delayQueueName } from './topology.ts'
 
 const missing = serverMissing('rabbitmq')
 const consumerTimeoutMs = 6_000
@@ -55,7 +55,8 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
 
   /** Appends one by one until the broker refuses; answers how many it has kept. */
   async function filled(topic: QueueTopic, fields = {}, from = 0): Promise<number> {
-    for (let kept = 0; kept < 100; kept++) if ((await topic.append(numbered(from + kept, 1, fields)))[0] === 'full') return kept
+    for (let stored = 0; stored < 100; stored++)
+      if ((await topic.append(numberedMessages(from + stored, 1, fields)))[0] === 'full') return stored
     throw new Error('nothing was refused')
   }
 
@@ -68,28 +69,29 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
   /** Makes the queue of the one-second wait refuse everything. */
   async function jam({ name }: QueueTopic): Promise<void> {
     const raw = await rawChannel()
-    await raw.deleteQueue(waitName(name, 1_000))
-    await raw.assertQueue(waitName(name, 1_000), { maxLength: 0, arguments: { 'x-overflow': 'reject-publish' } })
+    await raw.deleteQueue(delayQueueName(name, 1_000))
+    await raw.assertQueue(delayQueueName(name, 1_000), { maxLength: 0, arguments: { 'x-overflow': 'reject-publish' } })
   }
 
   const shared = async (topic: QueueTopic) => (await topic.lease({ group, partition: sharedPartition, ttlMs: 60_000 }))!
-  const letters = (topic: QueueTopic, limit = 1_000) => topic.deadLetters({ group, limit })
-  const deadNumbers = async (topic: QueueTopic, limit?: number) => (await letters(topic, limit)).map(({ message }) => Number(message.body))
+  const listDeadLetters = (topic: QueueTopic, limit = 1_000) => topic.deadLetters({ group, limit })
+  const deadNumbers = async (topic: QueueTopic, limit?: number) =>
+    (await listDeadLetters(topic, limit)).map(({ message }) => Number(message.body))
 
   it('puts many messages back at once without a round trip for each', async () => {
-    const url = await meddled(server.url, (piece) => pause(10).then(() => piece))
+    const url = await interceptedUrl(server.url, (piece) => pause(10).then(() => piece))
     const { topic } = await opened('none', { url, timeoutMs: 5_000 })
-    await topic.append(numbered(0, 400, keyless))
+    await topic.append(numberedMessages(0, 400, keyless))
     const lease = await shared(topic)
-    await Promise.all((await takenUpTo(lease, 400)).map((message) => lease.putBack(message, message, 60_000)))
+    await Promise.all((await takeMessages(lease, 400)).map((message) => lease.putBack(message, message, 60_000)))
     expect(lease.lost.aborted).toBe(false)
   })
 
   describe('max-length', () => {
     it('refuses what is too much, and deletes nothing that it has confirmed', async () => {
       const { topic } = await opened('short')
-      const kept = await filled(topic)
-      expect(firsts(await takenUpTo(await granted(topic), kept))).toEqual(upTo(kept))
+      const stored = await filled(topic)
+      expect(distinctNumbers(await takeMessages(await acquireLease(topic), stored))).toEqual(upTo(stored))
     })
 
     it('keeps all dead letters, says that they have no room, and goes on when they have', async () => {
@@ -97,10 +99,10 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       const refuse = () => Promise.reject(new Unprocessable('no'))
       const run = await queue.consumer.run(name, refuse, { group, retryMaxMs: 200 })
       await expect.poll(() => run.stats().partitions.length).toBe(partitions + 1)
-      await topic.append(numbered(0, 30))
+      await topic.append(numberedMessages(0, 30))
       await expect.poll(() => errors.map(({ message }) => message).join()).toContain(":dead': a policy limits")
-      const first = await letters(topic, 15)
-      expect(firsts(first.map(({ message }) => message))).toEqual(upTo(15))
+      const first = await listDeadLetters(topic, 15)
+      expect(distinctNumbers(first.map(({ message }) => message))).toEqual(upTo(15))
       await topic.drop({ group, letters: first.map(({ letter }) => letter) })
       await expect.poll(() => deadNumbers(topic)).toEqual(upTo(30).slice(15))
     })
@@ -108,7 +110,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
     it('gives messages without a key their next try though the queues that they go back to are full', async () => {
       const { topic, proxy } = await opened('short')
       await jam(topic)
-      await topic.append(numbered(0, 2, keyless))
+      await topic.append(numberedMessages(0, 2, keyless))
       let lease = await shared(topic)
       const take = () => lease.take({ messagesMax: 2, bytesMax: 1, waitMs: 20_000 })
       const [[first]] = [await take(), await take()]
@@ -127,36 +129,36 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       await lease.record([{ message: died!, attempts: 1, crashes: 1 }])
       proxy.drop()
       const raw = await rawChannel()
-      await expect.poll(() => raw.checkQueue(againName(topic.name, group))).toMatchObject({ messageCount: 1 })
+      await expect.poll(() => raw.checkQueue(againQueueName(topic.name, group))).toMatchObject({ messageCount: 1 })
     })
 
     it('costs no try to stop beside a full queue', async () => {
       const { topic, name } = await opened('short')
-      await topic.append(numbered(0, 1, keyless))
+      await topic.append(numberedMessages(0, 1, keyless))
       const lease = await shared(topic)
       await lease.take({ messagesMax: 1, bytesMax: 1, waitMs: 20_000 })
       await filled(topic, keyless, 1)
       await lease.release()
-      expect(await (await rawChannel()).get(againName(name, group))).toMatchObject({ fields: { redelivered: false } })
+      expect(await (await rawChannel()).get(againQueueName(name, group))).toMatchObject({ fields: { redelivered: false } })
     })
 
     it('delivers a delayed message whose next wait has no room, and warns of that queue', async () => {
       const warnings = warningsOf('HEADRACE_QUEUE_FULL')
       const { topic, name } = await opened('none')
       await jam(topic)
-      const lease = await granted(topic)
+      const lease = await acquireLease(topic)
       const raw = await rawChannel()
       const headers = { 'headrace:key': 'k', 'headrace:due': `${Date.now() + 5_000}.1` }
       raw.sendToQueue(intakeName(name), Buffer.from('0'), { messageId: 'm', headers })
-      await takenUpTo(lease, 1, false, 20_000)
-      expect(warnings).toEqual([expect.stringContaining(waitName(name, 1_000))])
+      await takeMessages(lease, 1, false, 20_000)
+      expect(warnings).toEqual([expect.stringContaining(delayQueueName(name, 1_000))])
     })
 
     it('leaves no letter behind that a redrive has put back before a queue refused', async () => {
       const { topic } = await opened('short')
-      await topic.append([...numbered(0, 1), ...numbered(1, 1, keyless)])
-      for (const lease of [await granted(topic), await shared(topic)]) {
-        await lease.bury((await takenUpTo(lease, 1))[0]!, reason)
+      await topic.append([...numberedMessages(0, 1), ...numberedMessages(1, 1, keyless)])
+      for (const lease of [await acquireLease(topic), await shared(topic)]) {
+        await lease.bury((await takeMessages(lease, 1))[0]!, reason)
         await lease.release()
       }
       await filled(topic, {}, 2)
@@ -168,26 +170,26 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
   describe('delivery-limit', () => {
     it('makes dead letters of what came back too often, which say why, and are redriven in order', async () => {
       const { topic, proxy } = await opened('twice')
-      await topic.append(numbered(0, 100))
+      await topic.append(numberedMessages(0, 100))
       for (let from = 0; from < 3; from++) {
-        const lease = await granted(topic)
-        await lease.bury((await takenUpTo(lease, 100 - from))[0]!, reason)
+        const lease = await acquireLease(topic)
+        await lease.bury((await takeMessages(lease, 100 - from))[0]!, reason)
         await (from === 0 ? proxy.drop() : lease.release())
       }
       await expect.poll(() => deadNumbers(topic)).toEqual(upTo(100))
-      expect((await letters(topic))[3]).toMatchObject({
+      expect((await listDeadLetters(topic))[3]).toMatchObject({
         reason: { code: 'message-evicted', message: expect.stringContaining('(delivery_limit)') },
         diedAt: expect.closeTo(Date.now(), -6),
       })
       expect(await topic.redrive({ group, limit: 1_000 })).toBe(100)
-      expect(firsts(await takenUpTo(await granted(topic), 100))).toEqual(upTo(100))
+      expect(distinctNumbers(await takeMessages(await acquireLease(topic), 100))).toEqual(upTo(100))
     })
 
     it('shows the same dead letters, in their order, however often it is asked', async () => {
       const { topic } = await opened('twice')
-      await topic.append(numbered(0, 60))
-      const lease = await granted(topic)
-      for (const [index, message] of (await takenUpTo(lease, 60)).entries()) {
+      await topic.append(numberedMessages(0, 60))
+      const lease = await acquireLease(topic)
+      for (const [index, message] of (await takeMessages(lease, 60)).entries()) {
         await lease.bury(message, reason)
         if (index < 52) continue
         expect(await deadNumbers(topic)).toEqual(upTo(index + 1))
@@ -197,11 +199,11 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
 
     it('keeps the order of letters that the broker has made within one second', async () => {
       const { topic, name } = await opened('twice')
-      await topic.append(numbered(0, 4, keyless))
+      await topic.append(numberedMessages(0, 4, keyless))
       const raw = await rawChannel()
       for (const count of [1, 2, 3, 4]) {
-        raw.reject((await raw.get(messagesName(name, group, sharedPartition))) as GetMessage, false)
-        await expect.poll(async () => (await letters(topic)).length).toBe(count)
+        raw.reject((await raw.get(partitionQueueName(name, group, sharedPartition))) as GetMessage, false)
+        await expect.poll(async () => (await listDeadLetters(topic)).length).toBe(count)
       }
       for (const _ of upTo(6)) expect(await deadNumbers(topic)).toEqual(upTo(4))
     })
@@ -210,7 +212,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       const { topic, queue, errors, name } = await opened('both')
       const run = await queue.consumer.run(name, () => Promise.reject(new Unprocessable('no')), { group, retryBaseMs: 1, retryMaxMs: 2 })
       await expect.poll(() => run.stats().partitions.length).toBe(partitions + 1)
-      await topic.append(numbered(0, 60))
+      await topic.append(numberedMessages(0, 60))
       await expect.poll(() => errors.length).toBeGreaterThan(0)
       const { dead } = run.stats()
       for (const _ of upTo(9)) expect(await deadNumbers(topic)).toEqual(upTo(dead))
@@ -227,9 +229,9 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
 
     it('loses no message of the intake by looking at it', async () => {
       const { topic } = await opened('twice')
-      await topic.append(numbered(0, 5, { availableAt: Date.now() + 300 }))
+      await topic.append(numberedMessages(0, 5, { availableAt: Date.now() + 300 }))
       for (const _ of upTo(7)) expect(await topic.cancel(['none'])).toBe(0)
-      expect(firsts(await takenUpTo(await granted(topic), 5))).toEqual(upTo(5))
+      expect(distinctNumbers(await takeMessages(await acquireLease(topic), 5))).toEqual(upTo(5))
     })
   })
 
@@ -303,20 +305,20 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
     it('goes on with messages without a key, and their retries, through an alarm that lasts longer', async () => {
       const { queue, name } = await opened('none', { consumerTimeoutMs })
       for (const number of upTo(4)) await queue.producer.publish(name, number)
-      const tries: string[] = []
+      const attempts: string[] = []
       await server.ctl('set_vm_memory_high_watermark', 'absolute', '1MB')
       try {
         const run = await queue.consumer.run<number>(
           name,
           async ({ value, attempt }) => {
-            tries.push(`${value}:${attempt}`)
+            attempts.push(`${value}:${attempt}`)
             if (value === 3 && attempt === 1) throw new Error('once')
             if (value < 3) await pause(consumerTimeoutMs * 0.4)
           },
           { group, concurrency: 1, prefetch: 4, shareEveryMs: 100, retryMaxMs: 100 },
         )
         await expect.poll(() => run.stats().handled).toBe(4)
-        expect([tries.sort(), run.stats().lost]).toEqual([['0:1', '1:1', '2:1', '3:1', '3:2'], 0])
+        expect([attempts.sort(), run.stats().lost]).toEqual([['0:1', '1:1', '2:1', '3:1', '3:2'], 0])
       } finally {
         await server.ctl('set_vm_memory_high_watermark', 'absolute', '1GB')
       }
@@ -324,7 +326,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
 
     it('in an alarm, begins no message whose death it cannot put on record, and lets others pass it and a retry', async () => {
       const { topic, proxy } = await opened('twice', { consumerTimeoutMs })
-      await topic.append(numbered(0, 3, keyless))
+      await topic.append(numberedMessages(0, 3, keyless))
       let lease = await shared(topic)
       const next = async (waitMs = 20_000) => (await lease.take({ messagesMax: 1, bytesMax: 1, waitMs }))[0]!
       await next()
@@ -332,7 +334,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       await server.ctl('set_vm_memory_high_watermark', 'absolute', '1MB')
       const alarmAt = performance.now()
       try {
-        await expect.poll(() => (topic as RabbitTopic).publisher.alarm()).not.toBeNull()
+        await expect.poll(() => (topic as RabbitTopic).publisher.probeAlarm()).not.toBeNull()
         lease = await shared(topic)
         await lease.record([{ message: await next(), attempts: 1, crashes: 1 }])
         const failing = await next()
@@ -371,11 +373,11 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
     it('keeps a partition, its messages and their tries through an alarm that lasts longer; and warns who does not know the timeout', async () => {
       const warnings = warningsOf('HEADRACE_CONSUMER_TIMEOUT')
       const { topic, proxy } = await opened('none', { consumerTimeoutMs })
-      await topic.append(numbered(0, 3))
-      const lease = await granted(topic)
-      const [first, second] = await takenUpTo(lease, 3)
+      await topic.append(numberedMessages(0, 3))
+      const lease = await acquireLease(topic)
+      const [first, second] = await takeMessages(lease, 3)
       await lease.record([{ message: second!, attempts: 2, crashes: 0 }])
-      await granted((await opened('none')).topic)
+      await acquireLease((await opened('none')).topic)
       await server.ctl('set_vm_memory_high_watermark', 'absolute', '1MB')
       try {
         await pause(consumerTimeoutMs * 1.5)
@@ -386,24 +388,24 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       } finally {
         await server.ctl('set_vm_memory_high_watermark', 'absolute', '1GB')
       }
-      expect(await takenUpTo(await granted(topic), 2)).toMatchObject([{ id: 'm-1', attempts: 2 }, { id: 'm-2' }])
+      expect(await takeMessages(await acquireLease(topic), 2)).toMatchObject([{ id: 'm-1', attempts: 2 }, { id: 'm-2' }])
       expect(warnings).toEqual([expect.stringContaining(`consumerTimeoutMs: ${consumerTimeoutMs}`)])
     })
 
     it('loses its lease at once when what it held was evicted', async () => {
       const { topic } = await opened('twice', { consumerTimeoutMs: 1_000, timeoutMs: 600_000 })
-      await topic.append(numbered(0, 2))
-      const lease = await granted(topic)
+      await topic.append(numberedMessages(0, 2))
+      const lease = await acquireLease(topic)
       await expect.poll(() => lease.lost.aborted).toBe(true)
     })
 
     it('loses its lease when other messages come than it held, and acknowledges none of them', async () => {
       const { topic } = await opened('twice', { consumerTimeoutMs: 1_000, prefetch: 2 })
-      await topic.append(numbered(0, 4))
-      const lease = await granted(topic)
+      await topic.append(numberedMessages(0, 4))
+      const lease = await acquireLease(topic)
       await expect.poll(() => lease.lost.aborted).toBe(true)
       await expect.poll(() => deadNumbers(topic)).toEqual([0, 1])
-      expect(firsts(await takenUpTo(await granted(topic), 2))).toEqual([2, 3])
+      expect(distinctNumbers(await takeMessages(await acquireLease(topic), 2))).toEqual([2, 3])
     })
   })
 })

@@ -1,14 +1,14 @@
 /** Messages of other programs that are sent on. */
 import type { Message } from 'amqplib'
 import { expect, it } from 'vitest'
-import { messageFrom, propertiesAgain } from './message-format.ts'
+import { messageFrom, republishProperties } from './message-format.ts'
 
 const topic = { partitions: 1 }
 
 const size = (value: unknown): number => Buffer.byteLength(JSON.stringify(value))
 const sentOn = (headers: Readonly<Record<string, unknown>>): Message => {
   const raw = { content: Buffer.from('1'), fields: {}, properties: { messageId: 'a', headers: { 'headrace:key': 'k', ...headers } } }
-  return { ...raw, properties: propertiesAgain(raw as unknown as Message, {}) } as unknown as Message
+  return { ...raw, properties: republishProperties(raw as unknown as Message, {}) } as unknown as Message
 }
 
 it('sends on what has more headers than can be written, and its consumer refuses it for them', () => {

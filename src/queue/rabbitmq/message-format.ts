@@ -24,25 +24,25 @@ import { utf8Of } from '../../std/json/encoding.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
 import { checkUtf8, parseJson } from '../../std/json/json-input.ts'
 import { isStorable } from '../../std/text/storable-text.ts'
-import { jobHeader, jobOf, workName } from '../job-identity.ts'
-import { type Partitioning, partitionIn, placeOf, priorityHeader, trackHeader } from '../partition.ts'
+import { jobHeader, jobOf, dedupeKey } from '../job-identity.ts'
+import { type Partitioning, partitionOfKey, partitionOfMessage, priorityHeader, trackHeader } from '../partition.ts'
 
 export type Properties = Options.Publish & { readonly messageId: string }
 
-const own = 'headrace:'
-const keyHeader = `${own}key`
-const publishedHeader = `${own}published-at`
-const availableHeader = `${own}available-at`
-export const redrivenHeader = `${own}redriven`
-export const attemptsHeader = `${own}attempts`
-export const crashesHeader = `${own}crashes`
+const headerPrefix = 'headrace:'
+const keyHeader = `${headerPrefix}key`
+const publishedHeader = `${headerPrefix}published-at`
+const availableHeader = `${headerPrefix}available-at`
+export const redrivenHeader = `${headerPrefix}redriven`
+export const attemptsHeader = `${headerPrefix}attempts`
+export const crashesHeader = `${headerPrefix}crashes`
 /** The position under which a message was delivered first, before it was redriven. */
-export const firstHeader = `${own}first`
+export const firstPositionHeader = `${headerPrefix}first`
 
 const idPattern = /^[\x21-\x7e]+$/
 const headerPattern = /^[a-z][a-z0-9_.-]{0,63}$/
 /** Headers of ours that are those of the message, too. */
-const forConsumers = new Set([priorityHeader, trackHeader, jobHeader])
+const consumerVisibleHeaders = new Set([priorityHeader, trackHeader, jobHeader])
 /** What the broker itself adds. */
 const brokerPattern = /^x-(death|first-death-.*|last-death-.*|delivery-count|acquired-count|opt-.*|routing-.*)$/
 
@@ -68,7 +68,7 @@ const sentHeaderBytesMax = 64_000
  * be set or (undefined) taken away. What cannot be sent for its headers gets others, for
  * which its consumer refuses it.
  */
-export function propertiesAgain({ properties }: Message, changes: Readonly<Record<string, string | undefined>>): Properties {
+export function republishProperties({ properties }: Message, changes: Readonly<Record<string, string | undefined>>): Properties {
   const headers: Record<string, unknown> = {}
   for (const [name, value] of Object.entries({ ...properties.headers, ...changes }))
     if (value !== undefined && !brokerPattern.test(name)) headers[name] = value
@@ -78,29 +78,31 @@ export function propertiesAgain({ properties }: Message, changes: Readonly<Recor
     ...(properties.contentEncoding === undefined ? {} : { contentEncoding: properties.contentEncoding as string }),
     ...(properties.type === undefined ? {} : { type: properties.type as string }),
     ...(properties.timestamp === undefined ? {} : { timestamp: properties.timestamp as number }),
-    headers: bytesOf(headers) > sentHeaderBytesMax ? shortened(headers, changes) : headers,
+    headers: bytesOf(headers) > sentHeaderBytesMax ? truncateHeaders(headers, changes) : headers,
   }
 }
 
 /** Tables in tables, of which each costs a call. */
-const nestedMax = 100
+const depthMax = 100
 
 /** What AMQP needs for a value, at most. */
-function bytesOf(value: unknown, nested = 0): number {
+function bytesOf(value: unknown, depth = 0): number {
   if (typeof value === 'string') return 5 + Buffer.byteLength(value)
   if (typeof value !== 'object' || value === null) return 9
   if (Buffer.isBuffer(value)) return 5 + value.length
-  if (nested > nestedMax) return Number.POSITIVE_INFINITY
-  return Object.entries(value).reduce((sum, [name, each]) => sum + 1 + Buffer.byteLength(name) + bytesOf(each, nested + 1), 5)
+  if (depth > depthMax) return Number.POSITIVE_INFINITY
+  return Object.entries(value).reduce((sum, [name, each]) => sum + 1 + Buffer.byteLength(name) + bytesOf(each, depth + 1), 5)
 }
 
 /** Without what is no header of a message; and without all others when that is not enough. */
-function shortened(
+function truncateHeaders(
   headers: Readonly<Record<string, unknown>>,
   changes: Readonly<Record<string, string | undefined>>,
 ): Record<string, unknown> {
   const read = Object.fromEntries(
-    Object.entries(headers).filter(([name, value]) => typeof value !== 'object' && (name.startsWith(own) || headerPattern.test(name))),
+    Object.entries(headers).filter(
+      ([name, value]) => typeof value !== 'object' && (name.startsWith(headerPrefix) || headerPattern.test(name)),
+    ),
   )
   if (bytesOf(read) <= sentHeaderBytesMax) return read
   const left: Record<string, unknown> = { cut: '.'.repeat(headerBytesMax) }
@@ -131,24 +133,24 @@ function keyOf(message: Message): string | null {
 }
 
 /** Where a message belongs. */
-export const placeFor = (message: Message, topic: Partitioning): number =>
-  placeOf(keyOf(message) ?? '', topic, { [priorityHeader]: headerText(message, priorityHeader) ?? '' })
+export const partitionFor = (message: Message, topic: Partitioning): number =>
+  partitionOfMessage(keyOf(message) ?? '', topic, { [priorityHeader]: headerText(message, priorityHeader) ?? '' })
 
 /** The message that came, with what is wrong with it. */
 export function messageFrom(raw: Message, partition: number, topic: Partitioning, position: number): QueueMessage {
   const { properties, content } = raw
   const key = keyOf(raw)
-  const { body, trouble } = bodyFrom(content, properties.contentEncoding)
+  const { body, problem } = bodyFrom(content, properties.contentEncoding)
   const id = idOf(raw, body)
   const headers = headersFrom(raw)
   const malformed =
     id === null
       ? `The message needs a unique id, so that duplicates can be detected. Set message_id, a header 'id', or 'id' in the body, with 1 to ${messageIdCharactersMax} visible ASCII characters.`
       : key === null
-        ? `The header ${own}key must be a string of up to ${messageKeyBytesMax} bytes, without NUL characters.`
-        : key !== '' && partitionIn(key, topic) !== partition
-          ? `The key ${JSON.stringify(key)} belongs to partition ${partitionIn(key, topic)}, not ${partition}.`
-          : (trouble ?? (headers === null ? `The headers have more than ${headerBytesMax} bytes.` : null))
+        ? `The header ${headerPrefix}key must be a string of up to ${messageKeyBytesMax} bytes, without NUL characters.`
+        : key !== '' && partitionOfKey(key, topic) !== partition
+          ? `The key ${JSON.stringify(key)} belongs to partition ${partitionOfKey(key, topic)}, not ${partition}.`
+          : (problem ?? (headers === null ? `The headers have more than ${headerBytesMax} bytes.` : null))
   const seconds: unknown = properties.timestamp
   return {
     partition,
@@ -176,8 +178,8 @@ export function idOf(raw: Message, body?: string): string | null {
 }
 
 /** Its id and its job. */
-export const workOf = (raw: Message): string =>
-  workName(idOf(raw) ?? '', jobOf({ headers: { [jobHeader]: headerText(raw, jobHeader) ?? '' } }))
+export const dedupeKeyOf = (raw: Message): string =>
+  dedupeKey(idOf(raw) ?? '', jobOf({ headers: { [jobHeader]: headerText(raw, jobHeader) ?? '' } }))
 
 function idIn(body: string): string | undefined {
   try {
@@ -188,9 +190,9 @@ function idIn(body: string): string | undefined {
   }
 }
 
-function bodyFrom(content: Buffer, encoding: unknown): { readonly body: string; readonly trouble: string | null } {
+function bodyFrom(content: Buffer, encoding: unknown): { readonly body: string; readonly problem: string | null } {
   if (encoding !== undefined && encoding !== '' && !/^(utf-?8|identity)$/i.test(String(encoding)))
-    return { body: '', trouble: `content_encoding must be utf-8 or absent, not ${JSON.stringify(String(encoding).slice(0, 40))}.` }
+    return { body: '', problem: `content_encoding must be utf-8 or absent, not ${JSON.stringify(String(encoding).slice(0, 40))}.` }
   const bytes = utf8Of(content)
   const body = bytes.toString('utf8')
   try {
@@ -198,9 +200,9 @@ function bodyFrom(content: Buffer, encoding: unknown): { readonly body: string; 
     // No JSON has a zero character, so this throws, and says where it is.
     if (body.includes('\0')) parseJson(body, { name: 'The body' })
   } catch (error) {
-    return { body: body.replaceAll('\0', '\ufffd'), trouble: errorMessage(error) }
+    return { body: body.replaceAll('\0', '\ufffd'), problem: errorMessage(error) }
   }
-  return { body, trouble: null }
+  return { body, problem: null }
 }
 
 function headersFrom(raw: Message): Record<string, string> | null {
@@ -208,7 +210,7 @@ function headersFrom(raw: Message): Record<string, string> | null {
   const headers: Record<string, string> = typeof type === 'string' && type !== '' && isStorable(type) ? { type } : {}
   let bytes = 0
   for (const name of Object.keys(raw.properties.headers ?? {})) {
-    if (!forConsumers.has(name) && (!headerPattern.test(name) || brokerPattern.test(name))) continue
+    if (!consumerVisibleHeaders.has(name) && (!headerPattern.test(name) || brokerPattern.test(name))) continue
     const text = headerText(raw, name)
     if (text === undefined || !isStorable(text)) continue
     bytes += name.length + Buffer.byteLength(text)

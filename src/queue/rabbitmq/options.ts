@@ -2,7 +2,7 @@
 import type { ConnectionOptions } from 'node:tls'
 import { inspect } from 'node:util'
 import { type Tls, tlsOptions } from '../../connections/tls.ts'
-import { readUrl } from '../../connections/url.ts'
+import { parseServerUrl } from '../../connections/url.ts'
 import { checkBounds, checkNames } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { WindowBounds } from './publishing/confirm-window.ts'
@@ -37,8 +37,8 @@ export interface RabbitmqQueueOptions {
   readonly consumerTimeoutMs?: number | undefined
 }
 
-export interface KnownOptions {
-  readonly target: Target
+export interface ResolvedOptions {
+  readonly target: BrokerTarget
   readonly tls: ConnectionOptions
   readonly timeoutMs: number
   readonly connectTimeoutMs: number
@@ -52,7 +52,7 @@ export interface KnownOptions {
 }
 
 /** Where a broker is and who we are there. Printing it shows no password. */
-export class Target {
+export class BrokerTarget {
   readonly protocol: 'amqp' | 'amqps'
   readonly hostname: string
   readonly port: number
@@ -73,7 +73,7 @@ export class Target {
     if (parsed.protocol !== 'amqp:' && parsed.protocol !== 'amqps:')
       throw new HeadraceError('option-invalid', `The url of RabbitMQ must start with amqp:// or amqps://, not ${parsed.protocol}//.`)
     if (parsed.hash !== '') throw new HeadraceError('option-invalid', "A '#' in the url of RabbitMQ is written %23.")
-    const { parameters, tls } = readUrl('RabbitMQ', url, { parameters: ['heartbeat'] })
+    const { parameters, tls } = parseServerUrl('RabbitMQ', url, { parameters: ['heartbeat'] })
     this.#tls = tls
     this.heartbeatSeconds = parameters.has('heartbeat') ? Number(parameters.get('heartbeat')) : undefined
     const path = parsed.pathname.replace(/^\//, '')
@@ -81,10 +81,10 @@ export class Target {
     this.protocol = tls ? 'amqps' : 'amqp'
     this.hostname = parsed.hostname === '' ? '127.0.0.1' : parsed.hostname.replace(/^\[|\]$/g, '')
     this.port = parsed.port === '' ? (this.protocol === 'amqps' ? 5671 : 5672) : Number(parsed.port)
-    const named = parsed.username !== '' || parsed.password !== ''
-    this.username = named ? decoded(parsed.username) : 'guest'
-    this.#password = named ? decoded(parsed.password) : 'guest'
-    this.vhost = path === '' ? '/' : decoded(path)
+    const hasCredentials = parsed.username !== '' || parsed.password !== ''
+    this.username = hasCredentials ? decodeUrlPart(parsed.username) : 'guest'
+    this.#password = hasCredentials ? decodeUrlPart(parsed.password) : 'guest'
+    this.vhost = path === '' ? '/' : decodeUrlPart(path)
   }
 
   /** Only for the client of AMQP. */
@@ -93,7 +93,7 @@ export class Target {
   }
 
   /** Whether the url neither asks for TLS nor forbids it. */
-  get leavesTlsOpen(): boolean {
+  get isTlsUnspecified(): boolean {
     return this.#tls === undefined
   }
 
@@ -108,7 +108,7 @@ export class Target {
   }
 
   /** A text without the password, should the client or the broker have put it there. */
-  clean(text: string): string {
+  redact(text: string): string {
     const line = (text.split('\n')[0] ?? '').trim().slice(0, 400)
     return this.#password.length < 4 || this.#password === this.username ? line : line.replaceAll(this.#password, '***')
   }
@@ -118,7 +118,7 @@ export class Target {
   }
 }
 
-const numbers = {
+const numberBounds = {
   timeoutMs: { default: 10_000, min: 100, max: 600_000 },
   connectTimeoutMs: { default: 5_000, min: 50, max: 600_000 },
   heartbeatSeconds: { default: 30, min: 1, max: 3_600 },
@@ -133,29 +133,29 @@ const numbers = {
 /** The smallest window that is found, in messages. */
 const confirmWindowMin = 32
 
-const known = ['url', 'tls', 'confirmWindow', ...Object.keys(numbers)]
+const optionNames = ['url', 'tls', 'confirmWindow', ...Object.keys(numberBounds)]
 
 /** Throws 'option-invalid' and 'option-unknown'. */
-export function knownOptions(options: RabbitmqQueueOptions): KnownOptions {
-  checkNames('rabbitmqQueue', options, known)
+export function resolveOptions(options: RabbitmqQueueOptions): ResolvedOptions {
+  checkNames('rabbitmqQueue', options, optionNames)
   const { url = 'amqp://guest:guest@127.0.0.1:5672', tls = {} } = options
   if (typeof url !== 'string') throw new HeadraceError('option-invalid', 'The url of RabbitMQ must be a string.')
-  const target = new Target(url)
-  if (target.leavesTlsOpen && Object.values(tls ?? {}).some((value) => value !== undefined))
+  const target = new BrokerTarget(url)
+  if (target.isTlsUnspecified && Object.values(tls ?? {}).some((value) => value !== undefined))
     throw new HeadraceError(
       'option-invalid',
       'rabbitmqQueue has the option tls, but its url does not enable TLS. Begin the url with amqps://, or end it with ?sslmode=disable for plain text.',
     )
   const heartbeatSeconds = options.heartbeatSeconds ?? target.heartbeatSeconds
-  const { confirmWindowMax, ...checked } = checkBounds(numbers, { ...options, heartbeatSeconds })
+  const { confirmWindowMax, ...checked } = checkBounds(numberBounds, { ...options, heartbeatSeconds })
   const { confirmWindow: fixed } = options
-  if (fixed !== undefined) checkBounds({ confirmWindow: numbers.confirmWindowMax }, { confirmWindow: fixed })
+  if (fixed !== undefined) checkBounds({ confirmWindow: numberBounds.confirmWindowMax }, { confirmWindow: fixed })
   const confirmWindow =
     fixed === undefined ? { min: Math.min(confirmWindowMin, confirmWindowMax), max: confirmWindowMax } : { min: fixed, max: fixed }
   return Object.freeze({ ...checked, confirmWindow, target, tls })
 }
 
-function decoded(text: string): string {
+function decodeUrlPart(text: string): string {
   try {
     return decodeURIComponent(text)
   } catch {

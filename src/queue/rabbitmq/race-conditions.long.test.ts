@@ -6,25 +6,26 @@ import { newVirtualHost } from '../../../test/support/shared-servers.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { insist, isPassing } from '../../std/async/retry.ts'
-import { within } from '../../std/async/timeout.ts'
+import { retry, isRetryable } from '../../std/async/retry.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { type NewMessage, type QueueLease, type QueueMessage, sharedPartition } from '../contract.ts'
-import { type Meddle, meddled } from '../test-support/protocol-proxy.ts'
-import { stateOf, withChannel } from './channel-calls.ts'
+import { type Interceptor, interceptedUrl } from '../test-support/protocol-proxy.ts'
+import { queueStateOf, withChannel } from './channel-calls.ts'
 import { statusOf } from '../status/status.ts'
 import { rabbitmqQueue } from './engine.ts'
 import { OrderedLease } from './leases/ordered-lease.ts'
 import type { RabbitmqQueueOptions } from './options.ts'
 import { LeaseToken } from './leases/lease-token.ts'
 import type { RabbitTopic } from './topic.ts'
-import { againName, declareLease, leaseName, messagesName } from './topology.ts'
+import { againQueueName, declareLease, leaseName, partitionQueueName } from './topology.ts'
 
 const missing = serverMissing('rabbitmq')
 /** Far below the time limit that must not be waited for. */
-const patienceMs = 20_000
+const maxElapsedMs = 20_000
 const never = new Promise<never>(() => {})
-const patiently = <T>(call: () => Promise<T>): Promise<T> => insist(call, { passes: isPassing, signal: undefined, baseMs: 10, maxMs: 100 })
+const patiently = <T>(call: () => Promise<T>): Promise<T> =>
+  retry(call, { shouldRetry: isRetryable, signal: undefined, baseMs: 10, maxMs: 100 })
 
 /** Methods of AMQP, by the numbers of their class and their own. */
 const methods = {
@@ -65,7 +66,7 @@ const message = (id: string, partition = 0, availableAt: number | null = null): 
 function holding(method: keyof typeof methods) {
   const over = deferred<void>()
   let isArmed = false
-  const meddle: Meddle = (piece) => {
+  const intercept: Interceptor = (piece) => {
     if (!isArmed || count(piece, method) === 0) return piece
     isArmed = false
     return over.promise.then(() => piece)
@@ -73,11 +74,11 @@ function holding(method: keyof typeof methods) {
   const begin = (): void => {
     isArmed = true
   }
-  return { meddle, begin, end: over.resolve }
+  return { meddle: intercept, begin, end: over.resolve }
 }
 
 const stateIn = ({ consuming, options }: RabbitTopic, queue: string) =>
-  withChannel(consuming, options, (channel) => stateOf(channel, options, queue))
+  withChannel(consuming, options, (channel) => queueStateOf(channel, options, queue))
 
 async function granted(topic: RabbitTopic, partition: number): Promise<QueueLease> {
   for (;;) {
@@ -87,7 +88,7 @@ async function granted(topic: RabbitTopic, partition: number): Promise<QueueLeas
 }
 
 const take = (lease: QueueLease, messagesMax = 10): Promise<QueueMessage[]> =>
-  lease.take({ messagesMax, bytesMax: 1_000, waitMs: patienceMs })
+  lease.take({ messagesMax, bytesMax: 1_000, waitMs: maxElapsedMs })
 
 describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing === null ? '' : ` (${missing})`}`, () => {
   let url: string
@@ -96,8 +97,16 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
   })
 
   /** All tests have one topic, since its queues take time to make: each finds it empty, and without a consumer. */
-  async function opened({ meddle, messagesMax = 100, ...options }: RabbitmqQueueOptions & { meddle?: Meddle; messagesMax?: number } = {}) {
-    const engine = rabbitmqQueue({ url: meddle === undefined ? url : await meddled(url, meddle), timeoutMs: 600_000, ...options })
+  async function opened({
+    meddle: intercept,
+    messagesMax = 100,
+    ...options
+  }: RabbitmqQueueOptions & { meddle?: Interceptor; messagesMax?: number } = {}) {
+    const engine = rabbitmqQueue({
+      url: intercept === undefined ? url : await interceptedUrl(url, intercept),
+      timeoutMs: 600_000,
+      ...options,
+    })
     onTestFinished(() => engine.close())
     const topic = (await patiently(() => engine.declare({ name: 't', partitions: 1, groups: ['g'], messagesMax }))) as RabbitTopic
     return { engine, topic }
@@ -117,7 +126,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     hold.begin()
     await expect(granted(topic, sharedPartition)).rejects.toMatchObject({ code: 'engine-timeout' })
     hold.end()
-    await expect.poll(() => direct.consumers('g'), { timeout: patienceMs }).toBe(0)
+    await expect.poll(() => direct.consumers('g'), { timeout: maxElapsedMs }).toBe(0)
   })
 
   it('leaves no consumer behind whose token was lost while it began', async () => {
@@ -126,7 +135,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     let token: LeaseToken | null = null
     while (token === null) token = await LeaseToken.claim(topic, leaseName('t', 'g', 0))
     await Promise.allSettled([OrderedLease.open(topic, { group: 'g', partition: 0, ttlMs: 60_000 }, token), token.close()])
-    await expect.poll(() => stateIn(topic, messagesName('t', 'g', 0)), { timeout: patienceMs }).toMatchObject({ consumers: 0 })
+    await expect.poll(() => stateIn(topic, partitionQueueName('t', 'g', 0)), { timeout: maxElapsedMs }).toMatchObject({ consumers: 0 })
   })
 
   it('keeps a partition whose acknowledgements are settled too late for fetching anew, and fetches later', async () => {
@@ -134,13 +143,13 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     const hold = holding('consumeOk')
     let deliveries = 0
     let isArmed = false
-    const meddle: Meddle = (piece, way) => {
-      if (way === 'down' && piece.includes('slow-one')) deliveries += 1
+    const intercept: Interceptor = (piece, direction) => {
+      if (direction === 'down' && piece.includes('slow-one')) deliveries += 1
       // It has given up, and closes the channel on which it wanted to fetch.
       if (isArmed && count(piece, 'channelClose') > 0) hold.end()
-      return hold.meddle(piece, way)
+      return hold.meddle(piece, direction)
     }
-    const { topic } = await opened({ meddle, timeoutMs: 1_500, consumerTimeoutMs: 3_000 })
+    const { topic } = await opened({ meddle: intercept, timeoutMs: 1_500, consumerTimeoutMs: 3_000 })
     // Its token has another connection, which goes on.
     const { topic: direct } = await opened()
     await withChannel(direct.consuming, direct.options, (channel) => declareLease(channel, direct.options, leaseName('t', 'g', 0)))
@@ -159,16 +168,16 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
   it('closes a channel that opens too late', async () => {
     const hold = holding('channelOpenOk')
     let open = 0
-    const meddle: Meddle = (piece, way) => {
-      if (way === 'up') open += count(piece, 'channelOpen') - count(piece, 'channelClose')
-      return hold.meddle(piece, way)
+    const intercept: Interceptor = (piece, direction) => {
+      if (direction === 'up') open += count(piece, 'channelOpen') - count(piece, 'channelClose')
+      return hold.meddle(piece, direction)
     }
-    const { topic } = await opened({ meddle, timeoutMs: 500 })
+    const { topic } = await opened({ meddle: intercept, timeoutMs: 500 })
     open = 0
     hold.begin()
     await expect(topic.consumers('g')).rejects.toMatchObject({ code: 'engine-timeout' })
     hold.end()
-    await expect.poll(() => open, { timeout: patienceMs }).toBe(0)
+    await expect.poll(() => open, { timeout: maxElapsedMs }).toBe(0)
   })
 
   it('gives messages back as new, though its consumers were answered too late', async () => {
@@ -176,8 +185,9 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     await direct.append([message('a', sharedPartition)])
     let isArmed = false
     const over = deferred<void>()
-    const meddle: Meddle = (piece) => (isArmed && piece.includes(messagesName('t', 'g', -1)) ? over.promise.then(() => piece) : piece)
-    const { topic } = await opened({ meddle, timeoutMs: 1_500 })
+    const intercept: Interceptor = (piece) =>
+      isArmed && piece.includes(partitionQueueName('t', 'g', -1)) ? over.promise.then(() => piece) : piece
+    const { topic } = await opened({ meddle: intercept, timeoutMs: 1_500 })
     const lease = await patiently(() => granted(topic, sharedPartition))
     isArmed = true
     await expect(take(lease)).rejects.toMatchObject({ code: 'engine-timeout' })
@@ -193,7 +203,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     const lease = await granted(topic, sharedPartition)
     await take(lease)
     await Promise.all([lease.release(), lease.release()])
-    expect(await stateIn(topic, messagesName('t', 'g', sharedPartition))).toMatchObject({ ready: 1 })
+    expect(await stateIn(topic, partitionQueueName('t', 'g', sharedPartition))).toMatchObject({ ready: 1 })
   })
 
   it('makes the queue of a lease again that somebody has deleted', async () => {
@@ -231,14 +241,14 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     'publishes again after the broker shut down in one piece with %s',
     async (method) => {
       let isArmed = false
-      const meddle: Meddle = (piece) => {
+      const intercept: Interceptor = (piece) => {
         if (!isArmed || count(piece, method) === 0) return piece
         isArmed = false
         return Buffer.concat([piece, shutdown])
       }
-      const { topic } = await opened({ meddle })
+      const { topic } = await opened({ meddle: intercept })
       isArmed = true
-      expect(await within(topic.append([message('a')]), patienceMs)).toEqual(['kept'])
+      expect(await withTimeout(topic.append([message('a')]), maxElapsedMs)).toEqual(['kept'])
       expect(isArmed).toBe(false)
     },
   )
@@ -254,7 +264,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     let isArmed = false
     const { topic } = await opened({ meddle: (piece) => (isArmed && count(piece, 'channelClose') > 0 ? null : piece) })
     isArmed = true
-    expect(await within(topic.consumers('g'), patienceMs)).toBeTypeOf('number')
+    expect(await withTimeout(topic.consumers('g'), maxElapsedMs)).toBeTypeOf('number')
   })
 
   it('ends the calls on their way when it is closed beside a silent broker', async () => {
@@ -264,7 +274,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     const call = topic.consumers('g').catch((error: unknown) => error)
     await new Promise(setImmediate)
     await engine.close()
-    expect(await within(call, patienceMs)).toBeInstanceOf(HeadraceError)
+    expect(await withTimeout(call, maxElapsedMs)).toBeInstanceOf(HeadraceError)
   })
 
   it('leaves no socket that still connects when it is closed', async () => {
@@ -282,7 +292,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     )
     await engine.close()
     expect(await call).toMatchObject({ code: 'queue-closed' })
-    expect(await within(ended, patienceMs)).toBe('ended')
+    expect(await withTimeout(ended, maxElapsedMs)).toBe('ended')
   })
 
   it('gives no append the answer to the question of another for room', async () => {
@@ -297,12 +307,12 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     const { topic } = await emptied()
     const dueAt = Date.now() + 3_600_000
     await topic.append([message('a', 0, dueAt), message('b', 0, dueAt)])
-    const keep = topic.keep.bind(topic)
+    const keep = topic.sendConfirmed.bind(topic)
     let cancelled: Promise<number> | undefined
-    vi.spyOn(topic, 'keep').mockImplementation(async (messages) => {
+    vi.spyOn(topic, 'sendConfirmed').mockImplementation(async (messages) => {
       if (messages.length > 0) {
         cancelled ??= topic.cancel(['b'])
-        await within(cancelled, 500)
+        await withTimeout(cancelled, 500)
       }
       return keep(messages)
     })
@@ -315,7 +325,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     await direct.append([message('lost-on-its-way', 0, Date.now() + 3_600_000)])
     let cut = false
     let consumers = 0
-    const meddle: Meddle = (piece) => {
+    const intercept: Interceptor = (piece) => {
       if (cut) return null
       // The first one is for the turn.
       consumers += count(piece, 'consumeOk')
@@ -323,28 +333,28 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
       cut = true
       return piece.subarray(0, piece.readUInt32BE(3) + 8)
     }
-    const { topic } = await opened({ meddle })
+    const { topic } = await opened({ meddle: intercept })
     await expect(topic.delayed('g', 1)).rejects.toMatchObject({ code: 'engine-unavailable' })
   })
 
   it('declares the stream of statuses once, however many come first', async () => {
     let declared = 0
-    const meddle: Meddle = (piece, way) => {
-      if (way === 'up') declared += count(piece, 'queueDeclare')
+    const intercept: Interceptor = (piece, direction) => {
+      if (direction === 'up') declared += count(piece, 'queueDeclare')
       return piece
     }
-    const { topic } = await opened({ meddle })
+    const { topic } = await opened({ meddle: intercept })
     declared = 0
     await Promise.all(['a', 'b', 'c'].map((id) => topic.keepStatus('g', id, 'done')))
     expect(declared).toBe(1)
   })
 
   it('knows a tracked message as soon as it is appended, though the stream comes late', async () => {
-    const meddle: Meddle = async (piece, way) => {
-      if (way === 'down' && piece.includes('"queued"')) await pause(300)
+    const intercept: Interceptor = async (piece, direction) => {
+      if (direction === 'down' && piece.includes('"queued"')) await pause(300)
       return piece
     }
-    const { topic } = await opened({ meddle })
+    const { topic } = await opened({ meddle: intercept })
     expect(await patiently(() => statusOf(topic, 'g', 'noted', {}))).toMatchObject({ state: 'unknown' })
     await topic.append([{ ...message('noted'), headers: { 'headrace:track': 'true' } }])
     expect(await statusOf(topic, 'g', 'noted', {})).toMatchObject({ state: 'open' })
@@ -355,12 +365,12 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     const { topic: direct } = await opened()
     await Promise.all(Array.from({ length: 8 }, (_, n) => direct.keepStatus('g', `slow-${n}`, 'x'.repeat(64_000))))
     let isSlow = false
-    const meddle: Meddle = async (piece, way) => {
-      isSlow ||= way === 'down' && count(piece, 'deliver') > 0
-      if (isSlow && way === 'down') await pause(piece.length / 256)
+    const intercept: Interceptor = async (piece, direction) => {
+      isSlow ||= direction === 'down' && count(piece, 'deliver') > 0
+      if (isSlow && direction === 'down') await pause(piece.length / 256)
       return piece
     }
-    const { topic } = await opened({ meddle, timeoutMs: 1_500 })
+    const { topic } = await opened({ meddle: intercept, timeoutMs: 1_500 })
     await patiently(() => topic.keepStatus('g', 'last', 'done'))
     expect(await topic.status('g', 'last')).toBe('done')
   })
@@ -383,11 +393,11 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     const depth = async (): Promise<number> => (await topic.counts('g')).reduce((sum, each) => sum + each.depth, 0)
     const crashed = (messageId: string) => ({
       exchange: '',
-      routingKey: againName('t', 'g'),
+      routingKey: againQueueName('t', 'g'),
       content: Buffer.from('1'),
       properties: { messageId },
     })
-    await topic.keep(['a', 'b', 'c'].map(crashed))
+    await topic.sendConfirmed(['a', 'b', 'c'].map(crashed))
     for (let consumers = 0; consumers < 2; consumers++) await take(await granted(topic, sharedPartition))
     expect([await depth(), await topic.purge('g')]).toEqual([3, 3])
     await expect.poll(depth).toBe(0)

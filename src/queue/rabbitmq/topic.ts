@@ -1,6 +1,6 @@
 /** A topic on RabbitMQ: its exchange, and the queues of its groups. */
 import type { ConsumeMessage } from 'amqplib'
-import { checkWhole } from '../../std/options/bounds.ts'
+import { checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import {
   type Appended,
@@ -28,72 +28,72 @@ import { pause } from '../../std/async/backoff.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { allPartitions, isTracked, lowestPartition } from '../partition.ts'
 import { afterLatest, scheduleFields } from '../schedules/schedule-contract.ts'
-import { Appending } from './publishing/outgoing-message.ts'
-import { answered, stateOf, withChannel } from './channel-calls.ts'
+import { OutgoingMessage } from './publishing/outgoing-message.ts'
+import { brokerCall, queueStateOf, withChannel } from './channel-calls.ts'
 import type { RabbitConnection } from './connection.ts'
 import { DeadLetters } from './dead-letters.ts'
 import { DelayedMessages } from './delayed-messages.ts'
-import { Depths } from './publishing/depth-limit.ts'
+import { DepthLimit } from './publishing/depth-limit.ts'
 import { hasQueue } from './inspection/find-topic.ts'
-import { Intake } from './intake-router.ts'
+import { IntakeRouter } from './intake-router.ts'
 import { LeaseQueues } from './leases/lease-queues.ts'
-import { lookAt } from './inspection/queue-probes.ts'
+import { probeQueue } from './inspection/queue-probes.ts'
 import type { LeaseHost, RabbitLease } from './leases/lease.ts'
-import type { KnownOptions } from './options.ts'
+import type { ResolvedOptions } from './options.ts'
 import { OrderedLease } from './leases/ordered-lease.ts'
 import { peek } from './inspection/peek.ts'
-import { checkKept, type Outgoing, type Publisher } from './publishing/publisher.ts'
+import { checkConfirmed, type Outgoing, type Publisher } from './publishing/publisher.ts'
 import { SharedLease } from './leases/shared-lease.ts'
 import type { Change, NotedMessage } from './status/status-index.ts'
 import { StatusLog } from './status/status-log.ts'
-import type { TokenHost } from './leases/lease-token.ts'
-import { againName, deadName, leaseName, messagesName, scheduleName } from './topology.ts'
-import { delayed } from './delay-queues.ts'
+import type { BrokerContext } from './leases/lease-token.ts'
+import { againQueueName, deadLetterQueueName, leaseName, partitionQueueName, scheduleName } from './topology.ts'
+import { toDelayed } from './delay-queues.ts'
 import { propertiesOf } from './message-format.ts'
 
 /** The fields of the record of a schedule are notes whose names begin with this. */
-const dueNote = 'due'
+const scheduleKeyPrefix = 'due'
 /** Between two questions for a schedule that another process has, in milliseconds. */
-const heldPauseMs = 200
+const scheduleRetryMs = 200
 
 export class RabbitTopic implements QueueTopic, LeaseHost {
   readonly name: string
   readonly partitions: number
   readonly isFirstFormat: boolean
   reusesIds = false
-  readonly options: KnownOptions
+  readonly options: ResolvedOptions
   readonly consuming: RabbitConnection
   readonly publisher: Publisher
   readonly #groups = new Map<string, DeadLetters>()
   readonly #paused = new Set<string>()
   /** By group, the last answer of `consumers`. */
-  readonly #consumersTold = new Map<string, number>()
+  readonly #lastConsumerCounts = new Map<string, number>()
   readonly #leases = new Set<RabbitLease>()
   readonly #leaseQueues = new LeaseQueues(this)
-  readonly #depths: Depths
+  readonly #depthLimit: DepthLimit
   readonly #delayed: DelayedMessages
-  readonly #intake: Intake
+  readonly #intakeRouter: IntakeRouter
   readonly #statuses: StatusLog
-  readonly #life = new Lifetime(queueClosed)
+  readonly #lifetime = new Lifetime(queueClosed)
   /** A declaration sets it: it stands nowhere on the broker. */
   #messagesMax = messagesMaxLimit
-  #order: Promise<unknown> = Promise.resolve()
+  #sendChain: Promise<unknown> = Promise.resolve()
 
-  constructor(host: TokenHost, name: string, partitions: number, isFirstFormat: boolean) {
+  constructor(host: BrokerContext, name: string, partitions: number, isFirstFormat: boolean) {
     this.name = name
     this.partitions = partitions
     this.isFirstFormat = isFirstFormat
     this.options = host.options
     this.consuming = host.consuming
     this.publisher = host.publisher
-    this.#depths = new Depths(this, name, () => this.#groups.keys())
+    this.#depthLimit = new DepthLimit(this, name, () => this.#groups.keys())
     this.#delayed = new DelayedMessages(this)
     this.#statuses = new StatusLog(this)
-    this.#intake = new Intake(this)
+    this.#intakeRouter = new IntakeRouter(this)
   }
 
   /** What a declaration says beside the number of partitions. */
-  know({
+  applyDeclaration({
     groups,
     messagesMax = this.#messagesMax,
     reusesIds = this.reusesIds,
@@ -104,69 +104,69 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   }
 
   async append(messages: readonly NewMessage[]): Promise<Appended[]> {
-    this.#life.check()
-    const asked = new Map<number, number>()
+    this.#lifetime.throwIfClosed()
+    const requested = new Map<number, number>()
     for (const { partition } of messages) {
-      checkWhole('partition', partition, lowestPartition, this.partitions - 1)
-      asked.set(partition, (asked.get(partition) ?? 0) + 1)
+      checkInteger('partition', partition, lowestPartition, this.partitions - 1)
+      requested.set(partition, (requested.get(partition) ?? 0) + 1)
     }
-    const reserved = this.#depths.reserve(asked, this.#messagesMax)
+    const reserved = this.#depthLimit.reserve(requested, this.#messagesMax)
     // Calls are sent in the order in which they were made, however long one of them waits for the depth.
-    const sent = this.#order.then(async () => {
-      const { taken, outgoing } = this.#withRoom(messages, await reserved)
+    const sent = this.#sendChain.then(async () => {
+      const { taken, outgoing } = this.#selectWithinCapacity(messages, await reserved)
       return { taken, confirmed: this.publisher.send(outgoing) }
     })
-    this.#order = sent.catch(() => {})
+    this.#sendChain = sent.catch(() => {})
     const { taken, confirmed } = await sent
     const confirmations = await confirmed
-    const answers: Appended[] = messages.map(() => 'full')
+    const results: Appended[] = messages.map(() => 'full')
     for (const [order, index] of taken.entries()) {
-      if (confirmations[order] === 'returned') throw this.#unroutable(messages[index]?.partition ?? 0)
-      if (confirmations[order] === 'confirmed') answers[index] = 'kept'
+      if (confirmations[order] === 'returned') throw this.#unroutableError(messages[index]?.partition ?? 0)
+      if (confirmations[order] === 'confirmed') results[index] = 'kept'
     }
-    const tracked = messages.filter((message, index) => isTracked(message) && answers[index] === 'kept')
+    const tracked = messages.filter((message, index) => isTracked(message) && results[index] === 'kept')
     if (tracked.length > 0) await this.#statuses.noteAppend(tracked)
-    return answers
+    return results
   }
 
   async appendDue(schedule: string, at: number, message: NewMessage, rule = afterLatest(at)): Promise<void> {
     const deadline = performance.now() + this.options.timeoutMs
     for (;;) {
-      this.#life.check()
+      this.#lifetime.throwIfClosed()
       const token = await this.#leaseQueues.claim(scheduleName(schedule))
       if (token !== null) {
         try {
           const { appends, changes } = rule(
-            Object.fromEntries(scheduleFields.map((field) => [field, token.triesOf(dueNote + field).attempts])),
+            Object.fromEntries(scheduleFields.map((field) => [field, token.attemptCountsOf(scheduleKeyPrefix + field).attempts])),
           )
           if (appends && (await this.append([message]))[0] === 'full') throw topicFull(this.name)
-          const notes = Object.entries(changes).map(([field, attempts]) => [dueNote + field, { attempts, crashes: 0 }] as const)
-          if (notes.length > 0) await token.note(notes)
+          const notes = Object.entries(changes).map(([field, attempts]) => [scheduleKeyPrefix + field, { attempts, crashes: 0 }] as const)
+          if (notes.length > 0) await token.recordAttempts(notes)
           return
         } finally {
           await token.release(token.base)
         }
       }
       // Somebody else does it now; should they die in the middle, it is ours.
-      if (performance.now() > deadline) throw scheduleHeld(schedule)
-      await pause(heldPauseMs, this.#life.signal)
+      if (performance.now() > deadline) throw scheduleLockedError(schedule)
+      await pause(scheduleRetryMs, this.#lifetime.signal)
     }
   }
 
-  async lease(asked: LeaseOptions): Promise<QueueLease | null> {
-    const { group, partition, ttlMs } = asked
+  async lease(leaseOptions: LeaseOptions): Promise<QueueLease | null> {
+    const { group, partition, ttlMs } = leaseOptions
     this.#deadLetters(group)
-    checkWhole('partition', partition, sharedPartition, this.partitions - 1)
-    checkWhole('ttlMs', ttlMs, leaseTtlMsMin, leaseTtlMsMax)
+    checkInteger('partition', partition, sharedPartition, this.partitions - 1)
+    checkInteger('ttlMs', ttlMs, leaseTtlMsMin, leaseTtlMsMax)
     const token = partition === sharedPartition ? null : await this.#leaseQueues.claim(leaseName(this.name, group, partition))
     if (token === null && partition !== sharedPartition) return null
     try {
-      const lease = await (token === null ? SharedLease.open(this, asked) : OrderedLease.open(this, asked, token))
+      const lease = await (token === null ? SharedLease.open(this, leaseOptions) : OrderedLease.open(this, leaseOptions, token))
       this.#leases.add(lease)
       if (lease.lost.aborted) this.#leases.delete(lease)
-      if (this.#life.isOver) lease.lose()
-      this.#life.check()
-      this.#intake.start()
+      if (this.#lifetime.isClosed) lease.markLost()
+      this.#lifetime.throwIfClosed()
+      this.#intakeRouter.start()
       return lease
     } catch (error) {
       await token?.close()
@@ -177,12 +177,12 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   async consumers(group: string): Promise<number> {
     this.#deadLetters(group)
     // Each of them has one consumer there, whatever it takes at the moment.
-    const queue = againName(this.name, group)
-    const { consumers } = await lookAt(this.consuming, this.options, queue)
+    const queue = againQueueName(this.name, group)
+    const { consumers } = await probeQueue(this.consuming, this.options, queue)
     // Who hears another number gives partitions back: somebody must be able to take them.
     const hasOrdered = [...this.#leases].some((lease) => lease.group === group && lease.partition >= 0)
-    if (hasOrdered && consumers !== this.#consumersTold.get(group)) await this.#leaseQueues.checkClaimable()
-    this.#consumersTold.set(group, consumers)
+    if (hasOrdered && consumers !== this.#lastConsumerCounts.get(group)) await this.#leaseQueues.checkClaimable()
+    this.#lastConsumerCounts.set(group, consumers)
     return consumers
   }
 
@@ -193,23 +193,23 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   async counts(group: string): Promise<PartitionCounts[]> {
     const dead = await this.#deadLetters(group).count()
     return withChannel(this.consuming, this.options, async (channel) => {
-      const again = await stateOf(channel, this.options, againName(this.name, group))
+      const againState = await queueStateOf(channel, this.options, againQueueName(this.name, group))
       const counts: PartitionCounts[] = []
       for (const partition of allPartitions(this.partitions)) {
         const leases = this.#leasesOf(group, partition)
         const [lease] = leases
-        const { ready, consumers } = await stateOf(channel, this.options, messagesName(this.name, group, partition))
-        const held = leases.reduce((sum, each) => sum + each.heldOf(partition), 0)
+        const { ready, consumers } = await queueStateOf(channel, this.options, partitionQueueName(this.name, group, partition))
+        const held = leases.reduce((sum, each) => sum + each.unacknowledgedCount(partition), 0)
         counts.push({
           partition,
-          depth: ready + held + (partition === sharedPartition ? again.ready : 0),
+          depth: ready + held + (partition === sharedPartition ? againState.ready : 0),
           // Both are kept together, whatever their partition.
           delayed: partition === sharedPartition ? await this.#delayed.count(channel) : 0,
           dead: partition === sharedPartition ? dead : 0,
           oldestPublishedAt: lease?.peek(partition, 1)[0]?.publishedAt ?? null,
           acknowledged: null,
           epoch: lease?.epoch ?? 0,
-          leases: partition < 0 ? again.consumers : consumers,
+          leases: partition < 0 ? againState.consumers : consumers,
         })
       }
       return counts
@@ -218,7 +218,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
 
   async peek(group: string, partition: number, limit: number): Promise<QueueMessage[]> {
     this.#deadLetters(group)
-    checkWhole('partition', partition, lowestPartition, this.partitions - 1)
+    checkInteger('partition', partition, lowestPartition, this.partitions - 1)
     return peek(this, group, partition, limit, () => this.#leasesOf(group, partition))
   }
 
@@ -252,11 +252,11 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     const beganAt = Date.now()
     const purged = await withChannel(this.consuming, this.options, async (channel) => {
       let count = 0
-      const queues = allPartitions(this.partitions).map((partition) => messagesName(this.name, group, partition))
-      for (const queue of [...queues, againName(this.name, group)])
-        count += (await answered(this.options, `purging '${queue}'`, channel.purgeQueue(queue))).messageCount
+      const queues = allPartitions(this.partitions).map((partition) => partitionQueueName(this.name, group, partition))
+      for (const queue of [...queues, againQueueName(this.name, group)])
+        count += (await brokerCall(this.options, `purging '${queue}'`, channel.purgeQueue(queue))).messageCount
       // After all queues: a lease that has room again is sent more, from any of its queues.
-      for (const lease of this.#leases) if (lease.group === group) count += await lease.giveUp()
+      for (const lease of this.#leases) if (lease.group === group) count += await lease.discardAll()
       return count
     })
     if (purged > 0) await this.#statuses.notePurge(group, beganAt)
@@ -265,7 +265,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
 
   /** The broker keeps the newest, whatever their age. */
   keepStatus(group: string, id: string, status: string, _retentionMs?: number, job?: string): Promise<void> {
-    return this.#statuses.keep(group, id, status, job)
+    return this.#statuses.append(group, id, status, job)
   }
 
   async status(group: string, id: string, job?: string): Promise<string | null> {
@@ -275,13 +275,13 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   async standing(group: string, id: string, job?: string): Promise<Standing> {
     checkQueueName('group', group)
     // Another process may have declared it.
-    if (!this.#groups.has(group) && !(await hasQueue(this.consuming, this.options, deadName(this.name, group))))
+    if (!this.#groups.has(group) && !(await hasQueue(this.consuming, this.options, deadLetterQueueName(this.name, group))))
       throw groupUnknown(this.name, group)
-    return (await this.#statuses.read()).standing(group, id, job)
+    return (await this.#statuses.read()).queueStatus(group, id, job)
   }
 
-  note(group: string, change: Change, messages: readonly NotedMessage[]): Promise<void> {
-    return this.#statuses.note(group, change, messages)
+  noteChange(group: string, change: Change, messages: readonly NotedMessage[]): Promise<void> {
+    return this.#statuses.noteChange(group, change, messages)
   }
 
   catchUpStatuses(): Promise<void> {
@@ -302,30 +302,30 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
 
   async isPaused(group: string): Promise<boolean> {
     this.#deadLetters(group)
-    return this.isPausedHere(group)
+    return this.isPausedLocally(group)
   }
 
-  isPausedHere(group: string): boolean {
+  isPausedLocally(group: string): boolean {
     return this.#paused.has(group)
   }
 
-  bury(lease: QueueLease, message: QueueMessage, reason: DeathReason, raw: ConsumeMessage | null): Promise<void> {
-    return this.#deadLetters(lease.group).bury(message, reason, raw)
+  addDeadLetter(lease: QueueLease, message: QueueMessage, reason: DeathReason, raw: ConsumeMessage | null): Promise<void> {
+    return this.#deadLetters(lease.group).add(message, reason, raw)
   }
 
-  async keep(messages: readonly Outgoing[]): Promise<void> {
-    checkKept(messages, await this.publisher.send(messages))
+  async sendConfirmed(messages: readonly Outgoing[]): Promise<void> {
+    checkConfirmed(messages, await this.publisher.send(messages))
   }
 
-  ended(lease: RabbitLease): void {
+  onLeaseEnded(lease: RabbitLease): void {
     this.#leases.delete(lease)
   }
 
   /** Ends the leases of this process, and the intake when what it has sent is there. */
   close(): Promise<void> {
-    return this.#life.close(() => {
-      for (const lease of this.#leases) lease.lose()
-      return this.#intake.stop()
+    return this.#lifetime.close(() => {
+      for (const lease of this.#leases) lease.markLost()
+      return this.#intakeRouter.stop()
     })
   }
 
@@ -334,12 +334,15 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
    * turn. The broker holds a channel up that sends many messages in a row to one
    * quorum queue (quorum_commands_soft_limit, 32).
    */
-  #withRoom(messages: readonly NewMessage[], room: Map<number, number>): { readonly taken: number[]; readonly outgoing: Outgoing[] } {
+  #selectWithinCapacity(
+    messages: readonly NewMessage[],
+    capacity: Map<number, number>,
+  ): { readonly taken: number[]; readonly outgoing: Outgoing[] } {
     const byPartition = new Map<number, number[]>()
     for (const [index, { partition }] of messages.entries()) {
-      const left = room.get(partition) ?? 0
+      const left = capacity.get(partition) ?? 0
       if (left <= 0) continue
-      room.set(partition, left - 1)
+      capacity.set(partition, left - 1)
       const indexes = byPartition.get(partition)
       if (indexes === undefined) byPartition.set(partition, [index])
       else indexes.push(index)
@@ -356,17 +359,17 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     const outgoing = taken.map((index): Outgoing => {
       const message = messages[index] as NewMessage
       const { availableAt, body } = message
-      if (availableAt === null || availableAt <= now) return new Appending(this.name, message)
-      return delayed(this.name, Buffer.from(body), propertiesOf(message), availableAt)
+      if (availableAt === null || availableAt <= now) return new OutgoingMessage(this.name, message)
+      return toDelayed(this.name, Buffer.from(body), propertiesOf(message), availableAt)
     })
     return { taken, outgoing }
   }
 
   #deadLetters(group: string): DeadLetters {
     checkQueueName('group', group)
-    const letters = this.#groups.get(group)
-    if (letters === undefined) throw groupUnknown(this.name, group)
-    return letters
+    const deadLetters = this.#groups.get(group)
+    if (deadLetters === undefined) throw groupUnknown(this.name, group)
+    return deadLetters
   }
 
   /** Messages without a key have one for each consumer of this process. */
@@ -375,7 +378,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     return [...this.#leases].filter((lease) => lease.group === group && lease.partition === leased)
   }
 
-  #unroutable(partition: number): HeadraceError {
+  #unroutableError(partition: number): HeadraceError {
     return new HeadraceError(
       'topic-unknown',
       `No queue is bound to partition ${partition} of the topic '${this.name}' on RabbitMQ at ${this.options.target.address}. Declare the topic with its groups.`,
@@ -384,5 +387,5 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   }
 }
 
-const scheduleHeld = (schedule: string): HeadraceError =>
+const scheduleLockedError = (schedule: string): HeadraceError =>
   new HeadraceError('engine-timeout', `Another process holds the schedule '${schedule}' and has not released it.`)

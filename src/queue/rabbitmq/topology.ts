@@ -33,10 +33,10 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
 import { partitionName, partitionsDiffer, type TopicOptions } from '../contract.ts'
 import { allPartitions } from '../partition.ts'
-import { answered, withChannel } from './channel-calls.ts'
+import { brokerCall, withChannel } from './channel-calls.ts'
 import type { RabbitConnection } from './connection.ts'
-import { reasonIn, replyCode } from './errors.ts'
-import type { KnownOptions } from './options.ts'
+import { brokerReasonOf, replyCode } from './errors.ts'
+import type { ResolvedOptions } from './options.ts'
 
 /**
  * How often a message may come back before the broker throws it away: never in
@@ -52,28 +52,28 @@ export const reusesIdsName = (topic: string): string => `headrace:${topic}:reuse
 export const intakeName = (topic: string): string => `headrace:${topic}:in`
 /** What the names of its other queues begin with; those of a group go on with its name and a colon. */
 export const queuePrefix = (topic: string): string => `headrace:${topic}:`
-export const messagesName = (topic: string, group: string, partition: number): string =>
+export const partitionQueueName = (topic: string, group: string, partition: number): string =>
   `headrace:${topic}:${group}:${partitionName(partition)}`
-export const againName = (topic: string, group: string): string => `headrace:${topic}:${group}:again`
+export const againQueueName = (topic: string, group: string): string => `headrace:${topic}:${group}:again`
 export const scheduleName = (schedule: string): string => `headrace:schedule:${schedule}`
-export const waitName = (topic: string, ms: number): string => `headrace:${topic}:wait:${ms}`
+export const delayQueueName = (topic: string, ms: number): string => `headrace:${topic}:wait:${ms}`
 export const leaseName = (topic: string, group: string, partition: number): string => `headrace:${topic}:${group}:${partition}:lease`
-export const statusesName = (topic: string): string => `headrace:${topic}:status`
-export const deadName = (topic: string, group: string): string => `headrace:${topic}:${group}:dead`
-export const evictedName = (queue: string): string => `${queue}:evicted`
-/** Whether a queue has one of `evictedName` beside it. */
-export const hasEvicted = (queue: string): boolean => /:(in|dead)$/.test(queue)
+export const statusStreamName = (topic: string): string => `headrace:${topic}:status`
+export const deadLetterQueueName = (topic: string, group: string): string => `headrace:${topic}:${group}:dead`
+export const evictedQueueName = (queue: string): string => `${queue}:evicted`
+/** Whether a queue has one of `evictedQueueName` beside it. */
+export const hasEvictedQueue = (queue: string): boolean => /:(in|dead)$/.test(queue)
 
 /** Messages of the intake that one process holds. Who looks into it holds as many, or the order could turn. */
 export const intakePrefetch = 1_000
 
 /** How long messages stay in the queues for delayed ones, in milliseconds. */
-export const waitSteps = [100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000, 100_000_000, 1_000_000_000]
+export const delayStepsMs = [100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000, 100_000_000, 1_000_000_000]
 
-const single = { 'x-single-active-consumer': true }
+const singleActiveConsumer = { 'x-single-active-consumer': true }
 
 /** The broker moves with confirms only from a queue that refuses what is too much. */
-const guarded = (evictsTo: string): Record<string, string> => ({
+const guardArguments = (evictsTo: string): Record<string, string> => ({
   'x-overflow': 'reject-publish',
   'x-dead-letter-strategy': 'at-least-once',
   'x-dead-letter-exchange': '',
@@ -81,7 +81,7 @@ const guarded = (evictsTo: string): Record<string, string> => ({
 })
 
 /** A queue that holds messages of the user until somebody takes them. */
-export interface MessageQueue {
+export interface QueueSpec {
   readonly name: string
   readonly evictsTo: string
   readonly isOrdered: boolean
@@ -89,25 +89,25 @@ export interface MessageQueue {
   readonly routingKey?: string
 }
 
-export const intakeOf = (topic: string): MessageQueue => ({
+export const intakeOf = (topic: string): QueueSpec => ({
   name: intakeName(topic),
-  evictsTo: evictedName(intakeName(topic)),
+  evictsTo: evictedQueueName(intakeName(topic)),
   isOrdered: true,
 })
 
 /** In the order in which they are made. */
-export function queuesOf(topic: string, group: string, partitions: number): MessageQueue[] {
-  const dead = deadName(topic, group)
+export function queuesOf(topic: string, group: string, partitions: number): QueueSpec[] {
+  const dead = deadLetterQueueName(topic, group)
   return [
-    { name: againName(topic, group), evictsTo: dead, isOrdered: false },
+    { name: againQueueName(topic, group), evictsTo: dead, isOrdered: false },
     ...allPartitions(partitions).map((partition) => ({
-      name: messagesName(topic, group, partition),
+      name: partitionQueueName(topic, group, partition),
       evictsTo: dead,
       isOrdered: partition >= 0,
       routingKey: partitionName(partition),
     })),
     // The last one: nobody consumes it in the moment in which another process makes it, and its leader is not there yet.
-    { name: dead, evictsTo: evictedName(dead), isOrdered: false },
+    { name: dead, evictsTo: evictedQueueName(dead), isOrdered: false },
   ]
 }
 
@@ -117,7 +117,7 @@ export function queuesOf(topic: string, group: string, partitions: number): Mess
  */
 export function declareTopic(
   connection: RabbitConnection,
-  options: KnownOptions,
+  options: ResolvedOptions,
   { name, partitions, groups, reusesIds }: Omit<TopicOptions, 'messagesMax'>,
   isFirstFormat: boolean,
 ): Promise<boolean> {
@@ -127,17 +127,17 @@ export function declareTopic(
     if (isFirstFormat) await declareExchange(channel, options, firstFormatName(name))
     const mark = reusesIdsName(name)
     if (reusesIds === true) await declareExchange(channel, options, mark)
-    if (reusesIds === false) await answered(options, `deleting exchange '${mark}'`, channel.deleteExchange(mark))
-    for (const ms of waitSteps)
-      await declareQueue(channel, options, waitName(name, ms), { 'x-message-ttl': ms, ...guarded(intakeName(name)) })
+    if (reusesIds === false) await brokerCall(options, `deleting exchange '${mark}'`, channel.deleteExchange(mark))
+    for (const ms of delayStepsMs)
+      await declareQueue(channel, options, delayQueueName(name, ms), { 'x-message-ttl': ms, ...guardArguments(intakeName(name)) })
     let areGuarded = true
     for (const queues of [[intakeOf(name)], ...groups.map((group) => queuesOf(name, group, partitions))]) {
       // Each wrong guess is an error in the log of the broker, and the queues of a group are mostly alike.
       let isGuarded = true
       for (const queue of queues) {
-        isGuarded = await declareEither(connection, options, queue, isGuarded)
+        isGuarded = await declareGuardedOrLegacy(connection, options, queue, isGuarded)
         areGuarded &&= isGuarded
-        await bind(channel, options, name, queue)
+        await bindQueue(channel, options, name, queue)
       }
     }
     await declareExchange(channel, options, declaredName(name))
@@ -146,46 +146,52 @@ export function declareTopic(
 }
 
 /** Answers whether a queue is guarded. One that is missing is made as `guess` says. */
-export async function declareEither(
+export async function declareGuardedOrLegacy(
   connection: RabbitConnection,
-  options: KnownOptions,
-  queue: MessageQueue,
+  options: ResolvedOptions,
+  queue: QueueSpec,
   guess = true,
 ): Promise<boolean> {
   const declareAs = async (isGuarded: boolean): Promise<boolean> => {
-    await withChannel(connection, options, (channel) => declareMessages(channel, options, queue, isGuarded))
+    await withChannel(connection, options, (channel) => declareMessageQueue(channel, options, queue, isGuarded))
     return isGuarded
   }
-  const isOther = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'topic-differs'
+  const isMismatch = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'topic-differs'
   try {
     return await declareAs(guess)
   } catch (first) {
-    if (!isOther(first)) throw first
+    if (!isMismatch(first)) throw first
     return declareAs(!guess).catch((second: unknown) => {
       // It is neither: the error says how a guarded one looks.
-      throw guess && isOther(second) ? first : second
+      throw guess && isMismatch(second) ? first : second
     })
   }
 }
 
-export async function declareMessages(channel: Channel, options: KnownOptions, queue: MessageQueue, isGuarded = true): Promise<void> {
+export async function declareMessageQueue(channel: Channel, options: ResolvedOptions, queue: QueueSpec, isGuarded = true): Promise<void> {
   const { name, evictsTo, isOrdered } = queue
-  if (hasEvicted(name)) await declareEvicted(channel, options, name)
-  await declareQueue(channel, options, name, { ...(isOrdered && single), ...(isGuarded && guarded(evictsTo)) })
+  if (hasEvictedQueue(name)) await declareEvicted(channel, options, name)
+  await declareQueue(channel, options, name, { ...(isOrdered && singleActiveConsumer), ...(isGuarded && guardArguments(evictsTo)) })
 }
 
-export const declareEvicted = (channel: Channel, options: KnownOptions, queue: string): Promise<void> =>
-  declareQueue(channel, options, evictedName(queue), guarded(queue))
+export const declareEvicted = (channel: Channel, options: ResolvedOptions, queue: string): Promise<void> =>
+  declareQueue(channel, options, evictedQueueName(queue), guardArguments(queue))
 
-export async function bind(channel: Channel, options: KnownOptions, topic: string, { name, routingKey }: MessageQueue): Promise<void> {
-  if (routingKey !== undefined) await answered(options, `binding queue '${name}'`, channel.bindQueue(name, exchangeName(topic), routingKey))
+export async function bindQueue(channel: Channel, options: ResolvedOptions, topic: string, { name, routingKey }: QueueSpec): Promise<void> {
+  if (routingKey !== undefined)
+    await brokerCall(options, `binding queue '${name}'`, channel.bindQueue(name, exchangeName(topic), routingKey))
 }
 
-export const declareExchange = (channel: Channel, options: KnownOptions, exchange: string): Promise<void> =>
-  declared(options, `exchange '${exchange}'`, 'a durable direct exchange', channel.assertExchange(exchange, 'direct', { durable: true }))
+export const declareExchange = (channel: Channel, options: ResolvedOptions, exchange: string): Promise<void> =>
+  awaitDeclaration(
+    options,
+    `exchange '${exchange}'`,
+    'a durable direct exchange',
+    channel.assertExchange(exchange, 'direct', { durable: true }),
+  )
 
 /** Throws 'topic-differs', with the number that it has, when it has another number of partitions. */
-export const declareDefinition = (channel: Channel, options: KnownOptions, topic: string, partitions: number): Promise<void> =>
+export const declareDefinition = (channel: Channel, options: ResolvedOptions, topic: string, partitions: number): Promise<void> =>
   declareQueue(channel, options, definitionName(topic), { 'x-max-length': partitions }, (current) =>
     partitionsDiffer(topic, current, partitions),
   )
@@ -194,18 +200,18 @@ export const declareDefinition = (channel: Channel, options: KnownOptions, topic
 export const statusLogBytes = 16 * 1024 ** 2
 
 /** Makes the stream of a topic. It is shortened by whole segments. */
-export async function declareStatuses(channel: Channel, options: KnownOptions, topic: string): Promise<void> {
+export async function declareStatuses(channel: Channel, options: ResolvedOptions, topic: string): Promise<void> {
   const limits = { 'x-max-length-bytes': statusLogBytes, 'x-stream-max-segment-size-bytes': statusLogBytes / 4 }
-  const work = channel.assertQueue(statusesName(topic), { durable: true, arguments: { 'x-queue-type': 'stream', ...limits } })
-  await declared(options, `queue '${statusesName(topic)}'`, `a stream of ${statusLogBytes} bytes`, work)
+  const work = channel.assertQueue(statusStreamName(topic), { durable: true, arguments: { 'x-queue-type': 'stream', ...limits } })
+  await awaitDeclaration(options, `queue '${statusStreamName(topic)}'`, `a stream of ${statusLogBytes} bytes`, work)
 }
 
-export const declareLease = (channel: Channel, options: KnownOptions, queue: string): Promise<void> =>
-  declareQueue(channel, options, queue, single)
+export const declareLease = (channel: Channel, options: ResolvedOptions, queue: string): Promise<void> =>
+  declareQueue(channel, options, queue, singleActiveConsumer)
 
 async function declareQueue(
   channel: Channel,
-  options: KnownOptions,
+  options: ResolvedOptions,
   queue: string,
   args: Readonly<Record<string, unknown>>,
   lengthDiffers?: (current: number) => HeadraceError,
@@ -215,29 +221,29 @@ async function declareQueue(
   const shape = `a durable quorum queue with ${Object.entries(needed)
     .map(([name, value]) => `${name}=${value}`)
     .join(', ')}`
-  await declared(options, `queue '${queue}'`, shape, work, lengthDiffers)
+  await awaitDeclaration(options, `queue '${queue}'`, shape, work, lengthDiffers)
 }
 
-async function declared(
-  options: KnownOptions,
+async function awaitDeclaration(
+  options: ResolvedOptions,
   what: string,
   shape: string,
   work: Promise<unknown>,
   lengthDiffers?: (current: number) => HeadraceError,
 ): Promise<void> {
   const translated = work.catch((error: unknown) => {
-    const reason = reasonIn(errorMessage(error))
+    const reason = brokerReasonOf(errorMessage(error))
     if (replyCode(error) !== 406 || !/inequivalent|not equivalent/.test(reason)) throw error
     const length = /x-max-length.*current is '(\d+)'/.exec(reason)?.[1]
     if (length !== undefined && lengthDiffers !== undefined) throw lengthDiffers(Number(length))
-    throw differs(options, what, shape, reason)
+    throw topicDiffersError(options, what, shape, reason)
   })
-  await answered(options, `declaring ${what}`, translated)
+  await brokerCall(options, `declaring ${what}`, translated)
 }
 
-function differs(options: KnownOptions, what: string, shape: string, reason: string): HeadraceError {
+function topicDiffersError(options: ResolvedOptions, what: string, shape: string, reason: string): HeadraceError {
   const where = `RabbitMQ at ${options.target.address}`
-  const why = options.target.clean(reason.replace(/^PRECONDITION_FAILED - /, ''))
+  const why = options.target.redact(reason.replace(/^PRECONDITION_FAILED - /, ''))
   return new HeadraceError(
     'topic-differs',
     `The ${what} on ${where} already exists with different settings: ${why}. It must be ${shape}. Nothing was changed. Move its messages elsewhere and delete it, or use a topic of another name.`,

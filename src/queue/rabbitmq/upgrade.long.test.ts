@@ -3,24 +3,24 @@ import { connect } from 'amqplib'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { pause } from '../../std/async/backoff.ts'
 import { type RabbitmqServer, serverMissing, startRabbitmq } from '../../dev-servers/test-support/servers.ts'
-import { type Meddle, meddled } from '../test-support/protocol-proxy.ts'
+import { type Interceptor, interceptedUrl } from '../test-support/protocol-proxy.ts'
 import {
   closeClients,
   declare,
   declareOldQueues,
-  firsts,
-  granted,
+  distinctNumbers,
+  acquireLease,
   group,
-  home,
+  keyPartition,
   newClient,
   newTopic,
-  numbered,
+  numberedMessages,
   refusal,
-  takenUpTo,
+  takeMessages,
   upTo,
   warningsOf,
 } from '../test-support/rabbitmq-fixture.ts'
-import { intakeName, messagesName } from './topology.ts'
+import { intakeName, partitionQueueName } from './topology.ts'
 
 const missing = serverMissing('rabbitmq')
 
@@ -52,12 +52,12 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
     await declareOldQueues(server.url, name)
     const { engine } = await newClient(server)
     const topic = await declare(engine, name)
-    await topic.append(numbered(0, messages))
+    await topic.append(numberedMessages(0, messages))
     return { name, engine, topic }
   }
 
-  async function upgraded(name: string, meddle: Meddle = (piece) => piece) {
-    const { engine } = await newClient(server, { url: await meddled(server.url, meddle) })
+  async function upgraded(name: string, meddle: Interceptor = (piece) => piece) {
+    const { engine } = await newClient(server, { url: await interceptedUrl(server.url, meddle) })
     return engine.upgrade!(name, [group])
   }
 
@@ -72,7 +72,7 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
     const { name, topic } = await oldTopic(6_000)
     const raw = await rawChannel()
     const properties = { messageId: 'x', correlationId: 'c', replyTo: 'r', headers: { Nested: { n: 1 } } }
-    raw.sendToQueue(messagesName(name, group, -1), Buffer.from([0xff]), properties)
+    raw.sendToQueue(partitionQueueName(name, group, -1), Buffer.from([0xff]), properties)
     await raw.waitForConfirms()
     const both = await Promise.allSettled([upgraded(name), upgraded(name)])
     expect(both).toContainEqual({ status: 'fulfilled', value: { queues: 8, messages: 6_001 } })
@@ -80,19 +80,19 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
       reason: { message: expect.stringContaining('Another upgrade') },
     })
     await declare((await newClient(server)).engine, name)
-    await topic.append(numbered(6_000, 1))
+    await topic.append(numberedMessages(6_000, 1))
     await server.ctl('set_policy', name, name, '{"max-length":10}', '--apply-to', 'queues')
-    expect(await raw.get(messagesName(name, group, -1))).toMatchObject({ content: Buffer.from([0xff]), properties })
-    expect((await takenUpTo(await granted(topic), 6_001, true)).map(({ body }) => Number(body))).toEqual(upTo(6_001))
+    expect(await raw.get(partitionQueueName(name, group, -1))).toMatchObject({ content: Buffer.from([0xff]), properties })
+    expect((await takeMessages(await acquireLease(topic), 6_001, true)).map(({ body }) => Number(body))).toEqual(upTo(6_001))
     expect(warnings).toEqual([expect.stringContaining(`headrace queue upgrade ${name} --group g`)])
   })
 
   it('changes nothing while somebody publishes or consumes', async () => {
     const { name, engine, topic } = await oldTopic(1)
     const refused = refusal(upgraded(name))
-    while ((await Promise.any([refused, pause(50)])) === undefined) await topic.append(numbered(1, 1))
+    while ((await Promise.any([refused, pause(50)])) === undefined) await topic.append(numberedMessages(1, 1))
     expect((await refused).message).toContain('Another client publishes')
-    const lease = await granted(topic)
+    const lease = await acquireLease(topic)
     expect((await refusal(upgraded(name))).message).toContain('Another client consumes')
     await declare(engine, name)
     expect(lease.lost.aborted).toBe(false)
@@ -104,19 +104,19 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
     expect((await refusal(upgraded(name))).message).toMatch(/Raise.*Purge nothing/)
     await server.ctl('set_policy', name, name, '{"max-length":10000}', '--apply-to', 'queues')
     await expect.poll(() => upgraded(name)).toBeDefined()
-    expect(firsts(await takenUpTo(await granted(topic), 1_000))).toEqual(upTo(1_000))
+    expect(distinctNumbers(await takeMessages(await acquireLease(topic), 1_000))).toEqual(upTo(1_000))
   })
 
   it('goes on wherever it was cut off, and lets nobody open the topic until then', async () => {
     const { name, engine } = await oldTopic(700)
-    const queue = messagesName(name, group, home)
+    const queue = partitionQueueName(name, group, keyPartition)
     for (const call of ['ack', 'unbind', 'delete', 'deleteOk', 'ack', 'bind', 'unbind', 'delete'] as const) {
       let isOfQueue = false
       let isCut = false
-      const cut: Meddle = (piece, way) => {
+      const cut: Interceptor = (piece, direction) => {
         if (isCut) return piece
-        if (way === 'up') isOfQueue = piece.includes(queue)
-        isCut = has(piece, call) && (call === 'ack' ? way === 'up' : isOfQueue)
+        if (direction === 'up') isOfQueue = piece.includes(queue)
+        isCut = has(piece, call) && (call === 'ack' ? direction === 'up' : isOfQueue)
         return isCut ? null : piece
       }
       // The broker takes a moment to notice the end of the last one.
@@ -126,8 +126,8 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
     }
     await expect.poll(() => upgraded(name)).toBeDefined()
     const topic = await declare(engine, name)
-    await topic.append(numbered(700, 1))
-    expect(firsts(await takenUpTo(await granted(topic), 701))).toEqual(upTo(701))
+    await topic.append(numberedMessages(700, 1))
+    expect(distinctNumbers(await takeMessages(await acquireLease(topic), 701))).toEqual(upTo(701))
   })
 
   it('loses no delayed message whose wait ends just before the intake is deleted, though it is killed then', async () => {
@@ -136,7 +136,7 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
     const killed = upgraded(name, (piece) => {
       if (isDeleting) return null
       if (!has(piece, 'delete') || !piece.includes(`${intakeName(name)}\0`)) return piece
-      return topic.append(numbered(0, 1, { availableAt: Date.now() + 1_200 })).then(async () => {
+      return topic.append(numberedMessages(0, 1, { availableAt: Date.now() + 1_200 })).then(async () => {
         await pause(500)
         isDeleting = true
         return piece
@@ -144,18 +144,18 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
     })
     await refusal(killed)
     await expect.poll(() => upgraded(name)).toBeDefined()
-    await takenUpTo(await granted(topic), 1, false, 20_000)
+    await takeMessages(await acquireLease(topic), 1, false, 20_000)
   })
 
   it('deletes no queue while one of its messages is on the way to be moved', async () => {
     const { name, topic } = await oldTopic(0)
-    const queue = messagesName(name, group, home)
+    const queue = partitionQueueName(name, group, keyPartition)
     const raw = await rawChannel()
     let isSent = false
-    let answers = 0
+    let replies = 0
     let delivery: Buffer | null = null
     let isDeleting = false
-    const killed = upgraded(name, (piece, way) => {
+    const killed = upgraded(name, (piece, direction) => {
       if (isDeleting) return null
       isDeleting = has(piece, 'delete') && piece.includes(queue)
       if (!isSent && has(piece, 'unbind') && piece.includes(queue)) {
@@ -166,21 +166,21 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
           .not.toBeNull()
           .then(() => piece)
       }
-      if (way === 'up' || !isSent) return piece
+      if (direction === 'up' || !isSent) return piece
       // The delivery comes behind the answer that nothing is ready, as from a channel that is busy.
       if (has(piece, 'deliver')) {
         delivery = piece
         return Buffer.alloc(0)
       }
       if (delivery === null || !has(piece, 'declareOk')) return piece
-      if (answers++ === 0) return piece
+      if (replies++ === 0) return piece
       const both = Buffer.concat([delivery, piece])
       delivery = null
       return both
     })
     await refusal(killed)
     await expect.poll(() => upgraded(name)).toBeDefined()
-    await takenUpTo(await granted(topic), 1, false, 20_000)
+    await takeMessages(await acquireLease(topic), 1, false, 20_000)
   })
 
   it('loses no message that arrives in the moment before its queue is deleted, nor one whose wait ends meanwhile', async () => {
@@ -191,13 +191,14 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
       if (has(piece, 'delete') && piece.includes(`${intakeName(name)}\0`)) {
         raw.sendToQueue(intakeName(name), Buffer.from(String(count++)), { messageId: 'last', headers: { 'headrace:key': 'k' } })
         await raw.waitForConfirms()
-      } else if (has(piece, 'delete') && piece.includes(messagesName(name, group, home))) await topic.append(numbered(count++, 1))
+      } else if (has(piece, 'delete') && piece.includes(partitionQueueName(name, group, keyPartition)))
+        await topic.append(numberedMessages(count++, 1))
       return piece
     })
     while ((await Promise.any([upgrading, pause(10)])) === undefined)
-      await topic.append(numbered(count++, 1, { availableAt: Date.now() + 1_200 }))
-    const messages = await takenUpTo(await granted(topic), count)
-    expect(firsts(messages).sort((a, b) => a - b)).toEqual(upTo(count))
+      await topic.append(numberedMessages(count++, 1, { availableAt: Date.now() + 1_200 }))
+    const messages = await takeMessages(await acquireLease(topic), count)
+    expect(distinctNumbers(messages).sort((a, b) => a - b)).toEqual(upTo(count))
     expect(messages.map(({ id }) => id)).toContain('last')
   })
 })

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { afterLatest, scheduleFields, type ScheduleRule } from './schedule-contract.ts'
-import { atStart, whenDue } from './schedule-record.ts'
+import { startRule, dueRule } from './schedule-record.ts'
 import { scheduleTimes } from './schedule-times.ts'
 
 const hour = (count: number): number => Date.UTC(2027, 0, 1) + count * 3_600_000
@@ -25,27 +25,27 @@ describe('the record of a schedule', () => {
     fc.assert(
       fc.property(clocks, fc.array(fc.nat(), { minLength: 60, maxLength: 100 }), ([...hours], turns) => {
         const due = turns.map((turn) => (hours[turn % hours.length] as number)++)
-        const [, ...answers] = appended(atStart(hourly, hour(0)), ...due.map((at) => whenDue(hourly, hour(at))))
-        expect(answers).toEqual(due.map((at, index) => due.indexOf(at) === index))
+        const [, ...results] = appended(startRule(hourly, hour(0)), ...due.map((at) => dueRule(hourly, hour(at))))
+        expect(results).toEqual(due.map((at, index) => due.indexOf(at) === index))
       }),
       { numRuns: 15 },
     )
   })
 
   it('goes on after a first start, or a release, whose clock was ahead', () => {
-    for (const ahead of [atStart(hourly, hour(900)), afterLatest(hour(900))])
-      expect(appended(ahead, atStart(hourly, hour(0.1)), whenDue(hourly, hour(1)))).toEqual([false, false, true])
+    for (const ahead of [startRule(hourly, hour(900)), afterLatest(hour(900))])
+      expect(appended(ahead, startRule(hourly, hour(0.1)), dueRule(hourly, hour(1)))).toEqual([false, false, true])
   })
 
   it('lets two definitions run side by side, with their common times once', () => {
-    const starts = [hourly, halfHourly, hourly, halfHourly].map((times) => atStart(times, hour(0.6)))
-    const due = [whenDue(hourly, hour(1)), whenDue(halfHourly, hour(1)), whenDue(halfHourly, hour(1.5)), whenDue(hourly, hour(2))]
+    const starts = [hourly, halfHourly, hourly, halfHourly].map((times) => startRule(times, hour(0.6)))
+    const due = [dueRule(hourly, hour(1)), dueRule(halfHourly, hour(1)), dueRule(halfHourly, hour(1.5)), dueRule(hourly, hour(2))]
     expect(appended(...starts, ...due)).toEqual([false, false, false, false, true, false, true, true])
   })
 
   it('takes no time away from a running process when another definition starts just then', () => {
-    for (const due of [whenDue(hourly, hour(2)), afterLatest(hour(2))])
-      expect(appended(atStart(hourly, hour(0)), whenDue(hourly, hour(1)), atStart(halfHourly, hour(2) + 1), due).slice(2)).toEqual([
+    for (const due of [dueRule(hourly, hour(2)), afterLatest(hour(2))])
+      expect(appended(startRule(hourly, hour(0)), dueRule(hourly, hour(1)), startRule(halfHourly, hour(2) + 1), due).slice(2)).toEqual([
         false,
         true,
       ])
@@ -53,17 +53,17 @@ describe('the record of a schedule', () => {
 
   it('makes good one time after each outage, also when the next start has a slower clock', () => {
     const outages = Array.from({ length: 40 }, (_, index) => hour(5 * index + 5))
-    const starts = outages.flatMap((at) => [atStart(hourly, at), atStart(hourly, at - 1)])
-    expect(appended(atStart(hourly, hour(0)), ...starts).slice(1)).toEqual(outages.flatMap(() => [true, false]))
+    const starts = outages.flatMap((at) => [startRule(hourly, at), startRule(hourly, at - 1)])
+    expect(appended(startRule(hourly, hour(0)), ...starts).slice(1)).toEqual(outages.flatMap(() => [true, false]))
   })
 
   it('sees that a release had another definition', () => {
-    expect(appended(afterLatest(hour(0.5)), atStart(hourly, hour(3)), atStart(hourly, hour(3.1)))).toEqual([false, false, false])
+    expect(appended(afterLatest(hour(0.5)), startRule(hourly, hour(3)), startRule(hourly, hour(3.1)))).toEqual([false, false, false])
   })
 
   it('publishes nothing before the first time, however often it starts', async () => {
     const once = await scheduleTimes('s', '0 0 5 1 1 * 2027')
-    expect(appended(...[1, 2, 6, 7].map((at) => atStart(once, hour(at))))).toEqual([false, false, true, false])
+    expect(appended(...[1, 2, 6, 7].map((at) => startRule(once, hour(at))))).toEqual([false, false, true, false])
   })
 })
 

@@ -22,10 +22,10 @@ interface Span {
 /** How far clocks may differ between processes that have different definitions or releases. */
 const clockSkewMaxMs = 10 * 60_000
 /** The definition of what an earlier release has published. */
-const unknown = -1
+const unknownDefinition = -1
 
 /** A process has seen the time `at` come. */
-export const whenDue =
+export const dueRule =
   (times: ScheduleTimes, at: number): ScheduleRule =>
   (record) => {
     const spans = spansIn(record)
@@ -34,7 +34,7 @@ export const whenDue =
   }
 
 /** A process starts. It makes good the last time, if that was missed while this definition was in force. */
-export const atStart =
+export const startRule =
   (times: ScheduleTimes, now: number): ScheduleRule =>
   (record) => {
     const spans = spansIn(record)
@@ -46,7 +46,7 @@ export const atStart =
 function isMissed(spans: readonly Span[], times: ScheduleTimes, at: number, now: number): boolean {
   // A release kept no definition: it is taken for this one if its latest time fits.
   const isOwn = ({ definition, to }: Span): boolean =>
-    definition === unknown ? (times.upTo(to) ?? to) === to : definition === times.definition
+    definition === unknownDefinition ? (times.upTo(to) ?? to) === to : definition === times.definition
   const wasInForce = spans[0] !== undefined && isOwn(spans[0]) && spans.some((span) => span.to < at && isOwn(span))
   return wasInForce && !spans.some((span) => at <= span.to && startOf(span, times) <= now + clockSkewMaxMs)
 }
@@ -57,14 +57,17 @@ const startOf = ({ definition, from, to }: Span, times: ScheduleTimes): number =
 
 function withPublished(spans: readonly Span[], { definition, upTo }: ScheduleTimes, at: number): Span[] {
   const before = upTo(at - 1) ?? at
-  const known = spans.find((span) => span.definition === definition && span.from < at && before <= span.to)
-  return [{ definition, from: known?.from ?? at - 1, to: Math.max(known?.to ?? at, at) }, ...spans.filter((span) => span !== known)]
+  const existing = spans.find((span) => span.definition === definition && span.from < at && before <= span.to)
+  return [
+    { definition, from: existing?.from ?? at - 1, to: Math.max(existing?.to ?? at, at) },
+    ...spans.filter((span) => span !== existing),
+  ]
 }
 
 /** Leaves `at` open: a process that runs may be about to publish it. */
 function withBegun(spans: readonly Span[], { definition }: ScheduleTimes, at: number): Span[] {
-  const known = spans.find((span) => span.definition === definition && span.from <= at && at <= span.to)
-  return [known ?? { definition, from: at, to: at }, ...spans.filter((span) => span !== known)]
+  const existing = spans.find((span) => span.definition === definition && span.from <= at && at <= span.to)
+  return [existing ?? { definition, from: at, to: at }, ...spans.filter((span) => span !== existing)]
 }
 
 function latestOf(spans: readonly Span[]): number {
@@ -79,7 +82,9 @@ function spansIn(record: ScheduleRecord): Span[] {
     .map(({ definition, from, to }) => ({ definition: record[definition] ?? 0, from: record[from] ?? 0, to: record[to] ?? 0 }))
     .filter(({ definition }) => definition !== 0)
   if (latest === latestOf(spans)) return spans
-  return spans.filter(({ definition }) => definition !== unknown).toSpliced(1, 0, { definition: unknown, from: 0, to: latest })
+  return spans
+    .filter(({ definition }) => definition !== unknownDefinition)
+    .toSpliced(1, 0, { definition: unknownDefinition, from: 0, to: latest })
 }
 
 function changesTo(record: ScheduleRecord, spans: readonly Span[]): ScheduleRecord {

@@ -5,10 +5,10 @@ import { createQueue, type Queue } from '../queue.ts'
 const soon = { timeout: 30_000, interval: 10 }
 const timeOf = (text: string): number => Date.parse(`${text}Z`)
 
-for (const { title, isMissing, place } of queueEngines)
+for (const { title, isMissing, createStore } of queueEngines)
   describe.skipIf(isMissing)(`a schedule on ${title}`, () => {
     async function staged() {
-      const engine = await place()
+      const engine = await createStore()
       vi.useFakeTimers({ toFake: ['Date'] })
       onTestFinished(() => void vi.useRealTimers())
       const open = async (): Promise<Queue> => {

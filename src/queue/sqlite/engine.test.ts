@@ -6,7 +6,7 @@ import { afterAll, describe, expect, it, vi } from 'vitest'
 import { memoryFolder } from '../../../test/support/memory-folder.ts'
 import { queueConformance } from '../test-support/conformance.ts'
 import { sharedPartition } from '../contract.ts'
-import { type DeadLease, mortalClients } from '../test-support/crash-harness.ts'
+import { type DeadLease, crashableClients } from '../test-support/crash-harness.ts'
 import { sqliteQueue, sqliteQueueCapabilities } from './engine.ts'
 
 const directory = mkdtempSync(join(memoryFolder() ?? tmpdir(), 'headrace-test-queue-'))
@@ -26,7 +26,7 @@ async function runOut(leases: readonly DeadLease[]): Promise<void> {
 
 queueConformance({ describe, it: it.concurrent, itAlone: it }, 'sqlite', {
   capabilities: sqliteQueueCapabilities,
-  ...mortalClients(() => sqliteQueue({ file, timeoutMs: 60_000 }), runOut),
+  ...crashableClients(() => sqliteQueue({ file, timeoutMs: 60_000 }), runOut),
 })
 
 it('gives a delayed message in time, whenever it becomes due while a consumer looks and lies down', async () => {
@@ -39,15 +39,15 @@ it('gives a delayed message in time, whenever it becomes due while a consumer lo
     const append = (id: string): Promise<unknown> =>
       topic.append([{ partition: sharedPartition, key: '', id, headers: {}, body: '1', publishedAt: 1, availableAt: dueAt }])
     // The clock strikes after so many looks at it.
-    for (let looks = 0; looks < 10; looks++) {
-      const id = `after-${looks}`
+    for (let clockReads = 0; clockReads < 10; clockReads++) {
+      const id = `after-${clockReads}`
       await append(id)
-      for (let look = 0; look < looks; look++) clock.mockReturnValueOnce(dueAt - 1)
+      for (let read = 0; read < clockReads; read++) clock.mockReturnValueOnce(dueAt - 1)
       clock.mockReturnValue(dueAt)
       const start = performance.now()
       const taken = await lease?.take({ messagesMax: 10, bytesMax: 1_000, waitMs: 30_000 })
       expect(taken?.map((message) => message.id)).toEqual([id])
-      expect(performance.now() - start, `after ${looks} looks`).toBeLessThan(20_000)
+      expect(performance.now() - start, `after ${clockReads} looks`).toBeLessThan(20_000)
       clock.mockReset()
     }
     // A group that is paused does not look again and again.

@@ -14,7 +14,7 @@
  * `pollMs` while somebody waits; those of this process at once.
  */
 import type { StatementSyncInstance } from '@photostructure/sqlite'
-import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import {
   checkQueueName,
@@ -27,10 +27,10 @@ import {
   topicUnknown,
 } from '../contract.ts'
 import { checkFile } from '../../connections/sqlite/file.ts'
-import { CommitGroups } from '../../connections/sqlite/group-commit.ts'
+import { GroupCommit } from '../../connections/sqlite/group-commit.ts'
 import type { SqliteWriter } from '../../connections/sqlite/writer.ts'
 import { openQueueFile } from './file.ts'
-import type { LeaseHost, Touches } from './lease.ts'
+import type { LeaseHost, WakeScope } from './lease.ts'
 import { QueueStore } from './store.ts'
 import { SqliteTopic } from './topic.ts'
 import { withOldCapabilities } from '../../deprecated/queue/capabilities.ts'
@@ -67,31 +67,31 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
   readonly capabilities = sqliteQueueCapabilities
   readonly store: QueueStore
   readonly #file: SqliteWriter
-  readonly #groups: CommitGroups<Touches>
+  readonly #groups: GroupCommit<WakeScope>
   readonly #pollMs: number
   readonly #version: StatementSyncInstance
   /** Who waits, and for what. */
-  readonly #waiting = new Map<() => void, string>()
-  readonly #life = new Lifetime(queueClosed)
-  #endPoll: (() => void) | null = null
+  readonly #watchers = new Map<() => void, string>()
+  readonly #lifetime = new Lifetime(queueClosed)
+  #stopPolling: (() => void) | null = null
   #seenVersion = 0
 
   constructor(options: SqliteQueueOptions) {
     checkNames('sqliteQueue', options, ['file', 'timeoutMs', 'pollMs', 'cacheKiB'])
     const { file, timeoutMs = 5_000, pollMs = 2, cacheKiB = 16_384 } = options
     checkFile(file)
-    checkWhole('timeoutMs', timeoutMs, 10, 60_000)
-    checkWhole('pollMs', pollMs, 1, 60_000)
-    checkWhole('cacheKiB', cacheKiB, 64, 16 * 1024 ** 2)
+    checkInteger('timeoutMs', timeoutMs, 10, 60_000)
+    checkInteger('pollMs', pollMs, 1, 60_000)
+    checkInteger('cacheKiB', cacheKiB, 64, 16 * 1024 ** 2)
     this.#pollMs = pollMs
-    this.#file = openQueueFile(file, this.#life, cacheKiB, timeoutMs)
-    this.#groups = new CommitGroups(this.#file, { groupCallsMax, timeoutMs, committed: (group) => this.#wakeFor(group) })
+    this.#file = openQueueFile(file, this.#lifetime, cacheKiB, timeoutMs)
+    this.#groups = new GroupCommit(this.#file, { groupCallsMax, timeoutMs, committed: (group) => this.#wakeFor(group) })
     this.#version = this.#file.database.prepare('pragma data_version')
     this.store = new QueueStore(this.#file)
   }
 
   get closed(): boolean {
-    return this.#life.isOver
+    return this.#lifetime.isClosed
   }
 
   async declare(options: TopicOptions): Promise<QueueTopic> {
@@ -111,14 +111,14 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
   }
 
   close(): Promise<void> {
-    return this.#life.close(async () => {
-      for (const wake of this.#waiting.keys()) wake()
+    return this.#lifetime.close(async () => {
+      for (const wake of this.#watchers.keys()) wake()
       this.#file.close()
     })
   }
 
   /** Runs a step in the next group. `durable`: it resolves when it is on disk, and wakes those who wait for what it touches. */
-  step<T>(durable: boolean, run: () => T, touches: Touches = durable ? 'all' : 'none'): Promise<T> {
+  step<T>(durable: boolean, run: () => T, touches: WakeScope = durable ? 'all' : 'none'): Promise<T> {
     return this.#groups.call(run, durable, touches)
   }
 
@@ -128,18 +128,18 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
   }
 
   /** Calls back when something may have happened there, or the engine is closed; returns the way to stop. */
-  watch(wake: () => void, place: string): () => void {
-    this.#waiting.set(wake, place)
-    this.#endPoll ??= this.#life.every(this.#pollMs, 'busy', () => this.#look())
+  watch(wake: () => void, watchKey: string): () => void {
+    this.#watchers.set(wake, watchKey)
+    this.#stopPolling ??= this.#lifetime.every(this.#pollMs, 'busy', () => this.#poll())
     return () => {
-      this.#waiting.delete(wake)
-      if (this.#waiting.size > 0) return
-      this.#endPoll?.()
-      this.#endPoll = null
+      this.#watchers.delete(wake)
+      if (this.#watchers.size > 0) return
+      this.#stopPolling?.()
+      this.#stopPolling = null
     }
   }
 
-  #look(): void {
+  #poll(): void {
     try {
       const { data_version: version } = this.#version.get() as { data_version: number }
       if (version === this.#seenVersion) return
@@ -148,17 +148,17 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
       // Another process holds the file for a moment; next time.
       return
     }
-    for (const wake of this.#waiting.keys()) wake()
+    for (const wake of this.#watchers.keys()) wake()
   }
 
   /** Who is woken looks at its partition, which costs more than the append of a message: only those that it concerns. */
-  #wakeFor(group: readonly { readonly note: Touches }[]): void {
-    const places = new Set<string>()
+  #wakeFor(group: readonly { readonly note: WakeScope }[]): void {
+    const watchKeys = new Set<string>()
     let all = false
     for (const { note: touches } of group) {
       if (touches === 'all') all = true
-      else if (touches !== 'none') for (const place of touches) places.add(place)
+      else if (touches !== 'none') for (const watchKey of touches) watchKeys.add(watchKey)
     }
-    for (const [wake, place] of this.#waiting) if (all || places.has(place)) wake()
+    for (const [wake, watchKey] of this.#watchers) if (all || watchKeys.has(watchKey)) wake()
   }
 }

@@ -9,7 +9,7 @@ import { pause } from '../../std/async/backoff.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { sqliteQueue } from './engine.ts'
 import { createQueue } from '../index.ts'
-import { because, fill, smallDisk, whyNoSmallDisk, whyNoStrace } from '../../../test/crash/disk.ts'
+import { skipSuffix, fill, smallDisk, whyNoSmallDisk, whyNoStrace } from '../../../test/crash/disk.ts'
 import { LineProcess } from '../../../test/support/line-process.ts'
 import { sampled } from '../../../test/support/sample.ts'
 
@@ -97,7 +97,7 @@ async function left(file: string): Promise<number[]> {
 afterEach(() => SqliteWorker.endAll())
 afterAll(() => rmSync(directory, { recursive: true }))
 
-describe.skipIf(noStrace !== null)(`a process with a queue in a SQLite file, killed at a write${because(noStrace)}`, { timeout }, () => {
+describe.skipIf(noStrace !== null)(`a process with a queue in a SQLite file, killed at a write${skipSuffix(noStrace)}`, { timeout }, () => {
   /** How many writes all calls take; the first ones open the file. */
   async function writes(mode: WorkerOptions['mode']): Promise<number[]> {
     const options = { ...(await newFile(mode === 'append' ? 0 : calls * size)), mode }
@@ -116,9 +116,9 @@ describe.skipIf(noStrace !== null)(`a process with a queue in a SQLite file, kil
     for (const at of await writes('append')) {
       const options = await newFile(0)
       const done = await SqliteWorker.start(options, at).resolved()
-      const kept = await left(options.file)
-      expect(kept, `killed at write ${at}`).toEqual(upTo(kept.length))
-      expect([done * size, (done + 1) * size], `killed at write ${at}`).toContain(kept.length)
+      const stored = await left(options.file)
+      expect(stored, `killed at write ${at}`).toEqual(upTo(stored.length))
+      expect([done * size, (done + 1) * size], `killed at write ${at}`).toContain(stored.length)
       if (done > 0 && done < calls) halfway += 1
     }
     expect(halfway).toBeGreaterThan(2)
@@ -139,7 +139,7 @@ describe.skipIf(noStrace !== null)(`a process with a queue in a SQLite file, kil
   })
 })
 
-describe.skipIf(noStrace !== null)(`an fsync that fails under a queue in a SQLite file${because(noStrace)}`, () => {
+describe.skipIf(noStrace !== null)(`an fsync that fails under a queue in a SQLite file${skipSuffix(noStrace)}`, () => {
   it('ends its engine: nothing is acknowledged after it, and no other fsync is tried', async () => {
     const options = await newFile(0)
     const worker = SqliteWorker.failing(options, 6)
@@ -149,12 +149,12 @@ describe.skipIf(noStrace !== null)(`an fsync that fails under a queue in a SQLit
     expect(failed).toEqual(new Array(calls - done).fill('storage-failed'))
     const syncs = callsIn(options.file).filter((line) => /^f(data)?sync/.test(line))
     expect(syncs.at(-1)).toContain('INJECTED')
-    const kept = await left(options.file)
-    expect(kept.slice(0, done * size)).toEqual(upTo(done * size))
+    const stored = await left(options.file)
+    expect(stored.slice(0, done * size)).toEqual(upTo(done * size))
   })
 })
 
-describe.skipIf(noDisk !== null)(`a full disk under a queue in a SQLite file${because(noDisk)}`, () => {
+describe.skipIf(noDisk !== null)(`a full disk under a queue in a SQLite file${skipSuffix(noDisk)}`, () => {
   it('refuses what it cannot keep, loses nothing of what it took, and goes on by itself once there is space', async ({
     onTestFinished,
   }) => {
@@ -162,34 +162,34 @@ describe.skipIf(noDisk !== null)(`a full disk under a queue in a SQLite file${be
     const queue = createQueue({ engine: sqliteQueue({ file: join(folder, 'queue.sqlite') }), publishTimeoutMs: 3_000, onError: () => {} })
     onTestFinished(() => queue.close())
     const topic = await queue.declare('orders', { partitions: 2 })
-    const kept: string[] = []
+    const stored: string[] = []
     const refused: string[] = []
     let next = 0
     const publish = async (): Promise<void> => {
       const id = `m-${next++}`
       try {
         await queue.producer.publish('orders', 'x'.repeat(20_000), { id, key: `k${next % 4}` })
-        kept.push(id)
+        stored.push(id)
       } catch (error) {
         if (!HeadraceError.is(error)) throw error
         refused.push(error.code)
       }
     }
     for (let count = 0; count < 20; count++) await publish()
-    expect(kept.length).toBe(20)
+    expect(stored.length).toBe(20)
     const free = fill(folder, 64 * 1024)
     while (refused.length < 3) await publish()
     expect(new Set(refused)).toEqual(new Set(['disk-full']))
     const handled: string[] = []
     // Acknowledging needs room too: what is handled waits for it.
     const consumption = await queue.consumer.run('orders', ({ id }) => void handled.push(id), { retryMaxMs: 200 })
-    await expect.poll(() => handled.length, { timeout: 60_000 }).toBe(kept.length)
+    await expect.poll(() => handled.length, { timeout: 60_000 }).toBe(stored.length)
     free()
     const before = refused.length
     for (let count = 0; count < 20; count++) await publish()
     expect(refused.length).toBe(before)
-    await expect.poll(() => handled.length, { timeout: 60_000 }).toBe(kept.length)
-    expect(handled.toSorted()).toEqual(kept.toSorted())
+    await expect.poll(() => handled.length, { timeout: 60_000 }).toBe(stored.length)
+    expect(handled.toSorted()).toEqual(stored.toSorted())
     await expect.poll(async () => (await topic.counts()).reduce((sum, { depth }) => sum + depth, 0), { timeout: 60_000 }).toBe(0)
     await consumption.close()
   })

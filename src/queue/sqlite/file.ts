@@ -10,22 +10,22 @@ import { lastVersion } from '../../connections/migration-steps.ts'
 import { queueTables } from './tables.ts'
 
 /** `timeoutMs`: how long an upgrade waits for another process. */
-export function openQueueFile(file: string, life: Lifetime, cacheKiB: number, timeoutMs: number): SqliteWriter {
+export function openQueueFile(file: string, lifetime: Lifetime, cacheKiB: number, timeoutMs: number): SqliteWriter {
   const steps = stepsSetUp(queueTables, file)
   let upgrades = false
   const setUp: SetUp = {
     ...steps,
     isDue(database) {
-      upgrades = isOlder(database)
+      upgrades = isOutdated(database)
       if (upgrades) database.exec(`pragma busy_timeout = ${timeoutMs}`)
       return steps.isDue(database)
     },
   }
   try {
-    return new SqliteWriter(file, file, { synchronous: 'full', cacheKiB, setUp, life })
+    return new SqliteWriter(file, file, { synchronous: 'full', cacheKiB, setUp, lifetime })
   } catch (error) {
-    const known = sqliteError(file, error)
-    if (!upgrades || known.code !== 'sql-busy') throw known
+    const failure = sqliteError(file, error)
+    if (!upgrades || failure.code !== 'sql-busy') throw failure
     throw new HeadraceError(
       'sql-busy',
       `The upgrade of the queue in ${file} waited up to ${timeoutMs} ms for another program that has locked the file. Try again, or raise timeoutMs.`,
@@ -39,13 +39,13 @@ export function needsUpgrade(file: string): boolean {
   const database = openToRead(file)
   try {
     database.exec('pragma busy_timeout = 5000')
-    return isOlder(database)
+    return isOutdated(database)
   } finally {
     database.close()
   }
 }
 
 /** A new file has no tables. */
-const isOlder = (database: DatabaseSyncInstance): boolean =>
+const isOutdated = (database: DatabaseSyncInstance): boolean =>
   database.prepare("select 1 from sqlite_master where name = 'topic'").get() !== undefined &&
   sqliteVersion(database, queueTables) < lastVersion(queueTables)

@@ -38,7 +38,7 @@ describe('the relay of an outbox', () => {
     for (const name of topics) await engine.declare({ name, partitions: 1, groups: ['g'], messagesMax: 1_000 })
     const messages = Array.from({ length: 400 }, (_, message) => ({ topic: topics[message % 2] as string, message, key: 'k' }))
     await transact((database) => addToOutbox(database, messages))
-    const asked: (readonly SqlValue[])[] = []
+    const queries: (readonly SqlValue[])[] = []
     // However slow the machine is, the relay thinks that the topics are quick.
     vi.useFakeTimers({ toFake: ['setTimeout'] })
     onTestFinished(() => void vi.useRealTimers())
@@ -48,7 +48,7 @@ describe('the relay of an outbox', () => {
       transact: (run) =>
         transact((database) => {
           const sql = <T extends Row>(statement: TemplateStringsArray, ...values: SqlValue[]): Promise<T[]> => {
-            asked.push(values)
+            queries.push(values)
             return database.sql<T>(statement, ...values)
           }
           return run(Object.create(database, { sql: { value: sql } }) as Database)
@@ -56,8 +56,8 @@ describe('the relay of an outbox', () => {
     })
     await expect.poll(() => relay.published, { interval: 1 }).toBe(400)
     // To pass topics over costs a look at each of their messages.
-    expect(asked.length).toBeGreaterThanOrEqual(40)
-    expect(asked.filter(([, ...passedOver]) => passedOver.length > 0)).toEqual([])
+    expect(queries.length).toBeGreaterThanOrEqual(40)
+    expect(queries.filter(([, ...passedOver]) => passedOver.length > 0)).toEqual([])
     await relay.close()
     await engine.close()
   })
@@ -69,13 +69,13 @@ describe('an outbox whose errors are told to a function that throws', () => {
     const engine = sqliteQueue({ file: join(directory, 'told.sqlite') })
     await transact((database) => addToOutbox(database, [{ topic: 'later', message: 1, key: 'k' }]))
     const warnings = captureWarnings(/onError/)
-    let told = 0
+    let errorCount = 0
     const onError = (): never => {
-      told += 1
+      errorCount += 1
       throw new Error('the log is full')
     }
     const relay = startOutboxRelay({ engine, transact, onError })
-    await expect.poll(() => told, { interval: 1 }).toBe(1)
+    await expect.poll(() => errorCount, { interval: 1 }).toBe(1)
     await engine.declare({ name: 'later', partitions: 1, groups: ['g'], messagesMax: 10 })
     await expect.poll(() => relay.published, { interval: 1 }).toBe(1)
     expect(warnings).toEqual(['onError of a queue failed: the log is full'])
@@ -87,16 +87,16 @@ describe('an outbox whose errors are told to a function that throws', () => {
 describe('transactions on a SQLite file', () => {
   it('roll back when a statement failed whose error was caught, and take no calls afterwards', async () => {
     const { transact } = open()
-    let kept: Parameters<Parameters<typeof transact>[0]>[0] | null = null
+    let leakedDatabase: Parameters<Parameters<typeof transact>[0]>[0] | null = null
     await expect(
       transact(async (database) => {
-        kept = database
+        leakedDatabase = database
         await database.insertMany('ledger', [{ id: 'caught', n: 1 }])
         await database.insertMany('nowhere', [{ id: 1 }]).catch(() => {})
       }),
     ).rejects.toMatchObject({ code: 'sql-failed' })
     expect(await transact((database) => database.selectIn('ledger', 'id', ['caught']))).toEqual([])
-    await expect((kept as never as { sql: (text: readonly string[]) => Promise<unknown> }).sql`select 1`).rejects.toMatchObject({
+    await expect((leakedDatabase as never as { sql: (text: readonly string[]) => Promise<unknown> }).sql`select 1`).rejects.toMatchObject({
       code: 'transaction-closed',
     })
   })

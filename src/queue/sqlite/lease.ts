@@ -5,7 +5,7 @@
  * transaction, that nobody has taken the partition since. A lease that has run
  * out is good until somebody else asks for the partition.
  */
-import { checkWhole } from '../../std/options/bounds.ts'
+import { checkInteger } from '../../std/options/bounds.ts'
 import { Wakeup } from '../../std/async/wakeup.ts'
 import {
   type DeathReason,
@@ -25,42 +25,42 @@ import type { LeasedPartition } from './stored-leases.ts'
 import type { TopicRow } from './rows.ts'
 
 /** Partitions whose waiting consumers a step concerns, or messages whose status does. */
-export type Touches = ReadonlySet<string> | 'all' | 'none'
+export type WakeScope = ReadonlySet<string> | 'all' | 'none'
 
 /** The engine, as its topics and leases see it. */
 export interface LeaseHost {
   readonly store: QueueStore
   readonly closed: boolean
-  step<T>(durable: boolean, run: () => T, touches?: Touches): Promise<T>
+  step<T>(durable: boolean, run: () => T, wakeScope?: WakeScope): Promise<T>
   read<T>(run: () => T): T
   watch(wake: () => void, place: string): () => void
 }
 
 /** A partition, for those who wait for its messages: they wait for all without a key together. */
-export const waitingFor = (topic: number, partition: number): string => `${topic}/${Math.max(partition, sharedPartition)}`
+export const partitionWatchKey = (topic: number, partition: number): string => `${topic}/${Math.max(partition, sharedPartition)}`
 
 /** How long the wait for a delayed message trusts that the clock is not set and the machine does not sleep, in milliseconds. */
-const clockTrustMs = 3_000
+const clockRecheckMs = 3_000
 
 export class SqliteLease implements QueueLease {
   readonly group: string
   readonly partition: number
   readonly epoch: number
   readonly #engine: LeaseHost
-  readonly #held: LeasedPartition
+  readonly #lease: LeasedPartition
   readonly #ttlMs: number
   readonly #lost = new AbortController()
-  #taken = 0
+  #lastTakenPosition = 0
   /** Takes that gave something. */
-  #turns = 0
-  #over = false
+  #takeCount = 0
+  #isEnded = false
 
   constructor(engine: LeaseHost, topic: TopicRow, { group, partition, ttlMs }: LeaseOptions, epoch: number) {
     this.group = group
     this.partition = partition
     this.epoch = epoch
     this.#engine = engine
-    this.#held = { topic, group, partition, epoch }
+    this.#lease = { topic, group, partition, epoch }
     this.#ttlMs = ttlMs
   }
 
@@ -69,20 +69,20 @@ export class SqliteLease implements QueueLease {
   }
 
   async take({ messagesMax, bytesMax, waitMs, signal }: TakeOptions): Promise<QueueMessage[]> {
-    checkWhole('messagesMax', messagesMax, 1, 1_000_000)
+    checkInteger('messagesMax', messagesMax, 1, 1_000_000)
     const deadline = performance.now() + waitMs
     const ended = (): boolean => signal?.aborted === true || this.#engine.closed
     for (;;) {
       const wakeup = new Wakeup()
       // From before the look, so that nothing that comes meanwhile is missed.
-      const stop = this.#engine.watch(() => wakeup.wake(), this.#place)
+      const stop = this.#engine.watch(() => wakeup.wake(), this.#watchKey)
       try {
-        const messages = await this.#next(messagesMax, bytesMax)
+        const messages = await this.#takeNext(messagesMax, bytesMax)
         if (messages.length > 0) return messages
         const leftMs = deadline - performance.now()
         if (leftMs <= 0 || ended()) return []
         const dueMs = this.#dueAt() - Date.now()
-        await wakeup.wait({ signal, ms: Math.max(0, Number.isFinite(dueMs) ? Math.min(leftMs, dueMs, clockTrustMs) : leftMs) })
+        await wakeup.wait({ signal, ms: Math.max(0, Number.isFinite(dueMs) ? Math.min(leftMs, dueMs, clockRecheckMs) : leftMs) })
         if (ended()) return []
       } finally {
         stop()
@@ -91,33 +91,33 @@ export class SqliteLease implements QueueLease {
   }
 
   acknowledge(done: readonly MessagePosition[] | number): Promise<void> {
-    return this.#step((store) => store.acknowledge(this.#held, done))
+    return this.#step((store) => store.acknowledge(this.#lease, done))
   }
 
-  async record(tried: readonly Tried[]): Promise<boolean> {
+  async record(records: readonly Tried[]): Promise<boolean> {
     await this.#step((store) => {
-      for (const { message, ...tries } of tried) store.record({ ...this.#held, partition: message.partition }, message.position, tries)
+      for (const { message, ...counts } of records) store.record({ ...this.#lease, partition: message.partition }, message.position, counts)
     })
     return true
   }
 
-  putBack({ partition, position }: QueueMessage, tries: Tries, delayMs: number): Promise<void> {
+  putBack({ partition, position }: QueueMessage, counts: Tries, delayMs: number): Promise<void> {
     const due = delayMs === 0 ? null : Date.now() + delayMs
-    return this.#step((store) => store.putBack({ ...this.#held, partition }, position, tries, due), new Set([this.#place]))
+    return this.#step((store) => store.putBack({ ...this.#lease, partition }, position, counts, due), new Set([this.#watchKey]))
   }
 
   bury({ partition, position }: QueueMessage, reason: DeathReason): Promise<void> {
-    return this.#step((store) => store.bury({ ...this.#held, partition }, position, reason, Date.now()))
+    return this.#step((store) => store.moveToDeadLetters({ ...this.#lease, partition }, position, reason, Date.now()))
   }
 
   async extend(): Promise<boolean> {
-    if (this.#over) return false
+    if (this.#isEnded) return false
     // It may free messages of a consumer that died, or find the lease lost.
     const touched = new Set<string>()
     const extend = (): boolean => {
-      const stays = this.#engine.store.leases.extend(this.#held, this.#ttlMs)
-      if (!stays || this.partition === sharedPartition) touched.add(this.#place)
-      return stays
+      const isExtended = this.#engine.store.leases.extend(this.#lease, this.#ttlMs)
+      if (!isExtended || this.partition === sharedPartition) touched.add(this.#watchKey)
+      return isExtended
     }
     const held = await this.#engine.step(false, extend, touched)
     if (!held) this.#end()
@@ -125,25 +125,25 @@ export class SqliteLease implements QueueLease {
   }
 
   async release(): Promise<void> {
-    if (this.#over) return
-    this.#over = true
-    await this.#engine.step(false, () => this.#engine.store.leases.release(this.#held), new Set([this.#place]))
+    if (this.#isEnded) return
+    this.#isEnded = true
+    await this.#engine.step(false, () => this.#engine.store.leases.release(this.#lease), new Set([this.#watchKey]))
   }
 
-  get #place(): string {
-    return waitingFor(this.#held.topic.n, this.partition)
+  get #watchKey(): string {
+    return partitionWatchKey(this.#lease.topic.n, this.partition)
   }
 
   /** Looks first: who finds nothing writes nothing. */
-  async #next(messagesMax: number, bytesMax: number): Promise<QueueMessage[]> {
+  async #takeNext(messagesMax: number, bytesMax: number): Promise<QueueMessage[]> {
     const { store } = this.#engine
-    const { topic, group, partition } = this.#held
-    if (this.#over) throw queueLeaseLost(topic.name, group, partition)
-    const places = this.#places()
+    const { topic, group, partition } = this.#lease
+    if (this.#isEnded) throw queueLeaseLost(topic.name, group, partition)
+    const places = this.#partitionsToTake()
     const isDue = (place: LeasedPartition): boolean => store.nextDue(place) <= Date.now()
     const hasWork = this.#engine.read(() => {
-      if (!store.leases.holds(this.#held)) this.#refuse()
-      return !store.isPaused(topic, group) && places.some((place) => isDue(place) || store.hasNext(place, this.#taken))
+      if (!store.leases.holds(this.#lease)) this.#throwLeaseLost()
+      return !store.isPaused(topic, group) && places.some((place) => isDue(place) || store.hasNext(place, this.#lastTakenPosition))
     })
     if (!hasWork) return []
     const messages = await this.#step(() => {
@@ -151,28 +151,28 @@ export class SqliteLease implements QueueLease {
       if (store.isPaused(topic, group)) return []
       for (const place of places) {
         while (isDue(place)) store.promote(place, Date.now())
-        const found = store.take(place, this.#taken, messagesMax, bytesMax)
+        const found = store.take(place, this.#lastTakenPosition, messagesMax, bytesMax)
         if (found.length > 0) return found
       }
       return []
     })
-    if (messages.length > 0) this.#turns += 1
-    this.#taken = messages.at(-1)?.position ?? this.#taken
+    if (messages.length > 0) this.#takeCount += 1
+    this.#lastTakenPosition = messages.at(-1)?.position ?? this.#lastTakenPosition
     return messages
   }
 
   /** The partitions that a take looks into, one after the other. */
-  #places(): readonly LeasedPartition[] {
-    const partitions = this.partition === sharedPartition ? takeOrder(this.#turns) : [this.partition]
-    return partitions.map((partition) => ({ ...this.#held, partition }))
+  #partitionsToTake(): readonly LeasedPartition[] {
+    const partitions = this.partition === sharedPartition ? takeOrder(this.#takeCount) : [this.partition]
+    return partitions.map((partition) => ({ ...this.#lease, partition }))
   }
 
   /** When the next delayed message can be taken; Infinity for never. */
   #dueAt(): number {
     const { store } = this.#engine
-    const { topic, group } = this.#held
+    const { topic, group } = this.#lease
     return this.#engine.read(() =>
-      store.isPaused(topic, group) ? Number.POSITIVE_INFINITY : Math.min(...this.#places().map((place) => store.nextDue(place))),
+      store.isPaused(topic, group) ? Number.POSITIVE_INFINITY : Math.min(...this.#partitionsToTake().map((place) => store.nextDue(place))),
     )
   }
 
@@ -180,24 +180,24 @@ export class SqliteLease implements QueueLease {
    * Nothing here waits for the disk: a power cut takes back a whole step, and
    * those after it, and the messages are as they were before.
    */
-  async #step<T>(run: (store: QueueStore) => T, touches?: Touches): Promise<T> {
-    const { topic, group, partition } = this.#held
-    if (this.#over) throw queueLeaseLost(topic.name, group, partition)
+  async #step<T>(run: (store: QueueStore) => T, wakeScope?: WakeScope): Promise<T> {
+    const { topic, group, partition } = this.#lease
+    if (this.#isEnded) throw queueLeaseLost(topic.name, group, partition)
     const held = (): T => {
-      if (!this.#engine.store.leases.holds(this.#held)) this.#refuse()
+      if (!this.#engine.store.leases.holds(this.#lease)) this.#throwLeaseLost()
       return run(this.#engine.store)
     }
-    return this.#engine.step(false, held, touches)
+    return this.#engine.step(false, held, wakeScope)
   }
 
-  #refuse(): never {
-    const { topic, group, partition } = this.#held
+  #throwLeaseLost(): never {
+    const { topic, group, partition } = this.#lease
     this.#end()
     throw queueLeaseLost(topic.name, group, partition)
   }
 
   #end(): void {
-    this.#over = true
+    this.#isEnded = true
     this.#lost.abort()
   }
 }

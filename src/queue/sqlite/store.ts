@@ -22,18 +22,18 @@ import {
   type TopicOptions,
   type Tries,
 } from '../contract.ts'
-import { jobOf, standingIn } from '../job-identity.ts'
+import { jobOf, queueStatusFromRow } from '../job-identity.ts'
 import { allPartitions } from '../partition.ts'
-import { purgedMax } from '../purge.ts'
+import { purgeStepMessagesMax } from '../purge.ts'
 import { rangesOf } from '../ack-ranges.ts'
 import type { ScheduleRule } from '../schedules/schedule-contract.ts'
-import { cancelledRetentionMs, cancelledText, doneStart } from '../status/status-contract.ts'
+import { cancelledRetentionMs, cancelledText, donePrefix } from '../status/status-contract.ts'
 import { type DeadRow, messageOf, type MessageRow, type PlaceRow, type TopicRow } from './rows.ts'
 import { type QueueStatements, queueStatements } from './statements.ts'
-import { isHeld, type LeasedPartition, placeOf, StoredLeases } from './stored-leases.ts'
+import { isHeld, type LeasedPartition, readPlace, StoredLeases } from './stored-leases.ts'
 
 /** Where messages are put into a partition of a group. */
-interface End {
+interface PartitionTail {
   readonly topic: TopicRow
   readonly group: string
   readonly partition: number
@@ -76,10 +76,10 @@ export class QueueStore {
   }
 
   declare({ name, partitions, groups, messagesMax, reusesIds }: TopicOptions): TopicRow {
-    const known = this.topic(name)
-    if (known !== null && known.partitions !== partitions) throw partitionsDiffer(name, known.partitions, partitions)
-    if (known === null) this.#sql.addTopic.run(name, partitions, messagesMax)
-    else if (known.messages_max !== messagesMax) this.#sql.setMax.run(known.n, messagesMax)
+    const existing = this.topic(name)
+    if (existing !== null && existing.partitions !== partitions) throw partitionsDiffer(name, existing.partitions, partitions)
+    if (existing === null) this.#sql.addTopic.run(name, partitions, messagesMax)
+    else if (existing.messages_max !== messagesMax) this.#sql.setMax.run(existing.n, messagesMax)
     if (reusesIds !== undefined) this.#sql.setReusesIds.run(name, Number(reusesIds))
     const topic = this.topic(name) as TopicRow
     for (const group of groups)
@@ -106,24 +106,24 @@ export class QueueStore {
 
   append(topic: TopicRow, messages: readonly NewMessage[], now: number): Appended[] {
     const groups = this.groups(topic)
-    const ends = new Map<number, { readonly ends: readonly End[]; room: number }>()
-    const answers = messages.map((message): Appended => {
+    const tailsByPartition = new Map<number, { readonly tails: readonly PartitionTail[]; capacity: number }>()
+    const results = messages.map((message): Appended => {
       const { partition, id, availableAt } = message
-      let end = ends.get(partition)
-      if (end === undefined) {
-        const places = groups.map((group) => this.#end(topic, group, partition, now))
-        end = { ends: places, room: topic.messages_max - Math.max(...places.map(({ held }) => held)) }
-        ends.set(partition, end)
+      let tail = tailsByPartition.get(partition)
+      if (tail === undefined) {
+        const places = groups.map((group) => this.#tailOf(topic, group, partition, now))
+        tail = { tails: places, capacity: topic.messages_max - Math.max(...places.map(({ held }) => held)) }
+        tailsByPartition.set(partition, tail)
       }
       // A job goes to each group that is through with the last one.
       if (this.#sql.isThere.get(topic.n, id, partition, jobOf(message) === '' ? 0 : groups.length - 1) !== undefined) return 'duplicate'
-      if (end.room <= 0) return 'full'
-      end.room -= 1
-      for (const each of end.ends) this.#put(each, message, availableAt !== null && availableAt > now ? availableAt : null)
+      if (tail.capacity <= 0) return 'full'
+      tail.capacity -= 1
+      for (const each of tail.tails) this.#put(each, message, availableAt !== null && availableAt > now ? availableAt : null)
       return 'kept'
     })
-    for (const { ends: each } of ends.values()) for (const end of each) this.#count(end)
-    return answers
+    for (const { tails: each } of tailsByPartition.values()) for (const tail of each) this.#updateCounts(tail)
+    return results
   }
 
   appendDue(topic: TopicRow, schedule: string, message: NewMessage, rule: ScheduleRule): void {
@@ -142,7 +142,7 @@ export class QueueStore {
   promote({ topic, group, partition }: Omit<LeasedPartition, 'epoch'>, now: number): boolean {
     const due = this.#sql.due.all(topic.n, partition, group, now, promotedMax) as { position: number }[]
     if (due.length === 0) return false
-    const { next } = placeOf(this.#sql, topic, group, partition)
+    const { next } = readPlace(this.#sql, topic, group, partition)
     for (const [index, { position }] of due.entries()) this.#sql.move.run(topic.n, partition, group, position, next + index, null)
     this.#sql.count.run(topic.n, partition, group, due.length, 0, -due.length)
     return true
@@ -150,7 +150,7 @@ export class QueueStore {
 
   consumers(topic: TopicRow, group: string): number {
     this.isPaused(topic, group)
-    return this.leases.shared(topic, group)
+    return this.leases.countShared(topic, group)
   }
 
   /** Whether a lease that has taken all up to `after` would get something. */
@@ -178,8 +178,8 @@ export class QueueStore {
     return messages
   }
 
-  acknowledge({ topic, group, epoch, partition: own }: LeasedPartition, done: readonly MessagePosition[] | number): void {
-    for (const [partition, ranges] of rangesOf(done, own)) {
+  acknowledge({ topic, group, epoch, partition: leasePartition }: LeasedPartition, done: readonly MessagePosition[] | number): void {
+    for (const [partition, ranges] of rangesOf(done, leasePartition)) {
       let removed = 0
       for (const [first, last] of ranges) removed += Number(this.#sql.remove.run(topic.n, partition, group, first, last, epoch).changes)
       if (removed > 0) this.#sql.count.run(topic.n, partition, group, 0, removed, 0)
@@ -190,21 +190,21 @@ export class QueueStore {
     this.#sql.record.run(topic.n, partition, group, position, attempts, crashes)
   }
 
-  putBack(held: LeasedPartition, position: number, tries: Tries, due: number | null): void {
-    const { topic, group, partition } = held
-    this.record(held, position, tries)
+  putBack(lease: LeasedPartition, position: number, counts: Tries, due: number | null): void {
+    const { topic, group, partition } = lease
+    this.record(lease, position, counts)
     this.#sql.claim.run(topic.n, partition, group, position, null)
     if (due === null) return
-    const { first } = this.#end(topic, group, partition)
+    const { first } = this.#tailOf(topic, group, partition)
     if (this.#sql.move.run(topic.n, partition, group, position, first - 1, due).changes)
       this.#sql.count.run(topic.n, partition, group, 0, 1, 1)
   }
 
-  bury(held: LeasedPartition, position: number, reason: DeathReason, now: number): void {
-    const { topic, group, partition } = held
+  moveToDeadLetters(lease: LeasedPartition, position: number, reason: DeathReason, now: number): void {
+    const { topic, group, partition } = lease
     const message = reason.message.slice(0, reasonCharactersMax)
     this.#sql.bury.run(topic.n, partition, group, position, reason.code, message, reason.attempts, now)
-    this.acknowledge(held, [{ partition, position }])
+    this.acknowledge(lease, [{ partition, position }])
   }
 
   /** The next messages of a group that nobody has acknowledged. Those that are due stand where they will. */
@@ -236,9 +236,9 @@ export class QueueStore {
         name: string
         holder: number | null
       })[]) {
-        const { held, taken } = placeOf(this.#sql, topic, name, partition)
+        const { held, taken } = readPlace(this.#sql, topic, name, partition)
         if (holder !== null || (partition >= 0 && held === 1 && position > 0 && position <= taken)) continue
-        this.#keepCancelled(topic, name, partition, position, position)
+        this.#saveCancelledStatuses(topic, name, partition, position, position)
         this.#sql.drop.run(topic.n, partition, name, position)
         this.#sql.count.run(topic.n, partition, name, 0, position > 0 ? 1 : 0, position > 0 ? 0 : -1)
         cancelled.add(id)
@@ -251,19 +251,19 @@ export class QueueStore {
     return (this.#sql.status.get(topic.n, group, id) as { status: string } | undefined)?.status ?? null
   }
 
-  standing(topic: TopicRow, group: string, id: string): Standing {
+  queueStatus(topic: TopicRow, group: string, id: string): Standing {
     const row = this.#sql.standing.get(topic.n, group, id) as Record<string, unknown> | undefined
     if (row === undefined) throw groupUnknown(topic.name, group)
-    return standingIn(row)
+    return queueStatusFromRow(row)
   }
 
   /** Of a job that was purged, only the result counts, and only while no newer job has a status. */
   mayReport(topic: TopicRow, group: string, id: string, job: string, status: string): boolean {
     if (this.#sql.hasJob.get(topic.n, group, id, job) !== undefined) return true
-    return status.startsWith(doneStart) && this.status(topic, group, id) === cancelledText(job)
+    return status.startsWith(donePrefix) && this.status(topic, group, id) === cancelledText(job)
   }
 
-  keepStatus(topic: TopicRow, group: string, id: string, status: string, now: number, retentionMs: number): void {
+  saveStatus(topic: TopicRow, group: string, id: string, status: string, now: number, retentionMs: number): void {
     this.#sql.dropStatus.run(now, droppedMax)
     this.#sql.keepStatus.run(topic.n, group, id, status, now + retentionMs)
   }
@@ -278,33 +278,33 @@ export class QueueStore {
     }))
   }
 
-  redrive(topic: TopicRow, group: string, letters: readonly string[] | undefined, limit: number): number {
+  redrive(topic: TopicRow, group: string, names: readonly string[] | undefined, limit: number): number {
     this.isPaused(topic, group)
     const rows =
-      letters === undefined
+      names === undefined
         ? (this.#sql.deadFirst.all(topic.n, group, limit) as DeadRow[])
-        : letters.flatMap((letter) => (this.#sql.deadOne.get(topic.n, group, Number(letter)) as DeadRow | undefined) ?? [])
+        : names.flatMap((name) => (this.#sql.deadOne.get(topic.n, group, Number(name)) as DeadRow | undefined) ?? [])
     const inOrder = [...new Map(rows.map((row) => [row.n, row])).values()].sort((a, b) => a.partition - b.partition || a.origin - b.origin)
     const first = inOrder.slice(0, limit)
     for (const row of first) {
-      const end = this.#end(topic, group, row.partition)
-      this.#put(end, messageOf(row), null, { redriven: row.redriven + 1, origin: row.origin })
-      this.#count(end)
+      const tail = this.#tailOf(topic, group, row.partition)
+      this.#put(tail, messageOf(row), null, { redriven: row.redriven + 1, origin: row.origin })
+      this.#updateCounts(tail)
       this.#sql.dropDead.run(topic.n, group, row.n)
     }
     return first.length
   }
 
-  drop(topic: TopicRow, group: string, letters: readonly string[]): number {
+  drop(topic: TopicRow, group: string, names: readonly string[]): number {
     this.isPaused(topic, group)
-    return letters.reduce((dropped, letter) => dropped + Number(this.#sql.dropDead.run(topic.n, group, Number(letter)).changes), 0)
+    return names.reduce((dropped, name) => dropped + Number(this.#sql.dropDead.run(topic.n, group, Number(name)).changes), 0)
   }
 
   /** A step of `purgeInSteps`. */
   purge(topic: TopicRow, group: string, partition: number, last: number, now: number): number {
     this.promote({ topic, group, partition }, now)
-    const { upTo } = this.#sql.purgeEnd.get(topic.n, partition, group, last, purgedMax) as { upTo: number }
-    this.#keepCancelled(topic, group, partition, 1, upTo)
+    const { upTo } = this.#sql.purgeEnd.get(topic.n, partition, group, last, purgeStepMessagesMax) as { upTo: number }
+    this.#saveCancelledStatuses(topic, group, partition, 1, upTo)
     const removed = Number(this.#sql.purge.run(topic.n, partition, group, upTo).changes)
     this.#sql.count.run(topic.n, partition, group, 0, removed, 0)
     return removed
@@ -328,39 +328,44 @@ export class QueueStore {
     })
   }
 
-  #keepCancelled(topic: TopicRow, group: string, partition: number, first: number, last: number): void {
+  #saveCancelledStatuses(topic: TopicRow, group: string, partition: number, first: number, last: number): void {
     const now = Date.now()
-    const kept = Number(this.#sql.keepCancelled.run(topic.n, partition, group, first, last, now + cancelledRetentionMs).changes)
-    if (kept > 0) this.#sql.dropStatus.run(now, kept + droppedMax)
+    const written = Number(this.#sql.keepCancelled.run(topic.n, partition, group, first, last, now + cancelledRetentionMs).changes)
+    if (written > 0) this.#sql.dropStatus.run(now, written + droppedMax)
   }
 
   /** With `now`, behind all that is due by then. */
-  #end(topic: TopicRow, group: string, partition: number, now?: number): End {
-    let place = placeOf(this.#sql, topic, group, partition)
+  #tailOf(topic: TopicRow, group: string, partition: number, now?: number): PartitionTail {
+    let place = readPlace(this.#sql, topic, group, partition)
     while (now !== undefined && place.delayed > 0 && this.promote({ topic, group, partition }, now))
-      place = placeOf(this.#sql, topic, group, partition)
+      place = readPlace(this.#sql, topic, group, partition)
     const { next, gone, delayed } = place
     const { position } = this.#sql.lowest.get(topic.n, partition, group) as { position: number | null }
     return { topic, group, partition, held: next - 1 - gone + delayed, next, first: Math.min(position ?? 0, 0), added: 0, delayed: 0 }
   }
 
-  #put(end: End, message: NewMessage, due: number | null, again?: { readonly redriven: number; readonly origin: number }): void {
+  #put(
+    tail: PartitionTail,
+    message: NewMessage,
+    due: number | null,
+    redrive?: { readonly redriven: number; readonly origin: number },
+  ): void {
     const { id, key, headers, body, publishedAt, availableAt } = message
-    const position = due === null ? end.next : end.first - 1
-    const { redriven, origin } = again ?? { redriven: 0, origin: position }
+    const position = due === null ? tail.next : tail.first - 1
+    const { redriven, origin } = redrive ?? { redriven: 0, origin: position }
     const fields = [id, key, JSON.stringify(headers), body, publishedAt, availableAt] as const
     // A letter that is redriven may wait already: its publisher has sent it again.
-    if (!this.#sql.put.run(end.topic.n, end.partition, end.group, position, ...fields, due, redriven, origin).changes) return
+    if (!this.#sql.put.run(tail.topic.n, tail.partition, tail.group, position, ...fields, due, redriven, origin).changes) return
     if (due === null) {
-      end.next += 1
-      end.added += 1
+      tail.next += 1
+      tail.added += 1
     } else {
-      end.first -= 1
-      end.delayed += 1
+      tail.first -= 1
+      tail.delayed += 1
     }
   }
 
-  #count({ topic, group, partition, added, delayed }: End): void {
+  #updateCounts({ topic, group, partition, added, delayed }: PartitionTail): void {
     if (added + delayed > 0) this.#sql.count.run(topic.n, partition, group, added, 0, delayed)
   }
 }

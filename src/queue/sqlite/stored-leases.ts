@@ -6,7 +6,7 @@
  * machine was started again. Epochs go on from the wall clock, in microseconds.
  */
 import { groupUnknown, type LeaseOptions, sharedPartition } from '../contract.ts'
-import { withoutKey } from '../partition.ts'
+import { keylessPartitions } from '../partition.ts'
 import type { PlaceRow, TopicRow } from './rows.ts'
 import type { QueueStatements } from './statements.ts'
 
@@ -27,7 +27,7 @@ export class StoredLeases {
 
   /** The epoch of a new lease; null while somebody else has the partition. */
   grant(topic: TopicRow, { group, partition, ttlMs }: LeaseOptions): number | null {
-    const place = placeOf(this.#sql, topic, group, partition)
+    const place = readPlace(this.#sql, topic, group, partition)
     const now = nowUs()
     const epoch = Math.max(place.epoch + 1, wallUs())
     if (partition === sharedPartition) this.#sql.join.run(topic.n, group, epoch, now, ttlMs * 1_000)
@@ -41,12 +41,12 @@ export class StoredLeases {
   }
 
   isTaken(topic: TopicRow, { group, partition }: LeaseOptions): boolean {
-    return partition !== sharedPartition && isHeld(placeOf(this.#sql, topic, group, partition))
+    return partition !== sharedPartition && isHeld(readPlace(this.#sql, topic, group, partition))
   }
 
   holds({ topic, group, partition, epoch }: LeasedPartition): boolean {
     if (partition < 0) return this.#sql.isMember.get(topic.n, group, epoch) !== undefined
-    const place = placeOf(this.#sql, topic, group, partition)
+    const place = readPlace(this.#sql, topic, group, partition)
     return place.epoch === epoch && place.held === 1
   }
 
@@ -54,28 +54,28 @@ export class StoredLeases {
   extend({ topic, group, partition, epoch }: LeasedPartition, ttlMs: number): boolean {
     if (partition !== sharedPartition)
       return Number(this.#sql.extend.run(topic.n, partition, group, epoch, nowUs(), ttlMs * 1_000).changes) === 1
-    const stays = Number(this.#sql.stay.run(topic.n, group, epoch, nowUs(), ttlMs * 1_000).changes) === 1
-    for (const { epoch: dead } of this.#sql.dying.all(topic.n, group, nowUs()) as { epoch: number }[]) {
-      for (const each of withoutKey) this.#sql.giveBack.run(topic.n, each, group, dead, 1)
+    const isExtended = Number(this.#sql.extendMember.run(topic.n, group, epoch, nowUs(), ttlMs * 1_000).changes) === 1
+    for (const { epoch: dead } of this.#sql.expiredMembers.all(topic.n, group, nowUs()) as { epoch: number }[]) {
+      for (const each of keylessPartitions) this.#sql.releaseMessages.run(topic.n, each, group, dead, 1)
       this.#sql.leave.run(topic.n, group, dead)
     }
-    return stays
+    return isExtended
   }
 
   release({ topic, group, partition, epoch }: LeasedPartition): void {
-    if (partition !== sharedPartition) return void this.#sql.letGo.run(topic.n, partition, group, epoch)
-    for (const each of withoutKey) this.#sql.giveBack.run(topic.n, each, group, epoch, 0)
+    if (partition !== sharedPartition) return void this.#sql.releaseLease.run(topic.n, partition, group, epoch)
+    for (const each of keylessPartitions) this.#sql.releaseMessages.run(topic.n, each, group, epoch, 0)
     this.#sql.leave.run(topic.n, group, epoch)
   }
 
   /** The live leases of the shared partition. */
-  shared(topic: TopicRow, group: string): number {
+  countShared(topic: TopicRow, group: string): number {
     return (this.#sql.members.get(topic.n, group, nowUs()) as { n: number }).n
   }
 }
 
 /** How a group stands in a partition. Throws 'topic-unknown'. */
-export function placeOf(sql: QueueStatements, topic: TopicRow, group: string, partition: number): PlaceRow {
+export function readPlace(sql: QueueStatements, topic: TopicRow, group: string, partition: number): PlaceRow {
   const place = sql.place.get(topic.n, partition, group) as PlaceRow | undefined
   if (place === undefined) throw groupUnknown(topic.name, group)
   return place

@@ -1,8 +1,8 @@
 /** The tables of a queue file, as steps (`connections/migration-steps.ts`). */
 import type { Tables } from '../../connections/migration-steps.ts'
-import { standardGroup } from '../contract.ts'
-import { withoutKey } from '../partition.ts'
-import { repeatedIdReason } from '../repeated-id.ts'
+import { defaultGroup } from '../contract.ts'
+import { keylessPartitions } from '../partition.ts'
+import { repeatedIdReasonSql } from '../repeated-id.ts'
 
 const tablesOfVersion1 = `
 create table if not exists topic (
@@ -129,8 +129,8 @@ const fields = 'id, key, headers, body, published_at, available_at'
  */
 const upgradeSql = `
 insert into place (topic, name, partition, acked, epoch, held, from_us, ttl_us)
-  select topic, '${standardGroup}', partition, 0, 0, 0, 0, 0 from part where topic not in (select topic from consumers);
-insert into consumers select n, '${standardGroup}', 0 from topic where n not in (select topic from consumers);
+  select topic, '${defaultGroup}', partition, 0, 0, 0, 0, 0 from part where topic not in (select topic from consumers);
+insert into consumers select n, '${defaultGroup}', 0 from topic where n not in (select topic from consumers);
 drop index message_id;
 alter table message rename to first_message;
 alter table place rename to first_place;
@@ -149,14 +149,14 @@ insert into message (topic, partition, name, position, ${fields}, due, redriven,
   select * from first_copy where true order by position < 0, abs(position) on conflict do nothing;
 -- A conflict here is a message that has its letter already.
 insert into dead (topic, partition, name, position, ${fields}, redriven, origin, code, reason, attempts, died_at)
-  select topic, partition, name, position, ${fields}, redriven, origin, ${repeatedIdReason}, unixepoch() * 1000 from first_copy c
+  select topic, partition, name, position, ${fields}, redriven, origin, ${repeatedIdReasonSql}, unixepoch() * 1000 from first_copy c
   where not exists (select 1 from message m where (m.topic, m.partition, m.name, m.position) = (c.topic, c.partition, c.name, c.position))
   order by position < 0, abs(position) on conflict do nothing;
 drop view first_copy;
 insert into place (topic, name, partition, next, gone, delayed, epoch)
   select l.topic, l.name, l.partition, next, next - 1 - count(m.position) + count(m.due), count(m.due), epoch
   from first_place l join part using (topic, partition) left join message m using (topic, partition, name) group by 1, 2, 3;
-insert into place (topic, name, partition) select topic, name, value from topic_group, json_each('${JSON.stringify(withoutKey)}');
+insert into place (topic, name, partition) select topic, name, value from topic_group, json_each('${JSON.stringify(keylessPartitions)}');
 drop table first_message;
 drop table first_place;
 drop table first_group;

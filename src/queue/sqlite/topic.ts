@@ -1,5 +1,5 @@
 /** A topic of a queue in a SQLite file: each call is a read of the file, or a step of the engine's next group. */
-import { checkWhole } from '../../std/options/bounds.ts'
+import { checkInteger } from '../../std/options/bounds.ts'
 import {
   type Appended,
   checkQueueName,
@@ -15,7 +15,7 @@ import {
 } from '../contract.ts'
 import { purgeInSteps } from '../purge.ts'
 import { afterLatest } from '../schedules/schedule-contract.ts'
-import { type LeaseHost, SqliteLease, waitingFor } from './lease.ts'
+import { type LeaseHost, SqliteLease, partitionWatchKey } from './lease.ts'
 import type { TopicRow } from './rows.ts'
 
 export class SqliteTopic implements QueueTopic {
@@ -37,22 +37,22 @@ export class SqliteTopic implements QueueTopic {
 
   append(messages: readonly NewMessage[]): Promise<Appended[]> {
     const { store } = this.#engine
-    const touched = new Set(messages.map(({ partition }) => waitingFor(this.#row.n, partition)))
-    return this.#engine.step(true, () => store.append(this.#current(), messages, Date.now()), touched)
+    const touched = new Set(messages.map(({ partition }) => partitionWatchKey(this.#row.n, partition)))
+    return this.#engine.step(true, () => store.append(this.#readCurrentRow(), messages, Date.now()), touched)
   }
 
   appendDue(schedule: string, at: number, message: NewMessage, rule = afterLatest(at)): Promise<void> {
-    return this.#engine.step(true, () => this.#engine.store.appendDue(this.#current(), schedule, message, rule))
+    return this.#engine.step(true, () => this.#engine.store.appendDue(this.#readCurrentRow(), schedule, message, rule))
   }
 
   async lease(options: LeaseOptions): Promise<QueueLease | null> {
     checkQueueName('group', options.group)
-    checkWhole('partition', options.partition, sharedPartition, this.partitions - 1)
-    checkWhole('ttlMs', options.ttlMs, leaseTtlMsMin, leaseTtlMsMax)
+    checkInteger('partition', options.partition, sharedPartition, this.partitions - 1)
+    checkInteger('ttlMs', options.ttlMs, leaseTtlMsMin, leaseTtlMsMax)
     const { leases } = this.#engine.store
     // A consumer without its share asks again and again: that locks nothing and wakes nobody.
     if (this.#engine.read(() => leases.isTaken(this.#row, options))) return null
-    const touched = new Set([waitingFor(this.#row.n, options.partition)])
+    const touched = new Set([partitionWatchKey(this.#row.n, options.partition)])
     const epoch = await this.#engine.step(false, () => leases.grant(this.#row, options), touched)
     return epoch === null ? null : new SqliteLease(this.#engine, this.#row, options, epoch)
   }
@@ -108,11 +108,11 @@ export class SqliteTopic implements QueueTopic {
 
   keepStatus(group: string, id: string, status: string, retentionMs: number, job?: string): Promise<void> {
     const { store } = this.#engine
-    const keep = (): void => {
+    const save = (): void => {
       if (job === undefined || store.mayReport(this.#row, group, id, job, status))
-        store.keepStatus(this.#row, group, id, status, Date.now(), retentionMs)
+        store.saveStatus(this.#row, group, id, status, Date.now(), retentionMs)
     }
-    return this.#engine.step(false, keep, new Set([this.#following(group, id)]))
+    return this.#engine.step(false, save, new Set([this.#statusWatchKey(group, id)]))
   }
 
   tryWrite(group: string): Promise<void> {
@@ -124,11 +124,11 @@ export class SqliteTopic implements QueueTopic {
   }
 
   async standing(group: string, id: string): Promise<Standing> {
-    return this.#engine.read(() => this.#engine.store.standing(this.#row, group, id))
+    return this.#engine.read(() => this.#engine.store.queueStatus(this.#row, group, id))
   }
 
   async watchStatus(group: string, id: string, wake: () => void): Promise<() => void> {
-    return this.#engine.watch(wake, this.#following(group, id))
+    return this.#engine.watch(wake, this.#statusWatchKey(group, id))
   }
 
   setPaused(group: string, paused: boolean): Promise<void> {
@@ -140,13 +140,13 @@ export class SqliteTopic implements QueueTopic {
   }
 
   /** Read in the transaction that needs its bound: another process may have set that anew. */
-  #current(): TopicRow {
+  #readCurrentRow(): TopicRow {
     const topic = this.#engine.store.topic(this.name)
     if (topic === null) throw topicUnknown(this.name)
     return topic
   }
 
-  #following(group: string, id: string): string {
+  #statusWatchKey(group: string, id: string): string {
     return `${this.#row.n} ${group} ${id}`
   }
 }

@@ -17,14 +17,14 @@ export interface MessageStatus {
 }
 
 /** As the engine keeps it. */
-export interface KeptStatus extends Partial<MessageStatus> {
+export interface StoredStatus extends Partial<MessageStatus> {
   /** Last in the text, where SQL looks for it. */
   readonly job?: string
   /** Of a dead letter: the stay that has ended so. */
   readonly death?: string
 }
 
-export const unknown: MessageStatus = Object.freeze({ state: 'unknown', progress: null, result: null, reason: null })
+export const unknownStatus: MessageStatus = Object.freeze({ state: 'unknown', progress: null, result: null, reason: null })
 
 /** What an engine keeps of a tracked message that it gives up. */
 export const cancelledText = (job: string): string => `{"state":"cancelled","job":"${job}"}`
@@ -33,10 +33,10 @@ export const cancelledSql = (job: string): string => `'${cancelledText(`' || ${j
 /** For how long, in milliseconds: who cancels has no options of a consumer. */
 export const cancelledRetentionMs = 3_600_000
 /** How the text of a result begins. */
-export const doneStart = '{"state":"done"'
+export const donePrefix = '{"state":"done"'
 
-export const keptIn = (text: string | null): KeptStatus & MessageStatus => ({
-  ...unknown,
+export const parseStatus = (text: string | null): StoredStatus & MessageStatus => ({
+  ...unknownStatus,
   job: '',
-  ...(text === null || text === '' ? {} : (JSON.parse(text) as KeptStatus)),
+  ...(text === null || text === '' ? {} : (JSON.parse(text) as StoredStatus)),
 })

@@ -6,19 +6,19 @@ import assert from 'node:assert/strict'
 import { inspect } from 'node:util'
 import { pause } from '../../std/async/backoff.ts'
 import { deferred } from '../../std/async/deferred.ts'
-import { standStill } from '../../../test/support/process-pause.ts'
+import { blockEventLoop } from '../../../test/support/process-pause.ts'
 import type { Delivery } from '../message.ts'
-import { type ConsumerHarness, type Member, type QueueRunner, staging } from './fixture.ts'
+import { type ConsumerHarness, type Member, type QueueRunner, fixtureFor } from './fixture.ts'
 import { waitMs, until } from '../../testing/assertions.ts'
 
 export function consumerConformance({ describe, it, itAlone = it }: QueueRunner, name: string, harness: ConsumerHarness): void {
-  const staged = staging(harness)
+  const withFixture = fixtureFor(harness)
 
   describe(`consumers on ${name}`, () => {
     // The two longest waits come first, so that a concurrent runner runs the other tests meanwhile.
     it(
       'keep the lease of a message for as long as its handler works',
-      staged(async ({ member, publish, depth }) => {
+      withFixture(async ({ member, publish, depth }) => {
         const [one, two] = [await member(), await member()]
         const begun: number[] = []
         const leaseTtlMs = 3_000
@@ -36,7 +36,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
 
     it(
       'get the message of a schedule once for each time, from however many processes, and after it was changed back',
-      staged(async ({ topic, member }) => {
+      withFixture(async ({ topic, member }) => {
         const members = [await member(), await member(), await member()]
         const seen: string[] = []
         await (members[0] as Member).run(({ id, value }) => void seen.push(`${id} ${value}`))
@@ -56,34 +56,37 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
 
     it(
       'give one that comes later its share of the partitions, and take over what one leaves, or has when it dies',
-      staged(async ({ member }) => {
+      withFixture(async ({ member }) => {
         const members = [await member(), await member(), await member()] as const
         const first = await members[0].run(() => {})
-        const has = (consumption: typeof first): number => consumption.stats().partitions.filter(({ partition }) => partition >= 0).length
-        await until('the first has all', () => has(first) === 4)
+        const partitionCount = (consumption: typeof first): number =>
+          consumption.stats().partitions.filter(({ partition }) => partition >= 0).length
+        await until('the first has all', () => partitionCount(first) === 4)
         const second = await members[1].run(() => {})
-        await until('two have two each', () => has(first) === 2 && has(second) === 2)
+        await until('two have two each', () => partitionCount(first) === 2 && partitionCount(second) === 2)
         const third = await members[2].run(() => {})
         const all = [first, second, third]
         await until(
           'three have one or two',
-          () => all.every((each) => has(each) >= 1 && has(each) <= 2) && has(first) + has(second) + has(third) === 4,
+          () =>
+            all.every((each) => partitionCount(each) >= 1 && partitionCount(each) <= 2) &&
+            partitionCount(first) + partitionCount(second) + partitionCount(third) === 4,
         )
         await second.close()
-        await until('those of one that left are taken', () => has(first) === 2 && has(third) === 2)
+        await until('those of one that left are taken', () => partitionCount(first) === 2 && partitionCount(third) === 2)
         await harness.crash(members[2].engine)
-        await until('those of one that died are taken', () => has(first) === 4)
+        await until('those of one that died are taken', () => partitionCount(first) === 4)
       }),
     )
 
     it(
       'handle messages without a key side by side, in whichever process is free',
-      staged(async ({ member, publish }) => {
+      withFixture(async ({ member, publish }) => {
         const [one, two] = [await member(), await member()]
         const gate = deferred<void>()
         const running = [0, 0]
-        const work = (who: number) => async (): Promise<void> => {
-          running[who] = (running[who] ?? 0) + 1
+        const work = (memberIndex: number) => async (): Promise<void> => {
+          running[memberIndex] = (running[memberIndex] ?? 0) + 1
           await gate.promise
         }
         await one.run(work(0), { concurrency: 5 })
@@ -97,12 +100,12 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
 
     it(
       'leave messages without a key that they cannot begin with to one that comes later',
-      staged(async ({ member, publish }) => {
+      withFixture(async ({ member, publish }) => {
         const [one, two] = [await member(), await member()]
         const gate = deferred<void>()
         const running = [0, 0]
-        const work = (who: number) => async (): Promise<void> => {
-          running[who] = (running[who] ?? 0) + 1
+        const work = (memberIndex: number) => async (): Promise<void> => {
+          running[memberIndex] = (running[memberIndex] ?? 0) + 1
           await gate.promise
         }
         await one.run(work(0), { concurrency: 5 })
@@ -116,7 +119,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
 
     it(
       'get what was published without a key, whatever its priority',
-      staged(async ({ topic, queue, member }) => {
+      withFixture(async ({ topic, queue, member }) => {
         const priorities = ['high', 'normal', 'low'] as const
         await Promise.all(priorities.map((priority, index) => queue.producer.publish(topic, index, { priority })))
         const seen = new Set<number>()
@@ -127,7 +130,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
 
     it(
       'use every handler that is free for messages without a key, however long the others take',
-      staged(async ({ member, publish }) => {
+      withFixture(async ({ member, publish }) => {
         const { run } = await member()
         const gate = deferred<void>()
         const done = new Set<number>()
@@ -148,7 +151,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
 
     it(
       'do not let a message without a key that fails hold up any other',
-      staged(async ({ member, publish }) => {
+      withFixture(async ({ member, publish }) => {
         const { run } = await member()
         const done = new Set<number>()
         const fail = ({ value }: Delivery<number>): void => {
@@ -168,16 +171,16 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
     ] as const) {
       it(
         `make a dead letter of a message that kills its process, after its tries, and of no other (${kind})`,
-        staged(async ({ member, publish, dead, depth }) => {
+        withFixture(async ({ member, publish, dead, depth }) => {
           await publish(12, keyOf)
           const done = new Set<number>()
-          let tries = 0
+          let attempts = 0
           const start = async (): Promise<void> => {
             const one = await member()
             await one.run(
               async ({ value }) => {
                 if (value === 3) {
-                  tries += 1
+                  attempts += 1
                   await harness.crash(one.engine)
                   await start()
                   return new Promise(() => {})
@@ -193,34 +196,34 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
           await until('it is a dead letter', async () => (await dead()).length > 0)
           await until('the others are done', async () => done.size === 11 && (await depth()) === 0)
           assert.deepEqual(await dead(), [3])
-          assert.equal(tries, 4)
+          assert.equal(attempts, 4)
         }),
       )
 
       it(
         `repeat a handful after a crash, not all that was done before it (${kind})`,
-        staged(async ({ member, publish, depth }) => {
+        withFixture(async ({ member, publish, depth }) => {
           await publish(200, keyOf)
           const times = new Map<number, number>()
-          const doomed = await member()
-          const dying = deferred<void>()
-          await doomed.run(
+          const crashing = await member()
+          const readyToCrash = deferred<void>()
+          await crashing.run(
             async ({ value }) => {
               // One takes long: those behind it are done all the same.
               if (value === 5) return new Promise(() => {})
               await pause(1)
               if (times.size >= 100) {
-                dying.resolve()
+                readyToCrash.resolve()
                 return new Promise(() => {})
               }
               times.set(value, (times.get(value) ?? 0) + 1)
             },
             { concurrency: 10 },
           )
-          await dying.promise
+          await readyToCrash.promise
           // What was done a moment ago may be on its way.
           await until('what is done is acknowledged', async () => (await depth()) <= 200 - times.size)
-          await harness.crash(doomed.engine)
+          await harness.crash(crashing.engine)
           await (await member()).run(({ value }) => void times.set(value, (times.get(value) ?? 0) + 1), { concurrency: 10 })
           await until('all are done', async () => times.size === 200 && (await depth()) === 0)
           const again = [...times.values()].filter((count) => count > 1).length
@@ -231,7 +234,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
 
     it(
       'run a query that a handler returns, once for each try, before its message is done',
-      staged(async ({ member, publish, depth }) => {
+      withFixture(async ({ member, publish, depth }) => {
         const runs = new Map<number, number>()
         // As query builders answer: nothing happens until somebody awaits it.
         const query = (value: number): PromiseLike<void> => ({
@@ -244,16 +247,16 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
         })
         await (await member()).run(({ value }) => query(value))
         await publish(2, (index) => (index === 0 ? 'k' : undefined))
-        const tries = (): number => [...runs.values()].reduce((sum, count) => sum + count, 0)
+        const countAttempts = (): number => [...runs.values()].reduce((sum, count) => sum + count, 0)
         // Between its tries a message without a key may count as delayed.
-        await until('both are done', async () => tries() >= 4 && (await depth()) === 0)
+        await until('both are done', async () => countAttempts() >= 4 && (await depth()) === 0)
         assert.deepEqual([...runs.values()], [2, 2])
       }),
     )
 
     it(
       'get a delayed message although somebody wanted to move it to a date that is none',
-      staged(async ({ topic, queue, member, depth }) => {
+      withFixture(async ({ topic, queue, member, depth }) => {
         await queue.producer.publish(topic, 1, { id: 'later', delay: 300 })
         const admin = await queue.topic(topic)
         for (const date of [new Date('31.12.2026 10:00'), '2026-12-31', undefined])
@@ -269,14 +272,15 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
 
     it(
       'call their handlers no more often than allowed, all of them together',
-      staged(async ({ member, publish }) => {
+      withFixture(async ({ member, publish }) => {
         const members = [await member(), await member()]
         const times: number[] = []
         const all: Awaited<ReturnType<Member['run']>>[] = []
         for (const { run } of members) all.push(await run(() => void times.push(performance.now()), { callsPerSecondMax: 40 }))
         // Each gives up what belongs to the other when it knows of it.
-        const has = (each: (typeof all)[number]): number => each.stats().partitions.filter(({ partition }) => partition >= 0).length
-        await until('they know of each other', () => all.every((each) => has(each) === 2))
+        const partitionCount = (each: (typeof all)[number]): number =>
+          each.stats().partitions.filter(({ partition }) => partition >= 0).length
+        await until('they know of each other', () => all.every((each) => partitionCount(each) === 2))
         await publish(60, (index) => (index % 2 === 0 ? `k${index}` : undefined))
         await until('all are done', () => times.length === 60)
         const ms = Math.max(...times) - Math.min(...times)
@@ -286,7 +290,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
 
     it(
       'make a dead letter of a message whatever its handler throws or has reported',
-      staged(async ({ topic, queue, member, dead }) => {
+      withFixture(async ({ topic, queue, member, dead }) => {
         const fails = (): never => {
           throw new Error('cannot be read')
         }
@@ -313,7 +317,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
 
     itAlone(
       'keep what they have when their process stood still and nobody else wanted it',
-      staged(async ({ member, publish, depth }) => {
+      withFixture(async ({ member, publish, depth }) => {
         const gate = deferred<void>()
         const calls = { begun: 0, done: 0 }
         const leaseTtlMs = 800
@@ -325,7 +329,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
         const consumption = await (await member()).run(work, { leaseTtlMs })
         await publish(2, (index) => (index === 0 ? 'long' : undefined))
         await until('both that take long have begun', () => calls.begun === 2)
-        standStill(leaseTtlMs * 1.5)
+        blockEventLoop(leaseTtlMs * 1.5)
         // Long enough to take again what was given up.
         await pause(leaseTtlMs)
         await publish(40, (index) => `k${index}`)

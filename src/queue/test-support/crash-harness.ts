@@ -10,10 +10,10 @@ export interface DeadLease extends Pick<LeaseOptions, 'group' | 'partition'> {
   readonly epoch: number
 }
 
-/** `runOut` ends the time of leases in the store. */
-export function mortalClients(
+/** `expireLeases` ends the time of leases in the store. */
+export function crashableClients(
   open: () => QueueEngine,
-  runOut: (leases: readonly DeadLease[]) => Promise<void>,
+  expireLeases: (leases: readonly DeadLease[]) => Promise<void>,
 ): { open(): Promise<QueueEngine>; crash(engine: QueueEngine): Promise<void> } {
   const granted = new WeakMap<QueueEngine, DeadLease[]>()
   return {
@@ -21,7 +21,7 @@ export function mortalClients(
       const engine = open()
       const leases: DeadLease[] = []
       granted.set(engine, leases)
-      const watched = (topic: QueueTopic): QueueTopic => {
+      const trackLeases = (topic: QueueTopic): QueueTopic => {
         const lease = topic.lease.bind(topic)
         return Object.assign(topic, {
           lease: async (options: LeaseOptions) => {
@@ -32,14 +32,14 @@ export function mortalClients(
         })
       }
       const [declare, find] = [engine.declare.bind(engine), engine.open.bind(engine)]
-      engine.declare = async (options) => watched(await declare(options))
-      engine.open = async (name) => watched(await find(name))
+      engine.declare = async (options) => trackLeases(await declare(options))
+      engine.open = async (name) => trackLeases(await find(name))
       return engine
     },
     /** Closing releases nothing. */
     async crash(engine) {
       await engine.close()
-      await runOut(granted.get(engine) ?? [])
+      await expireLeases(granted.get(engine) ?? [])
     },
   }
 }

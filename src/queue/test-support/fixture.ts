@@ -4,7 +4,7 @@ import type { Delivery } from '../message.ts'
 import { type Consumer, createQueue, type Queue, type RunOptions } from '../queue.ts'
 
 /** A lease outlasts a pause of the whole process; what dead consumers had is free at once (`crash`). */
-const fast = { retryBaseMs: 1, retryMaxMs: 20, leaseTtlMs: 4_000, shareEveryMs: 50, drainTimeoutMs: 50 } as const
+const fastOptions = { retryBaseMs: 1, retryMaxMs: 20, leaseTtlMs: 4_000, shareEveryMs: 50, drainTimeoutMs: 50 } as const
 
 /** What a test runner gives: `describe` and `it`. */
 export interface QueueRunner {
@@ -29,7 +29,7 @@ export interface Member {
   run(handler: (delivery: Delivery<number>) => unknown, options?: RunOptions): ReturnType<Consumer['run']>
 }
 
-interface Stage {
+interface Fixture {
   readonly topic: string
   readonly queue: Queue
   /** One more process that may consume. */
@@ -41,9 +41,9 @@ interface Stage {
   depth(): Promise<number>
 }
 
-export const staging =
+export const fixtureFor =
   (harness: ConsumerHarness) =>
-  (run: (stage: Stage) => Promise<void>, partitions = 4) =>
+  (run: (fixture: Fixture) => Promise<void>, partitions = 4) =>
   async (): Promise<void> => {
     const topic = `c${process.pid}-${Date.now().toString(36)}-${names++}`
     const open: Queue[] = []
@@ -52,7 +52,7 @@ export const staging =
       const queue = createQueue({ engine, onError: () => {} })
       open.push(queue)
       await queue.declare(topic, { partitions })
-      return { engine, queue, run: (handler, options) => queue.consumer.run(topic, handler, { ...fast, ...options }) }
+      return { engine, queue, run: (handler, options) => queue.consumer.run(topic, handler, { ...fastOptions, ...options }) }
     }
     try {
       const { queue } = await member()

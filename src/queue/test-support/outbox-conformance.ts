@@ -18,7 +18,7 @@ import { createQueue } from '../queue.ts'
 
 let names = 0
 
-interface Stage {
+interface Fixture {
   /** A name of a topic that nobody has declared. */
   readonly name: (what: string) => string
   readonly transact: Transact
@@ -26,18 +26,18 @@ interface Stage {
   process(): Promise<{
     readonly engine: QueueEngine
     /** The codes of the errors that its relay told. */
-    readonly told: string[]
+    readonly errorCodes: string[]
     relay(options?: Partial<RelayOptions>): OutboxRelay
   }>
 }
 
-async function declared(engine: QueueEngine, name: string, messagesMax = 1_000): Promise<() => Promise<number>> {
+async function declareTopic(engine: QueueEngine, name: string, messagesMax = 1_000): Promise<() => Promise<number>> {
   const topic = await engine.declare({ name, partitions: 1, groups: ['g'], messagesMax })
   return async () => (await topic.counts('g')).reduce((sum, { depth }) => sum + depth, 0)
 }
 
 export function outboxConformance({ describe, it }: QueueRunner, name: string, harness: ConsumerHarness): void {
-  const staged = (run: (stage: Stage) => Promise<void>) => async (): Promise<void> => {
+  const withFixture = (run: (fixture: Fixture) => Promise<void>) => async (): Promise<void> => {
     const directory = mkdtempSync(join(tmpdir(), 'headrace-test-outbox-'))
     const { transact, close } = sqliteTransactions({
       file: join(directory, 'shop.sqlite'),
@@ -53,13 +53,13 @@ export function outboxConformance({ describe, it }: QueueRunner, name: string, h
         async process() {
           const engine = await harness.open()
           engines.push(engine)
-          const told: string[] = []
+          const errorCodes: string[] = []
           const relay = (options: Partial<RelayOptions> = {}): OutboxRelay => {
-            const started = startOutboxRelay({ engine, transact, onError: ({ code }) => told.push(code), ...options })
+            const started = startOutboxRelay({ engine, transact, onError: ({ code }) => errorCodes.push(code), ...options })
             relays.push(started)
             return started
           }
-          return { engine, told, relay }
+          return { engine, errorCodes, relay }
         },
       })
     } finally {
@@ -74,12 +74,12 @@ export function outboxConformance({ describe, it }: QueueRunner, name: string, h
     for (const reusesIds of [false, true])
       it(
         reusesIds ? 'handle each job of an id where the topic reuses ids' : 'handle an id once, however often it is published',
-        staged(async ({ name: topicName, transact, process: another }) => {
+        withFixture(async ({ name: topicName, transact, process: startProcess }) => {
           const topic = topicName('assets')
-          const queue = createQueue({ engine: (await another()).engine })
+          const queue = createQueue({ engine: (await startProcess()).engine })
           try {
             const admin = await queue.declare(topic, { partitions: 1, reusesIds })
-            const relay = (await another()).relay()
+            const relay = (await startProcess()).relay()
             const handled: unknown[] = []
             const consumption = await queue.consumer.run(
               topic,
@@ -100,7 +100,7 @@ export function outboxConformance({ describe, it }: QueueRunner, name: string, h
 
     it(
       'publishes a message whose topic is declared later, also one that an older version has set aside, and no other waits for it',
-      staged(async ({ name: topicName, transact, process: another }) => {
+      withFixture(async ({ name: topicName, transact, process: startProcess }) => {
         const [late, known] = [topicName('late'), topicName('known')]
         await transact(async (database) => {
           await addToOutbox(database, [{ topic: late, message: 1 }])
@@ -110,27 +110,27 @@ export function outboxConformance({ describe, it }: QueueRunner, name: string, h
             { topic: known, message: 3 },
           ])
         })
-        const { engine, told, relay } = await another()
-        const depth = await declared(engine, known)
+        const { engine, errorCodes, relay } = await startProcess()
+        const depth = await declareTopic(engine, known)
         const started = relay()
-        await until('the other topic has its message', async () => (await depth()) === 1 && told.length > 0)
-        assert.deepEqual(told, ['topic-unknown'])
-        const lateDepth = await declared(engine, late)
+        await until('the other topic has its message', async () => (await depth()) === 1 && errorCodes.length > 0)
+        assert.deepEqual(errorCodes, ['topic-unknown'])
+        const lateDepth = await declareTopic(engine, late)
         await until('both are published', async () => started.published === 3 && (await lateDepth()) === 2)
       }),
     )
 
     it(
       'publishes a message from whichever process knows its topic',
-      staged(async ({ name: topicName, transact, process: another }) => {
-        const [one, two] = [await another(), await another()]
+      withFixture(async ({ name: topicName, transact, process: startProcess }) => {
+        const [one, two] = [await startProcess(), await startProcess()]
         const topic = topicName('theirs')
         const first = one.relay()
         await until('the first one works', async () => {
           const [row] = await transact((database) => database.selectIn('message_outbox_owner', 'scope', ['relay']))
           return Number(row?.['until_ms'] ?? 0) > 0
         })
-        const depth = await declared(two.engine, topic)
+        const depth = await declareTopic(two.engine, topic)
         const second = two.relay()
         await transact((database) => addToOutbox(database, [{ topic, message: 1 }]))
         await until('it is published', async () => first.published + second.published === 1 && (await depth()) === 1)
@@ -139,10 +139,10 @@ export function outboxConformance({ describe, it }: QueueRunner, name: string, h
 
     it(
       'publishes at once after a commit, also while a message waits whose topic nobody knows',
-      staged(async ({ name: topicName, transact, process: another }) => {
-        const { engine, told, relay } = await another()
+      withFixture(async ({ name: topicName, transact, process: startProcess }) => {
+        const { engine, errorCodes, relay } = await startProcess()
         const topic = topicName('known')
-        await declared(engine, topic)
+        await declareTopic(engine, topic)
         // Longer than the test: whatever waits for the next look comes too late.
         const started = relay({ pollMs: 60_000 })
         const add = async (to: string): Promise<void> => {
@@ -150,7 +150,7 @@ export function outboxConformance({ describe, it }: QueueRunner, name: string, h
           started.wake()
         }
         await add(topicName('mistyped'))
-        await until('the other one waits', () => told.length > 0)
+        await until('the other one waits', () => errorCodes.length > 0)
         for (let count = 1; count <= 3; count++) {
           await add(topic)
           await until('it is published', () => started.published === count)
@@ -160,8 +160,8 @@ export function outboxConformance({ describe, it }: QueueRunner, name: string, h
 
     it(
       'does the work of a dead letter once that is published again, handled, and then redriven',
-      staged(async ({ name: topicName, transact, process: another }) => {
-        const queue = createQueue({ engine: (await another()).engine })
+      withFixture(async ({ name: topicName, transact, process: startProcess }) => {
+        const queue = createQueue({ engine: (await startProcess()).engine })
         const name = topicName('again')
         const topic = await queue.declare(name, { partitions: 1 })
         let calls = 0
@@ -184,11 +184,11 @@ export function outboxConformance({ describe, it }: QueueRunner, name: string, h
 
     it(
       'lets no topic wait for one that is full, however much waits for that',
-      staged(async ({ name: topicName, transact, process: another }) => {
-        const { engine, relay } = await another()
+      withFixture(async ({ name: topicName, transact, process: startProcess }) => {
+        const { engine, relay } = await startProcess()
         const [full, open] = [topicName('full'), topicName('open')]
-        const fullDepth = await declared(engine, full, 1)
-        const depth = await declared(engine, open)
+        const fullDepth = await declareTopic(engine, full, 1)
+        const depth = await declareTopic(engine, open)
         await transact(async (database) => {
           await addToOutbox(
             database,

@@ -4,21 +4,23 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { onFinished } from '../../../test/support/concurrent.ts'
 
 /** What is passed on for a piece; null cuts its connection. Later pieces of that way wait for it. `up` is towards the server. */
-export type Meddle = (piece: Buffer, way: 'up' | 'down') => Buffer | null | Promise<Buffer>
+export type Interceptor = (chunk: Buffer, direction: 'up' | 'down') => Buffer | null | Promise<Buffer>
 
-/** The url that leads to the server through `meddle`, until the test ends. `keepsOpen`: a client that says goodbye hears none. */
-export async function meddled(url: string, meddle: Meddle, { keepsOpen = false } = {}): Promise<string> {
+/** The url that leads to the server through `intercept`, until the test ends. `keepsOpen`: a client that says goodbye hears none. */
+export async function interceptedUrl(url: string, intercept: Interceptor, { keepsOpen = false } = {}): Promise<string> {
   const target = new URL(url)
   const port = Number(target.port)
   const sockets = new Set<Socket>()
-  const pass = (from: Socket, to: Socket, way: 'up' | 'down'): void => {
-    let line: Promise<unknown> = Promise.resolve()
+  const pass = (from: Socket, to: Socket, direction: 'up' | 'down'): void => {
+    let chain: Promise<unknown> = Promise.resolve()
     sockets.add(from.setNoDelay(true).on('error', () => {}))
-    from.on('data', (piece: Buffer) => {
-      line = line.then(() => meddle(piece, way)).then((passed) => (passed === null ? [from.destroy(), to.destroy()] : to.write(passed)))
+    from.on('data', (chunk: Buffer) => {
+      chain = chain
+        .then(() => intercept(chunk, direction))
+        .then((passed) => (passed === null ? [from.destroy(), to.destroy()] : to.write(passed)))
     })
     from.on('close', () => {
-      if (!keepsOpen) line = line.then(() => to.end())
+      if (!keepsOpen) chain = chain.then(() => to.end())
     })
   }
   const proxy = createServer({ allowHalfOpen: keepsOpen }, (client) => {
@@ -36,7 +38,7 @@ export async function meddled(url: string, meddle: Meddle, { keepsOpen = false }
 }
 
 /** The url of a PostgreSQL server on which every error that a function raises looks like one of the server itself. */
-export const raisingAsServer = (url: string): Promise<string> =>
-  meddled(url, (piece, way) =>
-    way === 'down' ? Buffer.from(piece.toString('latin1').replaceAll('Rexec_stmt_raise', 'Rother_c_routine'), 'latin1') : piece,
+export const urlWithServerErrors = (url: string): Promise<string> =>
+  interceptedUrl(url, (chunk, direction) =>
+    direction === 'down' ? Buffer.from(chunk.toString('latin1').replaceAll('Rexec_stmt_raise', 'Rother_c_routine'), 'latin1') : chunk,
   )

@@ -5,22 +5,22 @@ import type { NewMessage, QueueLease, QueueMessage, QueueTopic } from '../contra
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { type RabbitmqQueueEngine, type RabbitmqQueueOptions, rabbitmqQueue } from '../../entries/rabbitmq.ts'
 import { partitionOf } from '../partition.ts'
-import { intakeOf, queuesOf, waitName } from '../rabbitmq/topology.ts'
+import { intakeOf, queuesOf, delayQueueName } from '../rabbitmq/topology.ts'
 import type { Server } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 
 export const group = 'g'
 export const partitions = 2
-export const home = partitionOf('k', partitions)
+export const keyPartition = partitionOf('k', partitions)
 const ttlMs = 60_000
 
 let topics = 0
 export const newTopic = (): string => `t${process.pid}-${Date.now().toString(36)}-${topics++}`
 
-export const numbered = (from: number, count: number, fields: Partial<NewMessage> = {}): NewMessage[] =>
+export const numberedMessages = (from: number, count: number, fields: Partial<NewMessage> = {}): NewMessage[] =>
   Array.from({ length: count }, (_, index) => ({
     key: 'k',
-    partition: home,
+    partition: keyPartition,
     id: `m-${from + index}`,
     headers: {},
     body: String(from + index),
@@ -64,7 +64,7 @@ export async function declareOldQueues(url: string, name: string): Promise<void>
   }
   const moves = { 'x-dead-letter-strategy': 'at-least-once', 'x-overflow': 'reject-publish', 'x-delivery-limit': 2_000_000_000 }
   // Without it the topic would be one of the first release.
-  await channel.assertQueue(waitName(name, 100), {
+  await channel.assertQueue(delayQueueName(name, 100), {
     messageTtl: 100,
     deadLetterExchange: '',
     deadLetterRoutingKey: intakeOf(name).name,
@@ -76,29 +76,29 @@ export async function declareOldQueues(url: string, name: string): Promise<void>
 /** The messages of the warnings with this code, from now until the test ends. */
 export function warningsOf(code: string): string[] {
   const warnings: string[] = []
-  const hear = (warning: Error & { code?: string }): unknown => warning.code === code && warnings.push(warning.message)
-  process.on('warning', hear)
+  const onWarning = (warning: Error & { code?: string }): unknown => warning.code === code && warnings.push(warning.message)
+  process.on('warning', onWarning)
   onTestFinished(() => {
-    process.off('warning', hear)
+    process.off('warning', onWarning)
   })
   return warnings
 }
 
 /** Asks until the lease is granted. */
-export async function granted(topic: QueueTopic, withinMs = 60_000): Promise<QueueLease> {
+export async function acquireLease(topic: QueueTopic, withinMs = 60_000): Promise<QueueLease> {
   const deadline = performance.now() + withinMs
   for (;;) {
-    const answer = await topic.lease({ group, partition: home, ttlMs }).catch((error: unknown) => {
+    const result = await topic.lease({ group, partition: keyPartition, ttlMs }).catch((error: unknown) => {
       if (!HeadraceError.is(error) || !error.retryable) throw error
       return error
     })
-    if (answer !== null && !(answer instanceof HeadraceError)) return answer
-    if (performance.now() > deadline) throw new Error(`no lease within ${withinMs} ms: ${answer?.message ?? 'somebody has it'}`)
+    if (result !== null && !(result instanceof HeadraceError)) return result
+    if (performance.now() > deadline) throw new Error(`no lease within ${withinMs} ms: ${result?.message ?? 'somebody has it'}`)
   }
 }
 
 /** Takes until `count` numbered messages have come; `acknowledging` makes room for more than the prefetch. */
-export async function takenUpTo(lease: QueueLease, count: number, acknowledging = false, withinMs = 60_000): Promise<QueueMessage[]> {
+export async function takeMessages(lease: QueueLease, count: number, acknowledging = false, withinMs = 60_000): Promise<QueueMessage[]> {
   const messages: QueueMessage[] = []
   const ids = new Set<string>()
   const deadline = performance.now() + withinMs
@@ -114,21 +114,21 @@ export async function takenUpTo(lease: QueueLease, count: number, acknowledging 
 }
 
 /** Each number once, in the order in which it came first. */
-export const firsts = (messages: readonly QueueMessage[]): number[] => [...new Set(messages.map(({ body }) => Number(body)))]
+export const distinctNumbers = (messages: readonly QueueMessage[]): number[] => [...new Set(messages.map(({ body }) => Number(body)))]
 
 export const upTo = (count: number): number[] => Array.from({ length: count }, (_, index) => index)
 
 /** Publishes in order, one call after the other, each until it is known to be kept. */
-export async function published(topic: QueueTopic, from: number, count: number, each = 10): Promise<void> {
+export async function publishNumbered(topic: QueueTopic, from: number, count: number, each = 10): Promise<void> {
   for (let next = from; next < from + count; next += each) {
-    const messages = numbered(next, Math.min(each, from + count - next))
+    const messages = numberedMessages(next, Math.min(each, from + count - next))
     for (;;) {
-      const answers = await topic.append(messages).catch((error: unknown) => {
+      const results = await topic.append(messages).catch((error: unknown) => {
         if (!HeadraceError.is(error) || !error.retryable) throw error
         return null
       })
-      if (answers === null) continue
-      expect(new Set(answers)).toEqual(new Set(['kept']))
+      if (results === null) continue
+      expect(new Set(results)).toEqual(new Set(['kept']))
       break
     }
   }

@@ -16,8 +16,8 @@ import { sqliteQueue } from 'headrace/sqlite'
 const { file, topic: name, mode, calls, size } = JSON.parse(process.argv[2])
 const engine = sqliteQueue({ file })
 const topic = await engine.open(name)
-const say = (line) => writeSync(1, `${JSON.stringify(line)}\n`)
-say({ done: 0 })
+const print = (line) => writeSync(1, `${JSON.stringify(line)}\n`)
+print({ done: 0 })
 
 if (mode === 'append') {
   let done = 0
@@ -34,9 +34,9 @@ if (mode === 'append') {
     try {
       await topic.append(messages)
       done += 1
-      say({ done })
+      print({ done })
     } catch (error) {
-      say({ done, failed: error.code })
+      print({ done, failed: error.code })
     }
   }
 } else {
@@ -44,7 +44,7 @@ if (mode === 'append') {
   for (let call = 0; call < calls; call++) {
     const messages = await lease.take({ messagesMax: size, bytesMax: 2 ** 30, waitMs: 0 })
     await lease.acknowledge(messages.at(-1).position)
-    say({ done: call + 1 })
+    print({ done: call + 1 })
   }
 }
 process.exit(0)

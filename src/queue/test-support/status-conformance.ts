@@ -3,22 +3,22 @@ import assert from 'node:assert/strict'
 import { pause } from '../../std/async/backoff.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import type { Delivery, PublishOptions } from '../message.ts'
-import { type ConsumerHarness, type QueueRunner, staging } from './fixture.ts'
+import { type ConsumerHarness, type QueueRunner, fixtureFor } from './fixture.ts'
 import { waitMs, until } from '../../testing/assertions.ts'
 
 const unknown = { state: 'unknown', progress: null, result: null, reason: null }
 const open = { ...unknown, state: 'open' }
 /** For a follower to have had its first look, in milliseconds. */
-const lookMs = 200
+const firstPollMs = 200
 const hourMs = 3_600_000
 
 export function statusConformance({ describe, it }: QueueRunner, name: string, harness: ConsumerHarness): void {
-  const staged: ReturnType<typeof staging> = (run) => staging(harness)(run, 1)
+  const withFixture: ReturnType<typeof fixtureFor> = (run) => fixtureFor(harness)(run, 1)
 
   describe(`a status on ${name}`, () => {
     it(
       'tells whoever follows a message how far it is, what came of it, or why it died, in any process',
-      staged(async ({ topic, member }) => {
+      withFixture(async ({ topic, member }) => {
         const [one, two, three] = [await member(), await member(), await member()]
         const gate = deferred<void>()
         const work = async ({ value, progress }: Delivery<number>): Promise<unknown> => {
@@ -58,7 +58,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
 
     it(
       'is unknown until the message is published, and can be awaited before that',
-      staged(async ({ topic, queue, member }) => {
+      withFixture(async ({ topic, queue, member }) => {
         const other = await member()
         const there = await other.queue.topic(topic)
         assert.deepEqual(await there.status('a'), unknown)
@@ -73,7 +73,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
 
     it(
       'is cancelled for every group, and open when the message is published again',
-      staged(async ({ topic, queue, member }) => {
+      withFixture(async ({ topic, queue, member }) => {
         const options = { partitions: 1, groups: ['default', 'mail'] }
         const [here, there] = [await queue.declare(topic, options), await (await member()).queue.declare(topic, options)]
         const publish = (): Promise<unknown> => queue.producer.publish(topic, 1, { id: 'a', track: true, delay: hourMs })
@@ -90,7 +90,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
 
     it(
       'stays done when a repetition of the message is cancelled',
-      staged(async ({ topic, queue, member, depth }) => {
+      withFixture(async ({ topic, queue, member, depth }) => {
         const admin = await queue.topic(topic)
         await (await member()).run(() => 'sent')
         await queue.producer.publish(topic, 1, { id: 'a', track: true })
@@ -105,13 +105,13 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
 
     it(
       'ends with a purge, but not for delayed messages or other groups',
-      staged(async ({ topic, queue }) => {
+      withFixture(async ({ topic, queue }) => {
         const admin = await queue.declare(topic, { partitions: 1, groups: ['default', 'mail'] })
         await queue.producer.publish(topic, 1, { id: 'now', track: true })
         await queue.producer.publish(topic, 2, { id: 'later', track: true, delay: hourMs })
         assert.deepEqual(await admin.status('now'), open)
         const ended = admin.status('now', { waitMs: hourMs })
-        await pause(lookMs)
+        await pause(firstPollMs)
         await admin.purge()
         // An engine that cannot find a message by its id cannot tell which ones it has purged.
         assert.equal((await ended).state, queue.engine.capabilities.dedupes ? 'cancelled' : 'unknown')
@@ -121,7 +121,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
 
     it(
       'is open after a redrive, and dead after the next death',
-      staged(async ({ topic, queue, member, dead }) => {
+      withFixture(async ({ topic, queue, member, dead }) => {
         const other = await member()
         const [here, there] = [await queue.topic(topic), await other.queue.topic(topic)]
         await queue.producer.publish(topic, 1, { id: 'a', track: true })
@@ -142,7 +142,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
 
     it(
       'is free as soon as its status has ended, and has the status of its new job, in any process',
-      staged(async ({ topic, queue, member }) => {
+      withFixture(async ({ topic, queue, member }) => {
         const admin = await queue.declare(topic, reusing)
         // It declares the topic without a word of ids.
         const other = await member()
@@ -157,7 +157,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
 
     it(
       'never has the result of an earlier job after a cancel or a purge',
-      staged(async ({ topic, queue, member }) => {
+      withFixture(async ({ topic, queue, member }) => {
         const admin = await queue.declare(topic, reusing)
         const consumption = await (await member()).run(() => 'old')
         for (const id of ['ann', 'bob']) {
@@ -176,7 +176,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
 
     it(
       'gives a follower the end of its job, although the next one waits by then',
-      staged(async ({ topic, queue, member }) => {
+      withFixture(async ({ topic, queue, member }) => {
         const admin = await queue.declare(topic, reusing)
         const isSeen = deferred<void>()
         const isRepeated = deferred<void>()
@@ -197,7 +197,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
 
     it(
       'is free for a group whose job has ended, while another group lags',
-      staged(async ({ topic, queue, member, depth }) => {
+      withFixture(async ({ topic, queue, member, depth }) => {
         const admin = await queue.declare(topic, { ...reusing, groups: ['default', 'audit'] })
         await (await member()).run(({ value }) => value)
         for (const job of [1, 2]) {
@@ -214,7 +214,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
 
     it(
       'keeps the status of its new job when a purged one ends later',
-      staged(async ({ topic, queue, member }) => {
+      withFixture(async ({ topic, queue, member }) => {
         const admin = await queue.declare(topic, reusing)
         const gate = deferred<void>()
         let begun = 0
@@ -240,7 +240,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
 
     it(
       'keeps the result of a job that is purged before its acknowledgement',
-      staged(async ({ topic, queue }) => {
+      withFixture(async ({ topic, queue }) => {
         const admin = await queue.declare(topic, reusing)
         await queue.producer.publish(topic, 1, { id: 'ann' })
         const stored = await queue.engine.open(topic)
@@ -255,7 +255,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
 
     it(
       'has the messages of schedules tracked, too',
-      staged(async ({ topic, queue, member }) => {
+      withFixture(async ({ topic, queue, member }) => {
         const admin = await queue.declare(topic, reusing)
         const first = deferred<string>()
         await (await member()).run(({ id }) => first.resolve(id))
@@ -266,7 +266,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
 
     it(
       'loses none of its jobs in a redrive',
-      staged(async ({ topic, queue, member, dead }) => {
+      withFixture(async ({ topic, queue, member, dead }) => {
         const admin = await queue.declare(topic, reusing)
         const { run } = await member()
         const failing = await run(() => Promise.reject(new Error('no')), { retries: 0 })
@@ -286,7 +286,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
 
     it(
       'stays for good again when a declaration says so',
-      staged(async ({ topic, queue, member }) => {
+      withFixture(async ({ topic, queue, member }) => {
         await queue.declare(topic, reusing)
         await queue.declare(topic, { ...reusing, reusesIds: false })
         assert.equal((await (await member()).engine.open(topic)).reusesIds, false)

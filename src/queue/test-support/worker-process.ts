@@ -25,7 +25,7 @@ export interface Line {
 export class QueueWorker extends LineProcess<Line> {
   static async start(options: WorkerOptions): Promise<QueueWorker> {
     const worker = new QueueWorker(new URL('./worker.mjs', import.meta.url), options)
-    await worker.seen((line) => line.ready === true)
+    await worker.waitForLine((line) => line.ready === true)
     return worker
   }
 }

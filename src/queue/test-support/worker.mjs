@@ -22,7 +22,7 @@ import { sqliteQueue, sqliteTransactions } from 'headrace/sqlite'
 import { createCoordinator } from 'headrace/transaction'
 
 const { engine, queue, data, topic, partitions, ttlMs, fault } = JSON.parse(process.argv[2])
-const say = (line) => writeSync(1, `${JSON.stringify(line)}\n`)
+const print = (line) => writeSync(1, `${JSON.stringify(line)}\n`)
 
 async function transactions() {
   if (engine === 'sqlite') return sqliteTransactions({ file: data }).transact
@@ -35,7 +35,7 @@ const transact = await transactions()
 const work = async ({ id, key }, database) => {
   await database.insertMany('history', [{ id, key_text: key }])
   await database.upsertMany('ledger', 'id', [{ id, n: 1 }], { add: ['n'] })
-  say({ inside: id })
+  print({ inside: id })
 }
 const handle =
   fault === 'no-inbox'
@@ -54,18 +54,18 @@ await messages.consumer.run(
   topic,
   async (delivery) => {
     const { id, epoch, headers } = delivery
-    say({ begun: id, epoch })
+    print({ begun: id, epoch })
     if (headers.stall !== undefined) await new Promise((resolve) => setTimeout(resolve, Number(headers.stall)))
     try {
       await handle(delivery)
     } catch (error) {
-      say({ failed: id, error: error.code ?? String(error) })
+      print({ failed: id, error: error.code ?? String(error) })
       throw error
     }
-    say({ done: id })
+    print({ done: id })
   },
   { leaseTtlMs: ttlMs, shareEveryMs: 50, retryBaseMs: 20, retryMaxMs: 200, retries: 100 },
 )
-say({ ready: true })
+print({ ready: true })
 // Ends with its parent.
 process.stdin.on('end', () => process.exit()).resume()

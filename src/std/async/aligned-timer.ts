@@ -6,4 +6,5 @@
 /** A timer may fire this much before its time, in milliseconds. That beat is over all the same. */
 const earlyMsMax = 3
 
-export const untilBeatMs = (everyMs: number): number => Math.round(everyMs + earlyMsMax - ((performance.now() + earlyMsMax) % everyMs))
+export const untilNextTickMs = (periodMs: number): number =>
+  Math.round(periodMs + earlyMsMax - ((performance.now() + earlyMsMax) % periodMs))

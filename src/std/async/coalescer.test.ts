@@ -1,11 +1,11 @@
 import { expect, it } from 'vitest'
 import { type Deferred, deferred } from './deferred.ts'
-import { endOfTurn, Rounds } from './coalescer.ts'
+import { endOfTurn, Coalescer } from './coalescer.ts'
 
 /** Rounds that end when the test says so. */
 function byHand(gather?: () => Promise<unknown>) {
   const begun: Deferred<string>[] = []
-  const rounds = new Rounds(() => {
+  const rounds = new Coalescer(() => {
     const round = deferred<string>()
     begun.push(round)
     return round.promise
@@ -15,9 +15,9 @@ function byHand(gather?: () => Promise<unknown>) {
 
 it('serves all who ask while a round is under way with the next one, also when that one fails', async () => {
   const { rounds, begun } = byHand()
-  const first = rounds.next()
+  const first = rounds.run()
   await endOfTurn()
-  const later = Promise.all([rounds.next(), rounds.next(), rounds.next()])
+  const later = Promise.all([rounds.run(), rounds.run(), rounds.run()])
   await endOfTurn()
   expect(begun).toHaveLength(1)
   begun[0]?.reject(new Error('away'))
@@ -31,9 +31,9 @@ it('serves all who ask while a round is under way with the next one, also when t
 it('takes in who asks while it gathers', async () => {
   const gathered = deferred<void>()
   const { rounds, begun } = byHand(() => gathered.promise)
-  const first = rounds.next()
+  const first = rounds.run()
   await endOfTurn()
-  expect(rounds.next()).toBe(first)
+  expect(rounds.run()).toBe(first)
   expect(begun).toHaveLength(0)
   gathered.resolve()
   await endOfTurn()
@@ -42,13 +42,13 @@ it('takes in who asks while it gathers', async () => {
 
 it('is settled only after the rounds that a round has asked for', async () => {
   const waiting = [1, 2, 3]
-  const rounds: Rounds = new Rounds(async () => {
+  const rounds: Coalescer = new Coalescer(async () => {
     await endOfTurn()
     waiting.shift()
-    if (waiting.length > 0) rounds.ask()
+    if (waiting.length > 0) rounds.trigger()
   })
   expect(rounds.isBusy).toBe(false)
-  rounds.ask()
+  rounds.trigger()
   expect(rounds.isBusy).toBe(true)
   await rounds.settled()
   expect({ waiting, isBusy: rounds.isBusy }).toEqual({ waiting: [], isBusy: false })

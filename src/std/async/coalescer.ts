@@ -8,54 +8,54 @@
  */
 import { detach } from './detach.ts'
 
-export class Rounds<Result = void> {
-  readonly #round: () => Result | Promise<Result>
+export class Coalescer<Result = void> {
+  readonly #task: () => Result | Promise<Result>
   readonly #gather: (() => Promise<unknown>) | undefined
   /** The round that was asked for and has not begun. */
-  #next: Promise<Result> | null = null
+  #nextRun: Promise<Result> | null = null
   /** The end of the last round that was asked for, however it ends; null when it has ended. */
-  #last: Promise<void> | null = null
-  #isDetached = false
+  #lastRunEnded: Promise<void> | null = null
+  #isTriggered = false
 
   /** A round begins a microtask after it may, or once `gather` has resolved: who asks until then is in it, too. `gather` never rejects. */
-  constructor(round: () => Result | Promise<Result>, gather?: () => Promise<unknown>) {
-    this.#round = round
+  constructor(task: () => Result | Promise<Result>, gather?: () => Promise<unknown>) {
+    this.#task = task
     this.#gather = gather
   }
 
   /** Whether a round is under way, or asked for. */
   get isBusy(): boolean {
-    return this.#last !== null
+    return this.#lastRunEnded !== null
   }
 
   /** Ends as the next round does. A round that leaves work undone may ask for another, but not await it. */
-  next(): Promise<Result> {
-    if (this.#next !== null) return this.#next
-    const free = this.#last ?? Promise.resolve()
-    const next = (this.#gather === undefined ? free : free.then(this.#gather)).then(() => {
-      this.#next = null
-      this.#isDetached = false
-      return this.#round()
+  run(): Promise<Result> {
+    if (this.#nextRun !== null) return this.#nextRun
+    const previousEnded = this.#lastRunEnded ?? Promise.resolve()
+    const next = (this.#gather === undefined ? previousEnded : previousEnded.then(this.#gather)).then(() => {
+      this.#nextRun = null
+      this.#isTriggered = false
+      return this.#task()
     })
-    const ended = (): void => {
-      if (this.#last === last) this.#last = null
+    const onEnded = (): void => {
+      if (this.#lastRunEnded === last) this.#lastRunEnded = null
     }
-    const last = next.then(ended, ended)
-    this.#next = next
-    this.#last = last
+    const last = next.then(onEnded, onEnded)
+    this.#nextRun = next
+    this.#lastRunEnded = last
     return next
   }
 
   /** As `next`, for a caller that does not wait: the round deals with its own failures. */
-  ask(): void {
-    if (this.#isDetached) return
-    this.#isDetached = true
-    detach(this.next())
+  trigger(): void {
+    if (this.#isTriggered) return
+    this.#isTriggered = true
+    detach(this.run())
   }
 
   /** Resolves when no round is under way or asked for. Never rejects. */
   async settled(): Promise<void> {
-    while (this.#last !== null) await this.#last
+    while (this.#lastRunEnded !== null) await this.#lastRunEnded
   }
 }
 

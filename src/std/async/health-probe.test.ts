@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest'
-import { Checkup, Trouble } from './health-probe.ts'
+import { HealthProbe, SustainedFailure } from './health-probe.ts'
 import { deferred } from './deferred.ts'
 import { Lifetime } from './lifetime.ts'
 
@@ -7,26 +7,26 @@ beforeEach(() => void vi.useFakeTimers())
 afterEach(() => void vi.useRealTimers())
 
 /** A server that is silent, or refuses, from `down()` until `up()`. */
-function watched(way: 'silent' | 'refuses', silent: string | null = 'It is silent.') {
-  let back: ReturnType<typeof deferred<void>> | null = null
-  const ask = async (): Promise<void> => {
-    if (back !== null && way === 'refuses') throw new Error('It refuses.')
-    await back?.promise
+function watched(failureMode: 'silent' | 'refuses', silent: string | null = 'It is silent.') {
+  let recovery: ReturnType<typeof deferred<void>> | null = null
+  const probe = async (): Promise<void> => {
+    if (recovery !== null && failureMode === 'refuses') throw new Error('It refuses.')
+    await recovery?.promise
   }
-  const life = new Lifetime()
+  const lifetime = new Lifetime()
   const up = (): void => {
-    back?.resolve()
-    back = null
+    recovery?.resolve()
+    recovery = null
   }
-  return { life, checkup: new Checkup(life, ask, silent), down: () => (back = deferred()), up }
+  return { lifetime, healthProbe: new HealthProbe(lifetime, probe, silent), down: () => (recovery = deferred()), up }
 }
 
-test.each(['silent', 'refuses'] as const)('a server that %s: never told under two seconds, always within three', async (way) => {
+test.each(['silent', 'refuses'] as const)('a server that %s: never told under two seconds, always within three', async (failureMode) => {
   for (let phaseMs = 0; phaseMs < 500; phaseMs += 70) {
-    const { life, checkup, down, up } = watched(way)
+    const { lifetime, healthProbe, down, up } = watched(failureMode)
     const reasonsIn = async (ms: number): Promise<(string | null)[]> => {
       const reasons = new Set<string | null>()
-      for (let left = ms; left > 0; left -= 50) reasons.add(await vi.advanceTimersByTimeAsync(50).then(() => checkup.reason))
+      for (let left = ms; left > 0; left -= 50) reasons.add(await vi.advanceTimersByTimeAsync(50).then(() => healthProbe.reason))
       return [...reasons]
     }
     await vi.advanceTimersByTimeAsync(phaseMs)
@@ -37,26 +37,26 @@ test.each(['silent', 'refuses'] as const)('a server that %s: never told under tw
       expect(await reasonsIn(500)).toEqual([null])
     }
     down()
-    expect(await reasonsIn(3_000)).toEqual([null, way === 'silent' ? 'It is silent.' : 'It refuses.'])
+    expect(await reasonsIn(3_000)).toEqual([null, failureMode === 'silent' ? 'It is silent.' : 'It refuses.'])
     up()
     expect((await reasonsIn(300)).at(-1)).toBeNull()
-    await life.close()
+    await lifetime.close()
     expect(vi.getTimerCount()).toBe(0)
   }
 })
 
 test('a question that may take long is no trouble, and holds up no close', async () => {
-  const { life, checkup, down } = watched('silent', null)
+  const { lifetime, healthProbe, down } = watched('silent', null)
   down()
   await vi.advanceTimersByTimeAsync(10_000)
-  expect(checkup.reason).toBeNull()
-  await life.close()
+  expect(healthProbe.reason).toBeNull()
+  await lifetime.close()
 })
 
 test('time in which this process stood still does not make a trouble last', () => {
-  const trouble = new Trouble()
-  trouble.seen('It is silent.')
+  const problem = new SustainedFailure()
+  problem.record('It is silent.')
   vi.advanceTimersByTime(60_000)
-  trouble.seen('It is silent.')
-  expect(trouble.reason).toBeNull()
+  problem.record('It is silent.')
+  expect(problem.reason).toBeNull()
 })

@@ -3,69 +3,69 @@
  * not ready, and a database stall affects all nodes at once. A stall of less than two seconds must
  * therefore never make a node unready.
  *
- *   healthy ──a failure, or no response──> failing ──for lastingMs──> has a reason
+ *   healthy ──a failure, or no response──> failing ──for thresholdMs──> has a reason
  *      ▲────────────────── one success ───────┴───────────────────────────┘
  */
 import { detach } from './detach.ts'
-import { insist } from './retry.ts'
+import { retry } from './retry.ts'
 import type { Lifetime } from './lifetime.ts'
-import { Silence } from './heartbeat-age.ts'
+import { HeartbeatAge } from './heartbeat-age.ts'
 import { errorMessage } from '../errors/thrown.ts'
 
 /** Covers a stall of two seconds, and the delay until its end is observed. */
-const lastingMsDefault = 2_200
+const thresholdMsDefault = 2_200
 /** At most this much of the time between two observations counts, because this process may have been paused. */
 const gapMsMax = 1_000
 /** The interval between two observations, in milliseconds. */
-export const lookMs = 250
+export const pollMs = 250
 /** While probes succeed, only one in this many observations sends a probe. */
-const looksPerProbe = 2
+const pollsPerProbe = 2
 
-export class Trouble {
-  readonly #lastingMs: number
-  readonly #silence = new Silence<number>()
-  #ends = 0
+export class SustainedFailure {
+  readonly #thresholdMs: number
+  readonly #age = new HeartbeatAge<number>()
+  #resets = 0
   /** Null until the problem has lasted. */
   reason: string | null = null
 
-  constructor(lastingMs = lastingMsDefault) {
-    this.#lastingMs = lastingMs
+  constructor(thresholdMs = thresholdMsDefault) {
+    this.#thresholdMs = thresholdMs
   }
 
   /** Records that the problem is present now, and returns whether it has lasted. Only the time between two such calls counts. */
-  seen(reason: string): boolean {
-    if (this.#silence.look(this.#ends, performance.now(), gapMsMax) >= this.#lastingMs) this.reason = reason
+  record(reason: string): boolean {
+    if (this.#age.observe(this.#resets, performance.now(), gapMsMax) >= this.#thresholdMs) this.reason = reason
     return this.reason !== null
   }
 
-  over(): void {
-    this.#ends += 1
+  reset(): void {
+    this.#resets += 1
     this.reason = null
   }
 }
 
 /** Repeats a probe, one at a time, until its lifetime ends. */
-export class Checkup {
-  readonly #trouble = new Trouble()
-  readonly #life: Lifetime
+export class HealthProbe {
+  readonly #problem = new SustainedFailure()
+  readonly #lifetime: Lifetime
   readonly #probe: () => Promise<unknown>
-  readonly #silent: string | null
+  readonly #noResponseReason: string | null
   /** Identifies the probe whose result is awaited. */
   #running: symbol | null = null
   #failure: { readonly error: unknown } | null = null
-  #looks = 0
+  #polls = 0
 
-  /** `silent` is the reason while a probe gets no response. Pass null if a probe may take long, so that only failures count. */
-  constructor(life: Lifetime, probe: () => Promise<unknown>, silent: string | null) {
-    this.#life = life
+  /** `noResponseReason` is the reason while a probe gets no response. Pass null if a probe may take long, so that only failures count. */
+  constructor(lifetime: Lifetime, probe: () => Promise<unknown>, noResponseReason: string | null) {
+    this.#lifetime = lifetime
     this.#probe = probe
-    this.#silent = silent
-    life.every(lookMs, 'idle', () => this.#look())
+    this.#noResponseReason = noResponseReason
+    lifetime.every(pollMs, 'idle', () => this.#poll())
   }
 
   /** Describes the problem once it has lasted. Null otherwise. */
   get reason(): string | null {
-    return this.#trouble.reason
+    return this.#problem.reason
   }
 
   /** The error of the last probe, if that probe failed. */
@@ -74,9 +74,9 @@ export class Checkup {
   }
 
   /** Ends the problem. Also call this when real work shows what a probe would show. */
-  passed(): void {
+  markHealthy(): void {
     this.#failure = null
-    this.#trouble.over()
+    this.#problem.reset()
   }
 
   /**
@@ -84,27 +84,27 @@ export class Checkup {
    * The result of a probe that is still running is ignored.
    */
   async probeNow(shouldRetry: (error: unknown) => boolean = () => false): Promise<void> {
-    if (this.#life.isOver) return
+    if (this.#lifetime.isClosed) return
     const run = Symbol()
     this.#running = run
-    const passes = (error: unknown): boolean => {
+    const recordFailure = (error: unknown): boolean => {
       if (this.#running === run) this.#failure = { error }
       return this.#running === run && shouldRetry(error)
     }
     try {
-      await insist(this.#probe, { passes, signal: this.#life.signal, baseMs: 5, maxMs: 100 })
-      if (this.#running === run) this.passed()
+      await retry(this.#probe, { shouldRetry: recordFailure, signal: this.#lifetime.signal, baseMs: 5, maxMs: 100 })
+      if (this.#running === run) this.markHealthy()
     } catch {
       // `passes` has recorded the failure.
     }
     if (this.#running === run) this.#running = null
   }
 
-  #look(): void {
-    this.#looks += 1
+  #poll(): void {
+    this.#polls += 1
     // The lifetime does not track the probe, so that closing never waits for a silent server.
-    if (this.#running === null && (this.#failure !== null || this.#looks % looksPerProbe === 0)) detach(this.probeNow())
-    const reason = this.#failure !== null ? errorMessage(this.#failure.error) : this.#running !== null ? this.#silent : null
-    if (reason !== null) this.#trouble.seen(reason)
+    if (this.#running === null && (this.#failure !== null || this.#polls % pollsPerProbe === 0)) detach(this.probeNow())
+    const reason = this.#failure !== null ? errorMessage(this.#failure.error) : this.#running !== null ? this.#noResponseReason : null
+    if (reason !== null) this.#problem.record(reason)
   }
 }

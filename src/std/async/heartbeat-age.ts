@@ -4,10 +4,10 @@
  * Only the monotonic clock of this process is read, so no two clocks are compared.
  * The silence begins when a sign is first seen, however old that sign is.
  */
-export class Silence<Sign extends string | number | null> {
-  #sign: Sign | undefined
-  #lookedAt = 0
-  #ms = 0
+export class HeartbeatAge<Heartbeat extends string | number | null> {
+  #heartbeat: Heartbeat | undefined
+  #observedAt = 0
+  #ageMs = 0
 
   /**
    * Notes the sign as it is at `now`, and returns the silence in milliseconds.
@@ -15,15 +15,15 @@ export class Silence<Sign extends string | number | null> {
    * At most `gapMsMax` of the time since the last look counts: while this process
    * stood still or could not read the sign, the other may have been unable to write it.
    */
-  look(sign: Sign, now: number, gapMsMax = Number.POSITIVE_INFINITY): number {
-    this.#ms = sign === this.#sign ? this.#ms + Math.min(now - this.#lookedAt, gapMsMax) : 0
-    this.#sign = sign
-    this.#lookedAt = now
-    return this.#ms
+  observe(heartbeat: Heartbeat, now: number, gapMsMax = Number.POSITIVE_INFINITY): number {
+    this.#ageMs = heartbeat === this.#heartbeat ? this.#ageMs + Math.min(now - this.#observedAt, gapMsMax) : 0
+    this.#heartbeat = heartbeat
+    this.#observedAt = now
+    return this.#ageMs
   }
 
   /** The silence at `now`, in milliseconds, if the sign has not changed since the last look. */
   msAt(now: number): number {
-    return this.#ms + (now - this.#lookedAt)
+    return this.#ageMs + (now - this.#observedAt)
   }
 }

@@ -1,38 +1,38 @@
 import { expect, it, vi } from 'vitest'
-import { answerInSocket, standStill } from '../../../test/support/process-pause.ts'
-import { answerLimit } from './io-timeout.ts'
+import { bufferedResponse, blockEventLoop } from '../../../test/support/process-pause.ts'
+import { ioTimeout } from './io-timeout.ts'
 
 it('ends what is not answered, unless it was ended itself', async () => {
-  await new Promise((resolve) => answerLimit(1, resolve))
-  const late = vi.fn()
-  answerLimit(1, late)()
-  await new Promise((resolve) => answerLimit(5, resolve))
-  expect(late).not.toHaveBeenCalled()
+  await new Promise((resolve) => ioTimeout(1, resolve))
+  const onTimeout = vi.fn()
+  ioTimeout(1, onTimeout)()
+  await new Promise((resolve) => ioTimeout(5, resolve))
+  expect(onTimeout).not.toHaveBeenCalled()
 })
 
 it('finds in time what came while the process stood still, also once more', async () => {
-  const answer = await answerInSocket()
+  const response = await bufferedResponse()
   for (const pauses of [1, 2]) {
-    const late = vi.fn()
-    const answered = answer.read().then(answerLimit(50, late))
+    const onTimeout = vi.fn()
+    const received = response.read().then(ioTimeout(50, onTimeout))
     for (let pause = 1; pause <= pauses; pause++) {
-      if (pause === pauses) answer.send()
-      standStill(200)
+      if (pause === pauses) response.send()
+      blockEventLoop(200)
       // The timer that was due has run; those that are due after the next pause come before what has arrived.
       if (pause < pauses) await new Promise((resolve) => setTimeout(() => setImmediate(resolve), 1))
     }
-    await answered
-    await new Promise((resolve) => answerLimit(5, resolve))
-    expect(late).not.toHaveBeenCalled()
+    await received
+    await new Promise((resolve) => ioTimeout(5, resolve))
+    expect(onTimeout).not.toHaveBeenCalled()
   }
-  answer.close()
+  response.close()
 })
 
 it('leaves whoever is asked the time for which all stood still', async () => {
-  const late = vi.fn()
-  const end = answerLimit(300, late)
-  standStill(600)
-  await new Promise((answered) => setTimeout(answered, 150))
-  expect(late).not.toHaveBeenCalled()
+  const onTimeout = vi.fn()
+  const end = ioTimeout(300, onTimeout)
+  blockEventLoop(600)
+  await new Promise((resolve) => setTimeout(resolve, 150))
+  expect(onTimeout).not.toHaveBeenCalled()
   end()
 })

@@ -13,11 +13,11 @@ afterEach(() => {
 
 describe('close', () => {
   test('runs its ending once, and gives everybody the same promise, also the ending and who listens', async () => {
-    const life = open()
+    const lifetime = open()
     const closes: Promise<void>[] = []
-    const ending = vi.fn(async () => void closes.push(life.close(ending)))
-    life.signal.addEventListener('abort', () => void closes.push(life.close(ending)))
-    const first = life.close(ending)
+    const ending = vi.fn(async () => void closes.push(lifetime.close(ending)))
+    lifetime.signal.addEventListener('abort', () => void closes.push(lifetime.close(ending)))
+    const first = lifetime.close(ending)
     await first
     expect(closes).toHaveLength(2)
     for (const each of closes) expect(each).toBe(first)
@@ -25,11 +25,11 @@ describe('close', () => {
   })
 
   test('has aborted its signal before anybody else hears of it', () => {
-    const life = open()
+    const lifetime = open()
     const seen: boolean[] = []
-    life.atClose(() => void seen.push(signal.aborted))
-    const { signal } = life
-    life.end()
+    lifetime.onClose(() => void seen.push(signal.aborted))
+    const { signal } = lifetime
+    lifetime.end()
     expect(seen).toEqual([true])
   })
 
@@ -41,31 +41,31 @@ describe('close', () => {
   })
 
   test('refuses calls, and waits for those that run, also for one that closes', async () => {
-    const life = open()
+    const lifetime = open()
     const work = deferred<number>()
     let isClosed = false
-    const call = life.call(() => {
-      void life.close().then(() => (isClosed = true))
+    const call = lifetime.call(() => {
+      void lifetime.close().then(() => (isClosed = true))
       return work.promise
     })
-    await expect(life.call(async () => 1)).rejects.toThrow('closed')
+    await expect(lifetime.call(async () => 1)).rejects.toThrow('closed')
     await turn()
     expect(isClosed).toBe(false)
     work.resolve(7)
     expect(await call).toBe(7)
-    await life.close()
+    await lifetime.close()
   })
 
   test('waits for what kept work begins meanwhile, and not for its success', async () => {
-    const life = open()
+    const lifetime = open()
     const later = deferred<void>()
     const fail = () => {
-      void life.keep(later.promise)
+      void lifetime.track(later.promise)
       throw new Error('no')
     }
-    const failing = life.keep(turn().then(fail))
+    const failing = lifetime.track(turn().then(fail))
     let isClosed = false
-    const closed = life.close().then(() => (isClosed = true))
+    const closed = lifetime.close().then(() => (isClosed = true))
     await expect(failing).rejects.toThrow('no')
     await turn()
     expect(isClosed).toBe(false)
@@ -74,29 +74,29 @@ describe('close', () => {
   })
 
   test('gives a signal that is first read afterwards as aborted', () => {
-    const life = open()
-    life.end()
-    expect(life.signal.reason).toEqual(new Error('closed'))
+    const lifetime = open()
+    lifetime.end()
+    expect(lifetime.signal.reason).toEqual(new Error('closed'))
   })
 
   test('ends all the others when one end throws', () => {
     const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
-    const life = open()
-    life.atClose(() => JSON.parse('{'))
-    const { signal } = life
-    life.end()
+    const lifetime = open()
+    lifetime.onClose(() => JSON.parse('{'))
+    const { signal } = lifetime
+    lifetime.end()
     expect(signal.aborted).toBe(true)
     expect(warn).toHaveBeenCalledTimes(1)
   })
 })
 
-describe('during', () => {
+describe('untilClosed', () => {
   test('refuses at close, and gives back what comes later', async () => {
-    const life = open()
+    const lifetime = open()
     const opening = deferred<string>()
     const back = vi.fn()
-    const waiting = life.during(opening.promise, back)
-    life.end()
+    const waiting = lifetime.untilClosed(opening.promise, back)
+    lifetime.end()
     await expect(waiting).rejects.toThrow('closed')
     opening.resolve('connection')
     await turn()
@@ -104,19 +104,19 @@ describe('during', () => {
   })
 
   test('refuses when it is over, though the answer is there', async () => {
-    const life = open()
-    life.end()
+    const lifetime = open()
+    lifetime.end()
     const back = vi.fn()
-    await expect(life.during(Promise.resolve(1), back)).rejects.toThrow('closed')
+    await expect(lifetime.untilClosed(Promise.resolve(1), back)).rejects.toThrow('closed')
     expect(back.mock.calls).toEqual([[1]])
   })
 
   test('gives nothing back that was taken', async () => {
-    const life = open()
+    const lifetime = open()
     const back = vi.fn()
-    expect(await life.during(Promise.resolve(1), back)).toBe(1)
-    expect(getEventListeners(life.signal, 'abort')).toEqual([])
-    await life.close()
+    expect(await lifetime.untilClosed(Promise.resolve(1), back)).toBe(1)
+    expect(getEventListeners(lifetime.signal, 'abort')).toEqual([])
+    await lifetime.close()
     expect(back).not.toHaveBeenCalled()
   })
 })
@@ -124,23 +124,23 @@ describe('during', () => {
 describe('timers', () => {
   test('end with it, and none is set afterwards', async () => {
     vi.useFakeTimers()
-    const life = open()
+    const lifetime = open()
     const action = vi.fn()
-    life.after(10, 'busy', action)
-    life.every(10, 'idle', action)
-    await life.close()
-    life.after(10, 'busy', action)
-    life.every(10, 'idle', action)
+    lifetime.after(10, 'busy', action)
+    lifetime.every(10, 'idle', action)
+    await lifetime.close()
+    lifetime.after(10, 'busy', action)
+    lifetime.every(10, 'idle', action)
     expect(vi.getTimerCount()).toBe(0)
   })
 
   test('every leaves turns out while the last one runs, and goes on after a failure', async () => {
     vi.useFakeTimers()
     const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
-    const life = open()
+    const lifetime = open()
     const first = deferred<void>()
     const action = vi.fn().mockReturnValueOnce(first.promise)
-    const cancel = life.every(10, 'busy', action)
+    const cancel = lifetime.every(10, 'busy', action)
     await vi.advanceTimersByTimeAsync(55)
     expect(action).toHaveBeenCalledTimes(1)
     first.reject(new Error('no'))
@@ -152,16 +152,16 @@ describe('timers', () => {
   })
 
   test('close waits for an action that runs', async () => {
-    const life = open()
+    const lifetime = open()
     const began = deferred<void>()
     let isDone = false
-    life.after(0, 'busy', async () => {
+    lifetime.after(0, 'busy', async () => {
       began.resolve()
       await turn()
       isDone = true
     })
     await began.promise
-    await life.close()
+    await lifetime.close()
     expect(isDone).toBe(true)
   })
 })

@@ -6,67 +6,67 @@
  *
  * What must hold from the moment of `close()`:
  * - no call begins, and no timer fires;
- * - who waits in `during` is refused at once, and what comes for him later is given back;
+ * - who waits in `untilClosed` is refused at once, and what comes for him later is given back;
  * - every `close()` gives the same promise, also one that the ending itself makes.
  *
  * What was asked under one lifetime is not answered under the next: take the lifetime
- * into a constant before the `await`, and wait with `during`.
+ * into a constant before the `await`, and wait with `untilClosed`.
  */
 import { setMaxListeners } from 'node:events'
 import { deferred } from './deferred.ts'
-import { detach, tellDefect } from './detach.ts'
+import { detach, reportDefect } from './detach.ts'
 import { isThenable } from './thenable.ts'
-import { bounded, type GiveBack } from './timeout.ts'
+import { withCancellation, type Release } from './timeout.ts'
 
 /** A timer that is `busy` keeps the process alive, one that is `idle` does not. */
 export type TimerKind = 'busy' | 'idle'
 
 export class Lifetime {
-  readonly #refusal: () => Error
+  readonly #closedError: () => Error
   readonly #running = new Set<Promise<unknown>>()
-  readonly #atClose = new Set<() => void>()
-  #stop: AbortController | null = null
+  readonly #closeListeners = new Set<() => void>()
+  #abortController: AbortController | null = null
   #closed: Promise<void> | null = null
 
-  /** `refusal` makes the error of those who come too late. */
-  constructor(refusal: () => Error = () => new Error('It is closed.')) {
-    this.#refusal = refusal
+  /** `closedError` makes the error of those who come too late. */
+  constructor(closedError: () => Error = () => new Error('It is closed.')) {
+    this.#closedError = closedError
   }
 
   /** Whether `close()` was called. */
-  get isOver(): boolean {
+  get isClosed(): boolean {
     return this.#closed !== null
   }
 
   /** Aborts at `close()`, with the refusal as its reason. Any number may listen. */
   get signal(): AbortSignal {
-    if (this.#stop === null) {
-      this.#stop = new AbortController()
-      setMaxListeners(0, this.#stop.signal)
-      if (this.#closed !== null) this.#stop.abort(this.#refusal())
+    if (this.#abortController === null) {
+      this.#abortController = new AbortController()
+      setMaxListeners(0, this.#abortController.signal)
+      if (this.#closed !== null) this.#abortController.abort(this.#closedError())
     }
-    return this.#stop.signal
+    return this.#abortController.signal
   }
 
   /** Throws the refusal when it is over. */
-  check(): void {
-    if (this.#closed !== null) throw this.#refusal()
+  throwIfClosed(): void {
+    if (this.#closed !== null) throw this.#closedError()
   }
 
   /** Calls `end` at `close()`, before the ending, or now when it is over. Returns what takes that back. */
-  atClose(end: () => void): () => void {
+  onClose(end: () => void): () => void {
     const once = (): void => end()
     if (this.#closed !== null) end()
-    else this.#atClose.add(once)
-    return () => this.#atClose.delete(once)
+    else this.#closeListeners.add(once)
+    return () => this.#closeListeners.delete(once)
   }
 
   /** Begins `work` unless it is over, and keeps it. */
   async call<T>(work: () => Promise<T>): Promise<T> {
-    this.check()
+    this.throwIfClosed()
     // Kept before it begins: its first lines may close.
     const done = deferred<void>()
-    detach(this.keep(done.promise))
+    detach(this.track(done.promise))
     try {
       return await work()
     } finally {
@@ -75,10 +75,10 @@ export class Lifetime {
   }
 
   /** Has `settled` wait for work that runs already. Its rejection stays for the caller to hear. */
-  keep<T>(work: Promise<T>): Promise<T> {
-    const kept = work.finally(() => this.#running.delete(work))
+  track<T>(work: Promise<T>): Promise<T> {
+    const tracked = work.finally(() => this.#running.delete(work))
     this.#running.add(work)
-    return kept
+    return tracked
   }
 
   /** Resolves when nothing runs that is kept, also what that has begun meanwhile. Never rejects. */
@@ -86,58 +86,58 @@ export class Lifetime {
     while (this.#running.size > 0) await Promise.allSettled(this.#running)
   }
 
-  /** Waits for `work` as long as it is not over; then throws the refusal. What comes later goes to `giveBack`. */
-  during<T>(work: PromiseLike<T>, giveBack?: GiveBack<T>): Promise<T> {
-    const refuse = (): never => {
-      throw this.#refusal()
+  /** Waits for `work` as long as it is not over; then throws the refusal. What comes later goes to `release`. */
+  untilClosed<T>(work: PromiseLike<T>, release?: Release<T>): Promise<T> {
+    const throwClosed = (): never => {
+      throw this.#closedError()
     }
-    return bounded(work, (cut) => this.atClose(cut), refuse, giveBack)
+    return withCancellation(work, (cancel) => this.onClose(cancel), throwClosed, release)
   }
 
   /** Calls `action` once after `ms`, unless it is over by then, and keeps what it returns. Returns what cancels it. */
   after(ms: number, kind: TimerKind, action: () => unknown): () => void {
-    const due = (): void => {
+    const onDue = (): void => {
       cancel()
-      this.#act(action, null)
+      this.#runAction(action, null)
     }
-    const timer = setTimeout(due, Math.max(0, ms))
-    const cancel = this.#timed(timer, kind)
+    const timer = setTimeout(onDue, Math.max(0, ms))
+    const cancel = this.#registerTimer(timer, kind)
     return cancel
   }
 
   /** As `after`, again and again, also after a failure. A turn is left out while the promise of the last one is pending. */
   every(ms: number, kind: TimerKind, action: () => unknown): () => void {
-    let runs = false
-    const over = (): void => {
-      runs = false
+    let isRunning = false
+    const onDone = (): void => {
+      isRunning = false
     }
     const timer = setInterval(() => {
-      if (runs) return
-      runs = true
-      this.#act(action, over)
+      if (isRunning) return
+      isRunning = true
+      this.#runAction(action, onDone)
     }, ms)
-    return this.#timed(timer, kind)
+    return this.#registerTimer(timer, kind)
   }
 
   /**
-   * Ends it: the first call runs `ending`, at once. That says in which order things end,
+   * Ends it: the first call runs `shutdown`, at once. That says in which order things end,
    * and for how long it waits for `settled()`. Without one, `settled()` is all.
    */
-  close(ending: () => PromiseLike<unknown> | undefined = () => this.settled()): Promise<void> {
+  close(shutdown: () => PromiseLike<unknown> | undefined = () => this.settled()): Promise<void> {
     if (this.#closed !== null) return this.#closed
     const closed = deferred<void>()
     this.#closed = closed.promise
-    this.#stop?.abort(this.#refusal())
-    for (const end of this.#atClose) {
+    this.#abortController?.abort(this.#closedError())
+    for (const end of this.#closeListeners) {
       try {
         end()
       } catch (error) {
-        tellDefect(error)
+        reportDefect(error)
       }
     }
-    this.#atClose.clear()
+    this.#closeListeners.clear()
     const end = async (): Promise<void> => {
-      await ending()
+      await shutdown()
     }
     closed.resolve(end())
     return closed.promise
@@ -148,22 +148,22 @@ export class Lifetime {
     if (this.#closed === null) detach(this.close(() => undefined))
   }
 
-  #timed(timer: NodeJS.Timeout, kind: TimerKind): () => void {
+  #registerTimer(timer: NodeJS.Timeout, kind: TimerKind): () => void {
     if (kind === 'idle') timer.unref()
-    const forget = this.atClose(() => clearTimeout(timer))
+    const removeListener = this.onClose(() => clearTimeout(timer))
     return () => {
       clearTimeout(timer)
-      forget()
+      removeListener()
     }
   }
 
-  #act(action: () => unknown, over: (() => void) | null): void {
+  #runAction(action: () => unknown, onDone: (() => void) | null): void {
     try {
       const work = action()
-      if (isThenable(work)) return detach(this.keep(Promise.resolve(work)).finally(over))
+      if (isThenable(work)) return detach(this.track(Promise.resolve(work)).finally(onDone))
     } catch (error) {
-      tellDefect(error)
+      reportDefect(error)
     }
-    over?.()
+    onDone?.()
   }
 }

@@ -6,13 +6,13 @@
 import { backoffMs, pause } from './backoff.ts'
 import { HeadraceError } from '../errors/errors.ts'
 
-export interface Insistence {
-  /** Whether another try may succeed after this failure, the `tries`th. Also the place to tell of it. */
-  readonly passes: (error: unknown, tries: number) => boolean
+export interface RetryOptions {
+  /** Whether another try may succeed after this failure, the `attempt`th. Also the place to tell of it. */
+  readonly shouldRetry: (error: unknown, attempt: number) => boolean
   /** Ends the tries, and the pause between them. A call that is on its way is waited for. */
   readonly signal: AbortSignal | undefined
   /** A try that fails later than this after the first began is the last. */
-  readonly patienceMs?: number
+  readonly maxElapsedMs?: number
   readonly baseMs: number
   readonly maxMs: number
   readonly random?: () => number
@@ -21,21 +21,21 @@ export interface Insistence {
 }
 
 /** What `call` gives. Throws its last error when that does not pass, or signal or patience end the tries. The first try is always made. */
-export async function insist<T>(call: () => PromiseLike<T> | T, how: Insistence): Promise<T> {
-  const { passes, signal, patienceMs = Number.POSITIVE_INFINITY, baseMs, maxMs, random, pause: wait = pause } = how
-  const until = performance.now() + patienceMs
-  for (let tries = 1; ; tries += 1) {
+export async function retry<T>(call: () => PromiseLike<T> | T, options: RetryOptions): Promise<T> {
+  const { shouldRetry, signal, maxElapsedMs = Number.POSITIVE_INFINITY, baseMs, maxMs, random, pause: wait = pause } = options
+  const deadline = performance.now() + maxElapsedMs
+  for (let attempt = 1; ; attempt += 1) {
     try {
       return await call()
     } catch (error) {
-      if (!passes(error, tries) || performance.now() >= until) throw error
-      await wait(backoffMs(tries - 1, baseMs, maxMs, random), signal)
+      if (!shouldRetry(error, attempt) || performance.now() >= deadline) throw error
+      await wait(backoffMs(attempt - 1, baseMs, maxMs, random), signal)
       if (signal?.aborted === true) throw error
     }
   }
 }
 
 /** Whether the table of errors says that the same call may succeed later. Whatever is not ours does not pass. */
-export function isPassing(error: unknown): error is HeadraceError {
+export function isRetryable(error: unknown): error is HeadraceError {
   return HeadraceError.is(error) && error.retryable
 }

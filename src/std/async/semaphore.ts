@@ -1,82 +1,82 @@
 /** A semaphore within one process: so many callers work at once, and the others wait, first come, first served. */
-export class Permits {
+export class Semaphore {
   readonly #max: number
-  readonly #line = new Set<() => void>()
-  #taken = 0
+  readonly #waiters = new Set<() => void>()
+  #acquired = 0
 
   constructor(max: number) {
     this.#max = max
   }
 
-  get taken(): number {
-    return this.#taken
+  get acquired(): number {
+    return this.#acquired
   }
 
   get waiting(): number {
-    return this.#line.size
+    return this.#waiters.size
   }
 
   /** True when it is the caller's turn at once. */
-  takeNow(): boolean {
-    if (this.#taken >= this.#max) return false
-    this.#taken += 1
+  tryAcquire(): boolean {
+    if (this.#acquired >= this.#max) return false
+    this.#acquired += 1
     return true
   }
 
   /** Resolves with true when it is the caller's turn, false when the signal came first. */
-  take(signal?: AbortSignal): Promise<boolean> {
+  acquire(signal?: AbortSignal): Promise<boolean> {
     if (signal?.aborted === true) return Promise.resolve(false)
-    if (this.takeNow()) return Promise.resolve(true)
+    if (this.tryAcquire()) return Promise.resolve(true)
     return new Promise((resolve) => {
-      const go = (): void => {
-        signal?.removeEventListener('abort', leave)
+      const grant = (): void => {
+        signal?.removeEventListener('abort', onAbort)
         resolve(true)
       }
-      const leave = (): void => {
-        this.#line.delete(go)
+      const onAbort = (): void => {
+        this.#waiters.delete(grant)
         resolve(false)
       }
-      signal?.addEventListener('abort', leave, { once: true })
-      this.#line.add(go)
+      signal?.addEventListener('abort', onAbort, { once: true })
+      this.#waiters.add(grant)
     })
   }
 
-  give(): void {
+  release(): void {
     // Every commit comes through here, so the common case allocates no iterator.
-    const next = this.#line.size === 0 ? undefined : this.#line.values().next().value
+    const next = this.#waiters.size === 0 ? undefined : this.#waiters.values().next().value
     if (next === undefined) {
-      this.#taken -= 1
+      this.#acquired -= 1
       return
     }
-    this.#line.delete(next)
+    this.#waiters.delete(next)
     next()
   }
 
   async use<T>(run: () => Promise<T>): Promise<T> {
-    if (!this.takeNow()) await this.take()
+    if (!this.tryAcquire()) await this.acquire()
     try {
       return await run()
     } finally {
-      this.give()
+      this.release()
     }
   }
 }
 
 /** Permits for each of a few names, so that a database or service that hangs takes only its own. */
-export class PermitsByName {
+export class SemaphoresByName {
   readonly #max: number
-  readonly #byName = new Map<string, Permits>()
+  readonly #byName = new Map<string, Semaphore>()
 
   constructor(max: number) {
     this.#max = max
   }
 
-  of(name: string): Permits {
-    let permits = this.#byName.get(name)
-    if (permits === undefined) {
-      permits = new Permits(this.#max)
-      this.#byName.set(name, permits)
+  of(name: string): Semaphore {
+    let semaphore = this.#byName.get(name)
+    if (semaphore === undefined) {
+      semaphore = new Semaphore(this.#max)
+      this.#byName.set(name, semaphore)
     }
-    return permits
+    return semaphore
   }
 }

@@ -1,5 +1,5 @@
-/** Makes a call that runs once at a time: who asks while it runs gets the same answer. (`Rounds` would let them wait for a newer one.) */
-export function shared<T>(call: () => Promise<T>): () => Promise<T> {
+/** Makes a call that runs once at a time: who asks while it runs gets the same answer. (`Coalescer` would let them wait for a newer one.) */
+export function singleFlight<T>(call: () => Promise<T>): () => Promise<T> {
   let running: Promise<T> | null = null
   return () => {
     running ??= call().finally(() => {

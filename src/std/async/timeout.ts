@@ -1,77 +1,77 @@
 /** The two bounds of a wait: a time, and a signal. Neither leaves a timer or a listener behind. */
-import { answerLimit } from './io-timeout.ts'
+import { ioTimeout } from './io-timeout.ts'
 import { detach } from './detach.ts'
 
-/** What `within` gives when the time was up first, unless the caller says otherwise. */
-export const late: unique symbol = Symbol('late')
+/** What `withTimeout` gives when the time was up first, unless the caller says otherwise. */
+export const timedOut: unique symbol = Symbol('timed out')
 
-/** What `unless` gives when the signal was first, unless the caller says otherwise. */
+/** What `withAbort` gives when the signal was first, unless the caller says otherwise. */
 export const aborted: unique symbol = Symbol('aborted')
 
 /** Takes what has come when nobody waits for it any more: a connection, a channel, a lock. */
-export type GiveBack<T> = (unwanted: T) => unknown
+export type Release<T> = (lateValue: T) => unknown
 
 /**
  * Waits for `work`, at most `ms` milliseconds; then the answer is that of
- * `whenLate`, which may throw. `work` goes on either way. When it comes too late,
- * its value goes to `giveBack`, and its rejection counts as handled.
+ * `onTimeout`, which may throw. `work` goes on either way. When it comes too late,
+ * its value goes to `release`, and its rejection counts as handled.
  */
-export function within<T, Late = typeof late>(
+export function withTimeout<T, TimedOut = typeof timedOut>(
   work: PromiseLike<T>,
   ms: number,
-  whenLate: () => Late = () => late as Late,
-  giveBack?: GiveBack<T>,
-): Promise<T | Late> {
-  return bounded(work, (cut) => answerLimit(ms, cut), whenLate, giveBack)
+  onTimeout: () => TimedOut = () => timedOut as TimedOut,
+  release?: Release<T>,
+): Promise<T | TimedOut> {
+  return withCancellation(work, (cancel) => ioTimeout(ms, cancel), onTimeout, release)
 }
 
-/** As `within`, until the signal aborts. One that has aborted already is first, whatever `work` has. */
-export function unless<T, Aborted = typeof aborted>(
+/** As `withTimeout`, until the signal aborts. One that has aborted already is first, whatever `work` has. */
+export function withAbort<T, Aborted = typeof aborted>(
   work: PromiseLike<T>,
   signal: AbortSignal | undefined,
-  whenAborted: () => Aborted = () => aborted as Aborted,
-  giveBack?: GiveBack<T>,
+  onAbort: () => Aborted = () => aborted as Aborted,
+  release?: Release<T>,
 ): Promise<T | Aborted> {
   if (signal === undefined) return Promise.resolve(work)
-  const watch = (cut: () => void): (() => void) => {
-    if (signal.aborted) cut()
-    else signal.addEventListener('abort', cut, { once: true })
-    return () => signal.removeEventListener('abort', cut)
+  const watch = (cancel: () => void): (() => void) => {
+    if (signal.aborted) cancel()
+    else signal.addEventListener('abort', cancel, { once: true })
+    return () => signal.removeEventListener('abort', cancel)
   }
-  return bounded(work, watch, whenAborted, giveBack)
+  return withCancellation(work, watch, onAbort, release)
 }
 
-/** What both are made of, for a bound of another kind: `watch` calls `cut` when the wait is to end, and returns what ends the watch. */
-export function bounded<T, Cut>(
+/** What both are made of, for a bound of another kind: `watch` calls `cancel` when the wait is to end, and returns what ends the watch. */
+export function withCancellation<T, Cancelled>(
   work: PromiseLike<T>,
-  watch: (cut: () => void) => () => void,
-  whenCut: () => Cut,
-  giveBack?: GiveBack<T>,
-): Promise<T | Cut> {
+  watch: (cancel: () => void) => () => void,
+  onCancel: () => Cancelled,
+  release?: Release<T>,
+): Promise<T | Cancelled> {
   return new Promise((resolve, reject) => {
-    let waits = true
-    const end = watch(() => {
-      if (!waits) return
-      waits = false
+    let isWaiting = true
+    const unwatch = watch(() => {
+      if (!isWaiting) return
+      isWaiting = false
       try {
-        resolve(whenCut())
+        resolve(onCancel())
       } catch (error) {
         reject(error)
       }
     })
-    const heard = work.then(
+    const handled = work.then(
       (value) => {
-        end()
-        if (!waits) return giveBack?.(value)
-        waits = false
+        unwatch()
+        if (!isWaiting) return release?.(value)
+        isWaiting = false
         return resolve(value)
       },
       (error: unknown) => {
-        end()
-        waits = false
+        unwatch()
+        isWaiting = false
         reject(error)
       },
     )
-    if (giveBack !== undefined) detach(heard)
+    if (release !== undefined) detach(handled)
   })
 }

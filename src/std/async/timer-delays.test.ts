@@ -2,11 +2,11 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { pause } from './backoff.ts'
 import { Lifetime } from './lifetime.ts'
-import { within } from './timeout.ts'
+import { withTimeout } from './timeout.ts'
 
 it.each<[string, (ms: number) => Promise<unknown>]>([
   ['pause', (ms) => pause(ms)],
-  ['within', (ms) => within(new Promise(() => {}), ms)],
+  ['within', (ms) => withTimeout(new Promise(() => {}), ms)],
   ['Lifetime.after', (ms) => new Promise<void>((resolve) => new Lifetime().after(ms, 'busy', resolve))],
 ])('%s ends at once for a deadline that has passed, and sets no timer with a negative delay', async (_, wait) => {
   const timer = vi.spyOn(globalThis, 'setTimeout')

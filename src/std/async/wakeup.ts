@@ -4,7 +4,7 @@
  */
 import { pause } from './backoff.ts'
 
-export interface WaitBounds {
+export interface WaitLimits {
   /** Ends the wait. */
   readonly signal?: AbortSignal | undefined
   /** The longest wait; without it there is no timer. */
@@ -14,31 +14,31 @@ export interface WaitBounds {
 }
 
 export class Wakeup {
-  #isDue = false
-  readonly #waiting = new Set<() => void>()
+  #isPending = false
+  readonly #waiters = new Set<() => void>()
 
   wake(): void {
-    this.#isDue = this.#waiting.size === 0
-    for (const end of this.#waiting) end()
+    this.#isPending = this.#waiters.size === 0
+    for (const end of this.#waiters) end()
   }
 
   /** Resolves at the next `wake()`, or at once when there was one since the last wait. Never rejects. Look again afterwards: it says nothing of why. */
-  wait({ signal, ms, pause: wait = pause }: WaitBounds = {}): Promise<void> {
+  wait({ signal, ms, pause: wait = pause }: WaitLimits = {}): Promise<void> {
     if (signal?.aborted === true) return Promise.resolve()
-    if (this.#isDue) {
-      this.#isDue = false
+    if (this.#isPending) {
+      this.#isPending = false
       return Promise.resolve()
     }
     return new Promise((resolve) => {
       let timer: AbortController | undefined
       const end = (): void => {
-        this.#waiting.delete(end)
+        this.#waiters.delete(end)
         signal?.removeEventListener('abort', end)
         // With a reason: without one, an error with its stack is made.
         timer?.abort(null)
         resolve()
       }
-      this.#waiting.add(end)
+      this.#waiters.add(end)
       signal?.addEventListener('abort', end)
       if (ms === undefined) return
       timer = new AbortController()

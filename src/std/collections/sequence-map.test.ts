@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest'
-import { Numbered } from './sequence-map.ts'
+import { SequenceMap } from './sequence-map.ts'
 import { createRandom } from '../random.ts'
 
 describe('numbered things', () => {
   it('are found, taken and listed as in a map, whatever the numbers', () => {
     const random = createRandom(1)
-    const numbered = new Numbered<{ readonly n: number }>()
+    const numbered = new SequenceMap<{ readonly n: number }>()
     const model = new Map<number, { readonly n: number }>()
     // Past the largest number they begin anew.
     let number = 2 ** 32 - 3_000
@@ -13,12 +13,12 @@ describe('numbered things', () => {
       if (random.next() < 0.5) {
         // Sometimes one comes twice.
         if (random.next() < 0.9) number = (number + 1) >>> 0
-        numbered.add(number, { n: number })
+        numbered.set(number, { n: number })
         model.set(number, { n: number })
       } else {
         const some = (number - random.int(400)) >>> 0
         expect(numbered.get(some)).toEqual(model.get(some))
-        expect(numbered.take(some)).toEqual(model.get(some))
+        expect(numbered.remove(some)).toEqual(model.get(some))
         model.delete(some)
       }
       expect(numbered.size).toBe(model.size)

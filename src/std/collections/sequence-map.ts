@@ -14,7 +14,7 @@ interface Page<T> {
 /** Numbers of one page: a power of two. */
 const pageSize = 256
 
-export class Numbered<T extends object> {
+export class SequenceMap<T extends object> {
   readonly #pages = new Map<number, Page<T>>()
   #size = 0
 
@@ -27,12 +27,12 @@ export class Numbered<T extends object> {
   }
 
   /** Puts a thing under a number, in the place of what stood there. */
-  add(number: number, item: T): void {
-    const name = Math.floor(number / pageSize)
-    let page = this.#pages.get(name)
+  set(number: number, item: T): void {
+    const pageIndex = Math.floor(number / pageSize)
+    let page = this.#pages.get(pageIndex)
     if (page === undefined) {
       page = { items: new Array<T | undefined>(pageSize).fill(undefined), count: 0 }
-      this.#pages.set(name, page)
+      this.#pages.set(pageIndex, page)
     }
     if (page.items[number % pageSize] === undefined) {
       page.count += 1
@@ -42,15 +42,15 @@ export class Numbered<T extends object> {
   }
 
   /** Takes out what stands under a number. */
-  take(number: number): T | undefined {
-    const name = Math.floor(number / pageSize)
-    const page = this.#pages.get(name)
+  remove(number: number): T | undefined {
+    const pageIndex = Math.floor(number / pageSize)
+    const page = this.#pages.get(pageIndex)
     const item = page?.items[number % pageSize]
     if (page === undefined || item === undefined) return undefined
     page.items[number % pageSize] = undefined
     page.count -= 1
     this.#size -= 1
-    if (page.count === 0) this.#pages.delete(name)
+    if (page.count === 0) this.#pages.delete(pageIndex)
     return item
   }
 

@@ -35,8 +35,8 @@ describe('the reason', () => {
   })
 
   it('of an object names its fields, and shows only the values that tell of a failure', () => {
-    const answer = { status: 401, error: { message: 'expired' }, url: 'postgres://a:secret@b', headers: { cookie: 'secret' } }
-    expect(errorMessage(answer)).toBe('{ status: 401, error: expired, url, headers }')
+    const response = { status: 401, error: { message: 'expired' }, url: 'postgres://a:secret@b', headers: { cookie: 'secret' } }
+    expect(errorMessage(response)).toBe('{ status: 401, error: expired, url, headers }')
     expect(errorMessage({ a: 1, b: 2, c: 3, d: 4, e: 5, f: 6 })).toBe('{ a, b, c, d, e, … }')
     expect(errorMessage({ detail: 'x'.repeat(500) })).toMatch(/^\{ detail: x{92}… \}$/)
     expect(errorMessage(new Response('secret', { status: 502 }))).toMatch(/Response \{ status: 502/)
@@ -51,10 +51,10 @@ describe('the reason', () => {
   })
 
   it('takes few looks at what has no end', () => {
-    let looks = 0
-    const endless = (): object => new Proxy({}, { get: () => (++looks > 1e5 ? fails() : endless()) })
+    let reads = 0
+    const endless = (): object => new Proxy({}, { get: () => (++reads > 1e5 ? fails() : endless()) })
     expect(errorMessage(endless())).not.toBe('')
-    expect(looks).toBeLessThan(1_000)
+    expect(reads).toBeLessThan(1_000)
     expect(errorMessage(silent({ errors: Object.assign(['a'], { length: 2 ** 32 - 1 }) }))).toBe('a; and 4294967290 more')
   })
 

@@ -17,7 +17,7 @@ const entriesMax = 5
 const fieldCharactersMax = 100
 
 /** The fields whose values are shown. Any other may hold a secret, and is only named. */
-const tellingFields = ['code', 'status', 'statusCode', 'statusText', 'error', 'reason', 'title', 'detail', 'cause']
+const descriptiveFields = ['code', 'status', 'statusCode', 'statusText', 'error', 'reason', 'title', 'detail', 'cause']
 
 /**
  * Why something failed, from whatever was thrown. The text is never empty, and
@@ -47,7 +47,7 @@ export function textFieldOf(thrown: unknown, name: string): string {
 }
 
 /** `instanceof` that does not throw. */
-export function isInstance<T>(thrown: unknown, type: abstract new (...given: never[]) => T): thrown is T {
+export function isInstance<T>(thrown: unknown, type: abstract new (...args: never[]) => T): thrown is T {
   return attempt(() => thrown instanceof type) === true
 }
 
@@ -70,9 +70,9 @@ export function logThrown(thrown: unknown, log: (err: Error | string) => void): 
   log(errorMessage(thrown))
 }
 
-function attempt<T>(look: () => T): T | undefined {
+function attempt<T>(read: () => T): T | undefined {
   try {
-    return look()
+    return read()
   } catch {
     return undefined
   }
@@ -84,23 +84,23 @@ function describe(value: unknown, depth: number, seen: Set<unknown>): string {
   if (typeof value !== 'object' || value === null) return String(value).trim().slice(0, reasonCharactersMax)
   if (depth > depthMax || seen.size >= objectsMax || seen.has(value)) return ''
   seen.add(value)
-  const inner = (part: unknown): string => (part === undefined || part === null ? '' : describe(part, depth + 1, seen))
-  if (isList(value)) return listed(value, inner)
+  const describePart = (part: unknown): string => (part === undefined || part === null ? '' : describe(part, depth + 1, seen))
+  if (isList(value)) return describeList(value, describePart)
   const errors = fieldOf(value, 'errors')
-  const said = inner(fieldOf(value, 'message')) || (isList(errors) ? listed(errors, inner) : '')
-  if (said !== '') return said
-  if (!isError(value)) return ownText(value) || outline(value, inner)
-  const told = [inner(fieldOf(value, 'code')), inner(fieldOf(value, 'cause'))].filter((part) => part !== '')
-  return told.join(': ') || `${textFieldOf(value, 'name').trim() || 'Error'} without a message`
+  const message = describePart(fieldOf(value, 'message')) || (isList(errors) ? describeList(errors, describePart) : '')
+  if (message !== '') return message
+  if (!isError(value)) return ownText(value) || outline(value, describePart)
+  const parts = [describePart(fieldOf(value, 'code')), describePart(fieldOf(value, 'cause'))].filter((part) => part !== '')
+  return parts.join(': ') || `${textFieldOf(value, 'name').trim() || 'Error'} without a message`
 }
 
 function isList(value: unknown): value is readonly unknown[] {
   return attempt(() => Array.isArray(value)) === true
 }
 
-function listed(list: readonly unknown[], inner: (part: unknown) => string): string {
+function describeList(list: readonly unknown[], describePart: (part: unknown) => string): string {
   const length = Number(fieldOf(list, 'length'))
-  const first = Array.from({ length: Math.min(length, entriesMax) }, (_, index) => inner(fieldOf(list, String(index))))
+  const first = Array.from({ length: Math.min(length, entriesMax) }, (_, index) => describePart(fieldOf(list, String(index))))
   const texts = [...new Set(first)].filter((text) => text !== '')
   if (texts.length > 0 && length > entriesMax) texts.push(`and ${length - entriesMax} more`)
   return texts.join('; ')
@@ -112,21 +112,21 @@ function ownText(value: object): string {
   return text.startsWith('[object ') ? '' : text.trim().slice(0, reasonCharactersMax)
 }
 
-function outline(value: object, inner: (part: unknown) => string): string {
+function outline(value: object, describePart: (part: unknown) => string): string {
   const type = textFieldOf(fieldOf(value, 'constructor'), 'name').trim()
   if (ArrayBuffer.isView(value)) return type
   const names = attempt(() => Object.keys(value))
   if (names === undefined) return 'an object that cannot be read'
-  const told = tellingFields.flatMap((name) => {
-    const text = inner(fieldOf(value, name))
+  const parts = descriptiveFields.flatMap((name) => {
+    const text = describePart(fieldOf(value, name))
     return text === '' ? [] : [`${name}: ${text}`]
   })
-  const others = names.filter((name) => !tellingFields.includes(name))
-  const fields = [...told, ...others.slice(0, entriesMax), ...(others.length > entriesMax ? ['…'] : [])].map(shortened)
+  const others = names.filter((name) => !descriptiveFields.includes(name))
+  const fields = [...parts, ...others.slice(0, entriesMax), ...(others.length > entriesMax ? ['…'] : [])].map(truncate)
   const body = fields.length === 0 ? '{}' : `{ ${fields.join(', ')} }`
-  return type === '' || type === 'Object' ? body : `${shortened(type)} ${body}`
+  return type === '' || type === 'Object' ? body : `${truncate(type)} ${body}`
 }
 
-function shortened(text: string): string {
+function truncate(text: string): string {
   return text.length > fieldCharactersMax ? `${text.slice(0, fieldCharactersMax)}…` : text
 }

@@ -1,7 +1,7 @@
 import { isUtf8 } from 'node:buffer'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { rounds } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/sample.ts'
 import { Utf8Stream, utf8Fault } from './encoding.ts'
 import { isStorable } from '../text/storable-text.ts'
 
@@ -13,7 +13,7 @@ test('the first byte that is not UTF-8 is found, in exactly the bytes that Node.
       const fault = utf8Fault(bytes)
       return fault === null ? isUtf8(bytes) : !isUtf8(bytes) && isUtf8(bytes.subarray(0, fault.at))
     }),
-    { numRuns: rounds({ some: 1_000, all: 5_000 }) },
+    { numRuns: repeatCount({ some: 1_000, all: 5_000 }) },
   )
 })
 
@@ -26,13 +26,13 @@ test('UTF-16 gives the same bytes wherever it is cut, and half a character never
     return Buffer.concat([...parts, stream.finish()])
   }
   fc.assert(
-    fc.property(text, fc.boolean(), fc.boolean(), fc.integer({ min: 1, max: 5 }), (given, bigEndian, odd, size) => {
-      const units = Buffer.from(`\ufeff${given}`, 'utf16le')
+    fc.property(text, fc.boolean(), fc.boolean(), fc.integer({ min: 1, max: 5 }), (input, bigEndian, odd, size) => {
+      const units = Buffer.from(`\ufeff${input}`, 'utf16le')
       const bytes = Buffer.concat([bigEndian ? units.swap16() : units, Buffer.alloc(odd ? 1 : 0)])
       const whole = converted(bytes, bytes.length)
       expect(converted(bytes, size)).toEqual(whole)
-      expect(isUtf8(whole)).toBe(!odd && isStorable(given))
-      if (isUtf8(whole)) expect(whole.toString()).toBe(`\ufeff${given}`)
+      expect(isUtf8(whole)).toBe(!odd && isStorable(input))
+      if (isUtf8(whole)) expect(whole.toString()).toBe(`\ufeff${input}`)
     }),
     { numRuns: 500 },
   )

@@ -7,24 +7,24 @@
  * the text at that place.
  */
 
-const nothing = Buffer.alloc(0)
+const emptyBuffer = Buffer.alloc(0)
 
 /** A surrogate in the form of UTF-8, which forbids it. */
-const halfCharacter = Buffer.from([0xed, 0xa0, 0x80])
+const encodedSurrogate = Buffer.from([0xed, 0xa0, 0x80])
 
 /** Turns a stream into UTF-8, wherever its chunks are cut. A byte order mark stays, as that of UTF-8. Holds 3 bytes at most. */
 export class Utf8Stream {
   #encoding: 'utf-8' | 'utf-16le' | 'utf-16be' | undefined
-  #held: Buffer = nothing
+  #pending: Buffer = emptyBuffer
 
   feed(chunk: Buffer): Buffer {
     if (this.#encoding === 'utf-8') return chunk
-    const bytes = this.#held.length === 0 ? chunk : Buffer.concat([this.#held, chunk])
-    this.#held = nothing
+    const bytes = this.#pending.length === 0 ? chunk : Buffer.concat([this.#pending, chunk])
+    this.#pending = emptyBuffer
     if (this.#encoding === undefined) {
       if (bytes.length === 0 || (bytes.length === 1 && (bytes[0] as number) >= 0xfe)) {
-        this.#held = bytes
-        return nothing
+        this.#pending = bytes
+        return emptyBuffer
       }
       this.#encoding = bytes[0] === 0xff && bytes[1] === 0xfe ? 'utf-16le' : bytes[0] === 0xfe && bytes[1] === 0xff ? 'utf-16be' : 'utf-8'
       if (this.#encoding === 'utf-8') return bytes
@@ -33,32 +33,32 @@ export class Utf8Stream {
     let end = bytes.length - (bytes.length % 2)
     const endsInPair = end > 0 && ((bytes[bigEndian ? end - 2 : end - 1] as number) & 0xfc) === 0xd8
     if (endsInPair) end -= 2
-    this.#held = Buffer.from(bytes.subarray(end))
+    this.#pending = Buffer.from(bytes.subarray(end))
     const units = bigEndian ? Buffer.from(bytes.subarray(0, end)).swap16() : bytes.subarray(0, end)
-    return encoded(units.toString('utf16le'))
+    return encodeUtf8(units.toString('utf16le'))
   }
 
   /** What is left when the stream has ended. */
   finish(): Buffer {
-    return this.#held.length === 0 || this.#encoding === undefined ? this.#held : halfCharacter
+    return this.#pending.length === 0 || this.#encoding === undefined ? this.#pending : encodedSurrogate
   }
 }
 
-function encoded(text: string): Buffer {
+function encodeUtf8(text: string): Buffer {
   const bytes = Buffer.from(text)
   let from = 0
   let offset = 0
   // Buffer.from has written U+FFFD for each, which has three bytes too.
   for (const { index } of text.matchAll(/\p{Surrogate}/gu)) {
     offset += Buffer.byteLength(text.slice(from, index))
-    offset += halfCharacter.copy(bytes, offset)
+    offset += encodedSurrogate.copy(bytes, offset)
     from = index + 1
   }
   return bytes
 }
 
 /** Where the text begins that follows the byte order marks of UTF-8 at `start`. */
-export function afterMarks(bytes: Buffer, start: number, end: number): number {
+export function skipByteOrderMarks(bytes: Buffer, start: number, end: number): number {
   let at = start
   while (bytes[at] === 0xef && at + 2 < end && bytes[at + 1] === 0xbb && bytes[at + 2] === 0xbf) at += 3
   return at
@@ -69,7 +69,7 @@ export function utf8Of(bytes: Buffer): Buffer {
   if ((bytes[0] ?? 0) < 0xef) return bytes
   const stream = new Utf8Stream()
   const text = Buffer.concat([stream.feed(bytes), stream.finish()])
-  return text.subarray(afterMarks(text, 0, text.length))
+  return text.subarray(skipByteOrderMarks(text, 0, text.length))
 }
 
 export interface EncodingFault {
@@ -99,7 +99,7 @@ export function utf8Fault(bytes: Buffer): EncodingFault | null {
     const lead = bytes[at] as number
     const length = lead < 0x80 ? 1 : lead < 0xc2 ? 0 : lead < 0xe0 ? 2 : lead < 0xf0 ? 3 : lead < 0xf5 ? 4 : 0
     let valid = Math.min(length, 1)
-    while (valid < length && continues(lead, valid, bytes[at + valid] ?? 0)) valid += 1
+    while (valid < length && isContinuationByte(lead, valid, bytes[at + valid] ?? 0)) valid += 1
     if (length > 0 && valid === length) {
       at += length
       continue
@@ -113,7 +113,7 @@ export function utf8Fault(bytes: Buffer): EncodingFault | null {
 }
 
 /** The second byte has narrower bounds where it would make an overlong form, a surrogate, or more than U+10FFFF. */
-function continues(lead: number, index: number, byte: number): boolean {
+function isContinuationByte(lead: number, index: number, byte: number): boolean {
   if (index > 1) return byte >= 0x80 && byte <= 0xbf
   return byte >= (lead === 0xe0 ? 0xa0 : lead === 0xf0 ? 0x90 : 0x80) && byte <= (lead === 0xed ? 0x9f : lead === 0xf4 ? 0x8f : 0xbf)
 }

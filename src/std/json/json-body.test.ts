@@ -1,10 +1,10 @@
 import fc from 'fast-check'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
-import { rounds } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/sample.ts'
 import { utf8Of } from './encoding.ts'
 import { HeadraceError } from '../errors/errors.ts'
 import { jsonDepth, jsonText } from './json-limits.ts'
-import { bodyText, parseBody, tooDeep } from './json-body.ts'
+import { bodyText, parseBody, isTooDeep } from './json-body.ts'
 
 function codeOf(body: string | Buffer, depthMax = 32): string {
   try {
@@ -38,11 +38,11 @@ describe('the text of a body', () => {
     const numbers = ['0', '-0', '-12', '01', '1.50', '1e999', '9007199254740993', '9'.repeat(400)]
     const value = fc.constantFrom(...numbers, 'true', 'null', '""', '"a ,]}"', '"\\""', '"\\"', '"é"', '"\t"', '[]', '{"prototype":1}')
     const body = fc.array(fc.tuple(name, value), { maxLength: 2 }).map((all) => `{${all.map(([key, text]) => `"${key}":${text}`)}}`)
-    const stray = fc.oneof(
+    const noise = fc.oneof(
       fc.constantFrom(...'"\\,:{} \n').map((text) => Buffer.from(text)),
       fc.uint8Array({ maxLength: 1 }),
     )
-    const damaged = fc.tuple(body, fc.nat(), fc.nat(1), stray).map(([text, place, cut, bytes]) => {
+    const damaged = fc.tuple(body, fc.nat(), fc.nat(1), noise).map(([text, place, cut, bytes]) => {
       const whole = Buffer.from(text)
       const at = place % (whole.length + 1)
       return Buffer.concat([whole.subarray(0, at), bytes, whole.subarray(at + cut)])
@@ -57,7 +57,7 @@ describe('the text of a body', () => {
           expect(endOf(() => bodyText(bytes, 32))).toEqual(endOf(() => jsonText(parseBody(utf8Of(bytes), 32))))
         },
       ),
-      { numRuns: rounds({ some: 1_000, all: 5_000 }) },
+      { numRuns: repeatCount({ some: 1_000, all: 5_000 }) },
     )
   })
 
@@ -74,7 +74,7 @@ describe('depth', () => {
     fc.assert(
       fc.property(fc.json({ depthSize: 'medium' }), fc.integer({ min: 0, max: 6 }), (text, max) => {
         const bytes = Buffer.from(text)
-        expect(tooDeep(bytes, 0, bytes.length, max)).toBe(jsonDepth(JSON.parse(text), 1_000) > max)
+        expect(isTooDeep(bytes, 0, bytes.length, max)).toBe(jsonDepth(JSON.parse(text), 1_000) > max)
       }),
     )
   })

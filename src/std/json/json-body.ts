@@ -18,7 +18,7 @@ const quote = 0x22
 const backslash = 0x5c
 
 /** Whether the JSON text from `start` to `end` nests deeper than `max` levels. Brackets inside strings do not count. */
-export function tooDeep(bytes: Uint8Array, start: number, end: number, max: number): boolean {
+export function isTooDeep(bytes: Uint8Array, start: number, end: number, max: number): boolean {
   // A text that nests n levels has at least n opening brackets and, to be whole, as many closing ones.
   if (end - start < 2 * max) return false
   let depth = 0
@@ -38,30 +38,30 @@ export function tooDeep(bytes: Uint8Array, start: number, end: number, max: numb
 }
 
 /** Texts that may hold a forbidden key, written plainly or with escapes; all others need no second look. */
-function suspicious(text: string): boolean {
+function mayHaveForbiddenKey(text: string): boolean {
   return text.includes('"__proto__"') || text.includes('"constructor"') || text.includes('\\u')
 }
 
 function hasForbiddenKey(value: unknown): boolean {
-  const open: unknown[] = [value]
-  while (open.length > 0) {
-    const item = open.pop()
+  const pending: unknown[] = [value]
+  while (pending.length > 0) {
+    const item = pending.pop()
     if (typeof item !== 'object' || item === null) continue
     if (Array.isArray(item)) {
-      for (const child of item) open.push(child)
+      for (const child of item) pending.push(child)
       continue
     }
     for (const key of Object.keys(item)) {
       const child = (item as Record<string, unknown>)[key]
       if (key === '__proto__') return true
       if (key === 'constructor' && typeof child === 'object' && child !== null && Object.hasOwn(child, 'prototype')) return true
-      open.push(child)
+      pending.push(child)
     }
   }
   return false
 }
 
-const body: JsonSource = {
+const bodySource: JsonSource = {
   name: 'The body',
   severalRemedy: 'Send one value, or send many commands as application/x-ndjson.',
 }
@@ -82,21 +82,21 @@ const flatObject = new RegExp(`^\\{(?:${flatName}(?:${flatValue})(?:,(?=")|(?=\\
  * A flat object is only recognised, and parsed once, by the owner. To parse it and write
  * it again here is a tenth of what an order costs an edge.
  */
-export function bodyText(bytes: Buffer, depthMax: number, source: JsonSource = body): string {
+export function bodyText(bytes: Buffer, depthMax: number, source: JsonSource = bodySource): string {
   const text = bytes.length <= flatBytesMax ? bytes.toString('latin1') : ''
   return flatObject.test(text) ? text : jsonText(parseBody(utf8Of(bytes), depthMax, source))
 }
 
 /** Parses UTF-8: a body, or a line of one. Throws 'body-not-json', 'body-too-deep' and 'body-forbidden-key'. */
-export function parseBody(bytes: Buffer, depthMax: number, source: JsonSource = body): unknown {
+export function parseBody(bytes: Buffer, depthMax: number, source: JsonSource = bodySource): unknown {
   checkUtf8(bytes, source)
-  if (tooDeep(bytes, 0, bytes.length, depthMax))
+  if (isTooDeep(bytes, 0, bytes.length, depthMax))
     throw new HeadraceError(
       'body-too-deep',
       `The JSON is nested more than ${depthMax} levels deep. Flatten the document, or raise jsonDepthMax.`,
     )
   const text = bytes.toString('utf8')
   const value = parseJson(text, source)
-  if (suspicious(text) && hasForbiddenKey(value)) throw new HeadraceError('body-forbidden-key')
+  if (mayHaveForbiddenKey(text) && hasForbiddenKey(value)) throw new HeadraceError('body-forbidden-key')
   return value
 }

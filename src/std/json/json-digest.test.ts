@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { rounds } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/sample.ts'
 import { digestOfJson } from './json-digest.ts'
 
 /** The same value with the members of all its objects in another order. */
@@ -31,7 +31,7 @@ describe('the digest of a JSON value', () => {
         const [a, b] = [JSON.parse(JSON.stringify(one)), JSON.parse(JSON.stringify(other))] as unknown[]
         expect(digestOfJson(a) === digestOfJson(b)).toBe(canonical(a) === canonical(b))
       }),
-      { numRuns: rounds({ some: 500, all: 5_000 }) },
+      { numRuns: repeatCount({ some: 500, all: 5_000 }) },
     )
   })
 
@@ -63,7 +63,7 @@ describe('the digest of a JSON value', () => {
   })
 
   it('does not repeat among many similar orders', () => {
-    const orders = rounds({ some: 200_000, all: 1_000_000 })
+    const orders = repeatCount({ some: 200_000, all: 1_000_000 })
     const seen = new Set<string>()
     for (let n = 0; n < orders; n++) seen.add(digestOfJson({ sku: `sku-${n % 1_000}`, buyer: `b-${Math.floor(n / 1_000)}`, quantity: 1 }))
     expect(seen.size).toBe(orders)

@@ -13,12 +13,12 @@
 import { digestOf } from '../hash.ts'
 import { parseJson } from './json-input.ts'
 
-/** What `text` and `add` came to: two numbers without an object for each. */
+/** What `hashText` and `hashValue` came to: two numbers without an object for each. */
 let high = 0
 let low = 0
 
 export function digestOfJson(value: unknown): string {
-  add(value)
+  hashValue(value)
   return `${high}.${low}`
 }
 
@@ -27,30 +27,30 @@ export function isSameInput(stored: string, { digest, input }: { readonly digest
   return stored === digest || (!stored.includes('.') && stored === digestOf(JSON.stringify(parseJson(input, { name: 'The input' }))))
 }
 
-function add(value: unknown): void {
-  if (typeof value === 'string') return text(value, 0xdeadbeef, 0x41c6ce57)
-  if (typeof value !== 'object' || value === null) return text(String(value), 0x2545f491, 0x4f6cdd1d)
+function hashValue(value: unknown): void {
+  if (typeof value === 'string') return hashText(value, 0xdeadbeef, 0x41c6ce57)
+  if (typeof value !== 'object' || value === null) return hashText(String(value), 0x2545f491, 0x4f6cdd1d)
   let highs = 0
   let lows = 0
   if (Array.isArray(value)) {
     for (const item of value as readonly unknown[]) {
-      add(item)
-      text('', high ^ Math.imul(highs, 31), low ^ Math.imul(lows, 31))
+      hashValue(item)
+      hashText('', high ^ Math.imul(highs, 31), low ^ Math.imul(lows, 31))
       highs = high
       lows = low
     }
-    return text('[', highs, lows)
+    return hashText('[', highs, lows)
   }
   for (const name of Object.keys(value)) {
-    add((value as Readonly<Record<string, unknown>>)[name])
-    text(name, high, low)
+    hashValue((value as Readonly<Record<string, unknown>>)[name])
+    hashText(name, high, low)
     highs = (highs + high) | 0
     lows = (lows + low) | 0
   }
-  text('{', highs, lows)
+  hashText('{', highs, lows)
 }
 
-function text(characters: string, fromHigh: number, fromLow: number): void {
+function hashText(characters: string, fromHigh: number, fromLow: number): void {
   let one = fromHigh
   let two = fromLow
   for (let index = 0; index < characters.length; index++) {

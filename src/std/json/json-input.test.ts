@@ -1,18 +1,18 @@
 import { gzipSync } from 'node:zlib'
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { rounds } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/sample.ts'
 import { utf8Of } from './encoding.ts'
 import { errorMessage } from '../errors/thrown.ts'
-import { jsonFault } from './json-syntax-error.ts'
-import { decoded, parseJson } from './json-input.ts'
+import { findJsonSyntaxError } from './json-syntax-error.ts'
+import { decodeUtf8, parseJson } from './json-input.ts'
 
 const source = { name: 'It' }
-const read = (given: string | Buffer): unknown => parseJson(decoded(utf8Of(Buffer.from(given as string)), source), source)
+const read = (input: string | Buffer): unknown => parseJson(decodeUtf8(utf8Of(Buffer.from(input as string)), source), source)
 
-function refusalOf(given: string | Buffer): string {
+function refusalOf(input: string | Buffer): string {
   try {
-    read(given)
+    read(input)
   } catch (error) {
     expect(error).toMatchObject({ code: 'body-not-json' })
     return errorMessage(error)
@@ -68,9 +68,9 @@ describe('a refusal', () => {
     [Buffer.from('{"a":1}', 'utf16le'), 1, 1, 'UTF-16 without a byte order mark'],
     [Buffer.from([0xff, 0xfe, 0, 0, 0x31, 0, 0, 0]), 1, 1, 'UTF-32'],
     [gzipSync('{}'), 1, 1, 'gzip'],
-  ])('of case %# is at its line and column', (given, line, column, words) => {
-    expect(refusalOf(given)).toContain(`at line ${line}, column ${column}: `)
-    expect(refusalOf(given)).toContain(words)
+  ])('of case %# is at its line and column', (input, line, column, words) => {
+    expect(refusalOf(input)).toContain(`at line ${line}, column ${column}: `)
+    expect(refusalOf(input)).toContain(words)
   })
 
   test('quotes nothing of a text, however long and deep it is', () => {
@@ -104,17 +104,17 @@ describe('the scanner', () => {
   test('finds a fault in exactly the texts that JSON.parse refuses', () => {
     fc.assert(
       fc.property(fc.oneof(tokens, edited), (text) => {
-        const fault = jsonFault(text)
+        const fault = findJsonSyntaxError(text)
         return fault === null ? isJson(text) : !isJson(text) && fault.at >= 0 && fault.at <= text.length
       }),
-      { numRuns: rounds({ some: 1_000, all: 5_000 }) },
+      { numRuns: repeatCount({ some: 1_000, all: 5_000 }) },
     )
   })
 
   test('calls JSON that was cut off unfinished', () => {
     fc.assert(
       fc.property(json, fc.nat(), (text, place) => {
-        expect(jsonFault(`[${text}]`.slice(0, place % (text.length + 2)))?.kind).toBe('unfinished')
+        expect(findJsonSyntaxError(`[${text}]`.slice(0, place % (text.length + 2)))?.kind).toBe('unfinished')
       }),
       { numRuns: 500 },
     )

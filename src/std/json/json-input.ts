@@ -7,7 +7,7 @@ import { isUtf8 } from 'node:buffer'
 import { signatureFault, utf8Fault } from './encoding.ts'
 import { HeadraceError } from '../errors/errors.ts'
 import { errorMessage } from '../errors/thrown.ts'
-import { jsonFault } from './json-syntax-error.ts'
+import { findJsonSyntaxError } from './json-syntax-error.ts'
 
 export interface JsonSource {
   /** Begins the message: 'The body'. */
@@ -19,7 +19,7 @@ export interface JsonSource {
 }
 
 /** The text of bytes that must be UTF-8. Throws 'body-not-json'. */
-export function decoded(bytes: Buffer, source: JsonSource): string {
+export function decodeUtf8(bytes: Buffer, source: JsonSource): string {
   checkUtf8(bytes, source)
   return bytes.toString('utf8')
 }
@@ -28,27 +28,27 @@ export function decoded(bytes: Buffer, source: JsonSource): string {
 export function checkUtf8(bytes: Buffer, source: JsonSource): void {
   if (isUtf8(bytes)) return
   const fault = signatureFault(bytes) ?? utf8Fault(bytes)
-  throw refusal(source, bytes.toString('utf8', 0, fault?.at ?? 0), fault?.what ?? 'it is not UTF-8', fault?.remedy ?? 'Use UTF-8.')
+  throw notJsonError(source, bytes.toString('utf8', 0, fault?.at ?? 0), fault?.what ?? 'it is not UTF-8', fault?.remedy ?? 'Use UTF-8.')
 }
 
 /** Parses a text, which may begin with a byte order mark. Throws 'body-not-json'. */
-export function parseJson(given: string, source: JsonSource): unknown {
-  const text = given.charCodeAt(0) === 0xfeff ? given.replace(/^\ufeff+/, '') : given
+export function parseJson(input: string, source: JsonSource): unknown {
+  const text = input.charCodeAt(0) === 0xfeff ? input.replace(/^\ufeff+/, '') : input
   try {
     return JSON.parse(text)
   } catch (error) {
     const signature = signatureFault(Buffer.from(text.slice(0, 4)))
-    if (signature !== null) throw refusal(source, '', signature.what, signature.remedy)
-    const fault = jsonFault(text)
+    if (signature !== null) throw notJsonError(source, '', signature.what, signature.remedy)
+    const fault = findJsonSyntaxError(text)
     // JSON that the engine cannot hold.
     if (fault === null) throw new HeadraceError('body-not-json', `${source.name} cannot be read: ${errorMessage(error)}`)
     const remedy = fault.kind === 'several' ? (source.severalRemedy ?? fault.remedy) : fault.remedy
-    throw refusal(source, text.slice(0, fault.at), fault.what, remedy)
+    throw notJsonError(source, text.slice(0, fault.at), fault.what, remedy)
   }
 }
 
 /** `before` is the text up to the fault. Lines and columns count from 1, and columns count characters. */
-function refusal(source: JsonSource, before: string, what: string, remedy: string): HeadraceError {
+function notJsonError(source: JsonSource, before: string, what: string, remedy: string): HeadraceError {
   let line = source.line ?? 1
   let column = 1
   for (let at = 0; at < before.length; at++) {

@@ -14,7 +14,7 @@
  *   end    after a value: a comma, the closing bracket, or the end of the text
  */
 
-export interface JsonFault {
+export interface JsonSyntaxError {
   /** 'unfinished': more text could make it JSON. 'several': a whole value is followed by another. */
   readonly kind: 'unfinished' | 'several' | 'wrong'
   /** Index into the text. */
@@ -27,35 +27,36 @@ export interface JsonFault {
 
 type Expected = 'value' | 'key' | 'colon' | 'end'
 
-const wrong = (at: number, what: string, remedy: string): JsonFault => ({ kind: 'wrong', at, what, remedy })
+const syntaxError = (at: number, what: string, remedy: string): JsonSyntaxError => ({ kind: 'wrong', at, what, remedy })
 
 /** Null for JSON. */
-export function jsonFault(text: string): JsonFault | null {
+export function findJsonSyntaxError(text: string): JsonSyntaxError | null {
   const closers: string[] = []
   let expected: Expected = 'value'
   /** Where the last token began. */
   let last = -1
-  for (let at = skipBlanks(text, 0); ; ) {
+  for (let at = skipWhitespace(text, 0); ; ) {
     const character = text[at]
     const closer = closers.at(-1)
-    if (character === undefined) return expected === 'end' && closer === undefined ? null : unfinished(text, last, closer)
-    let next: number | JsonFault = at + 1
+    if (character === undefined) return expected === 'end' && closer === undefined ? null : unfinishedError(text, last, closer)
+    let next: number | JsonSyntaxError = at + 1
     if (character === closer && (expected === 'end' || text[last] === '[' || text[last] === '{')) {
       closers.pop()
       expected = 'end'
     } else if (expected === 'end') {
-      if (character !== ',' || closer === undefined) return afterValue(text, at, closer)
+      if (character !== ',' || closer === undefined) return errorAfterValue(text, at, closer)
       expected = closer === '}' ? 'key' : 'value'
     } else if (expected === 'colon') {
-      if (character !== ':') return foreign(text, at) ?? wrong(at, 'a colon is missing after the key', 'Write "key": value.')
+      if (character !== ':')
+        return foreignSyntaxError(text, at) ?? syntaxError(at, 'a colon is missing after the key', 'Write "key": value.')
       expected = 'value'
     } else if (character === closer && text[last] === ',') {
-      return wrong(last, `a trailing comma comes before ${closer}`, 'Remove the comma.')
+      return syntaxError(last, `a trailing comma comes before ${closer}`, 'Remove the comma.')
     } else if (character === '"') {
       next = endOfString(text, at)
       expected = expected === 'key' ? 'colon' : 'end'
     } else if (expected === 'key') {
-      return foreign(text, at) ?? notKey(text, at)
+      return foreignSyntaxError(text, at) ?? invalidKeyError(text, at)
     } else if (character === '{' || character === '[') {
       closers.push(character === '{' ? '}' : ']')
       expected = character === '{' ? 'key' : 'value'
@@ -65,7 +66,7 @@ export function jsonFault(text: string): JsonFault | null {
     }
     if (typeof next !== 'number') return next
     last = at
-    at = skipBlanks(text, next)
+    at = skipWhitespace(text, next)
   }
 }
 
@@ -75,10 +76,10 @@ function skip(pattern: RegExp, text: string, at: number): number {
   return pattern.test(text) ? pattern.lastIndex : at
 }
 
-const blanks = /[ \t\r\n]+/y
-const skipBlanks = (text: string, at: number): number => skip(blanks, text, at)
+const whitespace = /[ \t\r\n]+/y
+const skipWhitespace = (text: string, at: number): number => skip(whitespace, text, at)
 
-function unfinished(text: string, last: number, closer: string | undefined): JsonFault {
+function unfinishedError(text: string, last: number, closer: string | undefined): JsonSyntaxError {
   if (last < 0) return { kind: 'unfinished', at: 0, what: 'the text is empty', remedy: 'Write one JSON value.' }
   return {
     kind: 'unfinished',
@@ -90,66 +91,71 @@ function unfinished(text: string, last: number, closer: string | undefined): Jso
 
 const valueStart = /["{[\d-]|true|false|null/y
 
-function afterValue(text: string, at: number, closer: string | undefined): JsonFault {
+function errorAfterValue(text: string, at: number, closer: string | undefined): JsonSyntaxError {
   const character = text[at]
   // Files that were joined may each begin with a byte order mark.
   const from = character === '\ufeff' ? at + 1 : at
   const isValue = skip(valueStart, text, from) > from
   if (closer === undefined && isValue) return { kind: 'several', at, what: 'a second value begins', remedy: 'Keep one value.' }
-  const known = foreign(text, at)
+  const known = foreignSyntaxError(text, at)
   if (known !== null) return known
   if (closer === undefined) {
-    if (character === ',') return wrong(at, 'a comma follows the value', 'Remove the comma.')
-    if (character === '}' || character === ']') return wrong(at, `this ${character} closes nothing`, 'Remove it.')
-    return wrong(at, 'more text follows the value', 'Remove that text.')
+    if (character === ',') return syntaxError(at, 'a comma follows the value', 'Remove the comma.')
+    if (character === '}' || character === ']') return syntaxError(at, `this ${character} closes nothing`, 'Remove it.')
+    return syntaxError(at, 'more text follows the value', 'Remove that text.')
   }
-  if (character === '}' || character === ']') return wrong(at, `${character} appears where ${closer} is expected`, 'Match the brackets.')
+  if (character === '}' || character === ']')
+    return syntaxError(at, `${character} appears where ${closer} is expected`, 'Match the brackets.')
   if (text[at - 1] === '"')
-    return wrong(at, `a comma or ${closer} is missing after a string`, 'Add it, or write a quotation mark inside a string as \\".')
-  return wrong(at, `a comma or ${closer} is missing`, 'Add it.')
+    return syntaxError(at, `a comma or ${closer} is missing after a string`, 'Add it, or write a quotation mark inside a string as \\".')
+  return syntaxError(at, `a comma or ${closer} is missing`, 'Add it.')
 }
 
-function notKey(text: string, at: number): JsonFault {
-  if (text[at] === ',') return wrong(at, 'a comma appears where a key is expected', 'Remove the comma.')
+function invalidKeyError(text: string, at: number): JsonSyntaxError {
+  if (text[at] === ',') return syntaxError(at, 'a comma appears where a key is expected', 'Remove the comma.')
   if (skip(word, text, at) > at)
-    return wrong(at, 'a key has no double quotes', 'Write "key": value. If a shell removed the quotes, pass the text in a file.')
-  return wrong(at, 'a key is missing', 'Write "key": value.')
+    return syntaxError(at, 'a key has no double quotes', 'Write "key": value. If a shell removed the quotes, pass the text in a file.')
+  return syntaxError(at, 'a key is missing', 'Write "key": value.')
 }
 
 /** What other languages and word processors put where JSON has its tokens. */
-function foreign(text: string, at: number): JsonFault | null {
+function foreignSyntaxError(text: string, at: number): JsonSyntaxError | null {
   const next = text.slice(at, at + 3)
-  if (/^(?:```|~~~)/.test(next)) return wrong(at, 'a Markdown fence surrounds the text', 'Remove the fence lines.')
-  if (/^(?:\/[/*]|#)/.test(next)) return wrong(at, 'a comment begins', 'Remove it: JSON has no comments.')
-  if (/^['`]/.test(next)) return wrong(at, `${next[0] === "'" ? 'a single quote' : 'a backtick'} is used`, 'Use double quotes (").')
-  if (/^[\u2018-\u201f«»\uff02]/.test(next)) return wrong(at, 'a typographic quote is used', 'Use straight double quotes (").')
-  if (next.startsWith('\\"')) return wrong(at, 'a quotation mark is escaped outside a string', 'Remove the backslash.')
-  if (next.startsWith('\0')) return wrong(at, 'there is a zero byte, as in UTF-32, or UTF-16 without a byte order mark', 'Use UTF-8.')
+  if (/^(?:```|~~~)/.test(next)) return syntaxError(at, 'a Markdown fence surrounds the text', 'Remove the fence lines.')
+  if (/^(?:\/[/*]|#)/.test(next)) return syntaxError(at, 'a comment begins', 'Remove it: JSON has no comments.')
+  if (/^['`]/.test(next)) return syntaxError(at, `${next[0] === "'" ? 'a single quote' : 'a backtick'} is used`, 'Use double quotes (").')
+  if (/^[\u2018-\u201f«»\uff02]/.test(next)) return syntaxError(at, 'a typographic quote is used', 'Use straight double quotes (").')
+  if (next.startsWith('\\"')) return syntaxError(at, 'a quotation mark is escaped outside a string', 'Remove the backslash.')
+  if (next.startsWith('\0')) return syntaxError(at, 'there is a zero byte, as in UTF-32, or UTF-16 without a byte order mark', 'Use UTF-8.')
   if (/^[\p{Cc}\p{Cf}\p{Z}]/u.test(next))
-    return wrong(at, `the invisible character ${nameOf(text, at)} is outside a string`, 'Remove it, or use a plain space.')
+    return syntaxError(at, `the invisible character ${codePointName(text, at)} is outside a string`, 'Remove it, or use a plain space.')
   return null
 }
 
-const nameOf = (text: string, at: number): string => `U+${(text.codePointAt(at) ?? 0).toString(16).toUpperCase().padStart(4, '0')}`
+const codePointName = (text: string, at: number): string => `U+${(text.codePointAt(at) ?? 0).toString(16).toUpperCase().padStart(4, '0')}`
 
 const escapeSequence = /\\(?:["\\/bfnrt]|u[\da-fA-F]{4})/y
-const cutEscape = /\\(?:u[\da-fA-F]{0,3})?$/y
+const truncatedEscape = /\\(?:u[\da-fA-F]{0,3})?$/y
 
-function endOfString(text: string, start: number): number | JsonFault {
+function endOfString(text: string, start: number): number | JsonSyntaxError {
   for (let at = start + 1; at < text.length; ) {
     const code = text.charCodeAt(at)
     if (code === 0x22) return at + 1
     if (code === 0x0a || code === 0x0d)
-      return wrong(at, 'a line ends inside a string', 'Close the string with ", or write the line break as \\n.')
+      return syntaxError(at, 'a line ends inside a string', 'Close the string with ", or write the line break as \\n.')
     if (code < 0x20)
-      return wrong(at, `the control character ${nameOf(text, at)} is inside a string`, `Write it as \\u${nameOf(text, at).slice(2)}.`)
+      return syntaxError(
+        at,
+        `the control character ${codePointName(text, at)} is inside a string`,
+        `Write it as \\u${codePointName(text, at).slice(2)}.`,
+      )
     if (code !== 0x5c) {
       at += 1
       continue
     }
-    const end = Math.max(skip(escapeSequence, text, at), skip(cutEscape, text, at))
+    const end = Math.max(skip(escapeSequence, text, at), skip(truncatedEscape, text, at))
     if (end === at)
-      return wrong(at, 'a backslash does not start a valid JSON escape', 'Write a backslash as \\\\, and a character as \\uXXXX.')
+      return syntaxError(at, 'a backslash does not start a valid JSON escape', 'Write a backslash as \\\\, and a character as \\uXXXX.')
     at = end
   }
   return {
@@ -165,23 +171,24 @@ const word = /[\w$.+\-\u00c0-\u1fff\u3040-\ud7ff]+/y
 const number = /^-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?$/
 const keywords = ['true', 'false', 'null']
 
-function endOfWord(text: string, at: number): number | JsonFault {
+function endOfWord(text: string, at: number): number | JsonSyntaxError {
   const end = skip(word, text, at)
   const found = text.slice(at, end)
   if (keywords.includes(found) || number.test(found)) return end
-  if (found === '') return foreign(text, at) ?? notValue(text, at)
+  if (found === '') return foreignSyntaxError(text, at) ?? invalidValueError(text, at)
   if (end === text.length && (number.test(`${found}0`) || keywords.some((keyword) => keyword.startsWith(found))))
     return { kind: 'unfinished', at, what: 'the text ends inside a value', remedy: 'Check whether the text was cut off.' }
-  if (/^[+-]?(?:nan|inf|infinity)$/i.test(found)) return wrong(at, `${found} is not a JSON number`, 'Write a number, a string or null.')
-  if (/^(?:undefined|none|nil|null)$/i.test(found)) return wrong(at, `${found} is not a JSON value`, 'Write null.')
-  if (/^(?:true|false)$/i.test(found)) return wrong(at, `${found} is not a JSON value`, `Write ${found.toLowerCase()}.`)
+  if (/^[+-]?(?:nan|inf|infinity)$/i.test(found))
+    return syntaxError(at, `${found} is not a JSON number`, 'Write a number, a string or null.')
+  if (/^(?:undefined|none|nil|null)$/i.test(found)) return syntaxError(at, `${found} is not a JSON value`, 'Write null.')
+  if (/^(?:true|false)$/i.test(found)) return syntaxError(at, `${found} is not a JSON value`, `Write ${found.toLowerCase()}.`)
   if (/^[\d.+-]/.test(found))
-    return wrong(at, 'a number is malformed', 'Write it like 7, -0.5 or 1e9, without leading zeros, or in double quotes as a string.')
-  return wrong(at, 'a word has no double quotes', 'Put a string in double quotes, and remove text that is not part of the value.')
+    return syntaxError(at, 'a number is malformed', 'Write it like 7, -0.5 or 1e9, without leading zeros, or in double quotes as a string.')
+  return syntaxError(at, 'a word has no double quotes', 'Put a string in double quotes, and remove text that is not part of the value.')
 }
 
-function notValue(text: string, at: number): JsonFault {
-  if (text[at] === '<') return wrong(at, 'an HTML or XML tag begins', 'Use JSON.')
-  if (',:]}'.includes(text[at] as string)) return wrong(at, `a value is missing before "${text[at]}"`, 'Write a value, or null.')
-  return wrong(at, `the character ${nameOf(text, at)} cannot start a value`, 'Remove it, or put the value in double quotes.')
+function invalidValueError(text: string, at: number): JsonSyntaxError {
+  if (text[at] === '<') return syntaxError(at, 'an HTML or XML tag begins', 'Use JSON.')
+  if (',:]}'.includes(text[at] as string)) return syntaxError(at, `a value is missing before "${text[at]}"`, 'Write a value, or null.')
+  return syntaxError(at, `the character ${codePointName(text, at)} cannot start a value`, 'Remove it, or put the value in double quotes.')
 }

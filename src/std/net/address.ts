@@ -7,10 +7,10 @@ export interface Address {
 }
 
 /** host:port, with an IPv6 address in brackets. */
-export const addressOf = ({ host, port }: Address): string => `${host.includes(':') ? `[${host}]` : host}:${port}`
+export const formatAddress = ({ host, port }: Address): string => `${host.includes(':') ? `[${host}]` : host}:${port}`
 
 /** Reads `host`, `host:port` and `[::1]:port`. Null for anything else. */
-export function addressIn(text: string, defaultPort: number): Address | null {
+export function parseAddress(text: string, defaultPort: number): Address | null {
   const [, inBrackets, name, digits = defaultPort] = /^(?:\[([\da-f:.]+)\]|([\w.-]+))(?::(\d{1,5}))?$/i.exec(text) ?? []
   const [host, port] = [inBrackets ?? name, Number(digits)]
   return host === undefined || port < 1 || port > 65_535 ? null : { host, port }

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import { traceparentIn } from './traceparent.ts'
+import { parseTraceparent } from './traceparent.ts'
 
 test('the same traceparent twice names its trace, and two different ones name none', () => {
   const parent = `00-${'a'.repeat(32)}-${'b'.repeat(16)}-01`
-  expect(traceparentIn(`${parent}, ${parent}`)).toBe(parent)
-  expect(traceparentIn(`${parent}, ${parent.replace('a', 'c')}`)).toBeUndefined()
+  expect(parseTraceparent(`${parent}, ${parent}`)).toBe(parent)
+  expect(parseTraceparent(`${parent}, ${parent.replace('a', 'c')}`)).toBeUndefined()
 })

@@ -9,7 +9,7 @@ export const memoryBytes = (): number => Math.min(totalmem(), process.constraine
 export const freeMemoryBytes = (): number => Math.min(freemem(), process.availableMemory())
 
 /** The disk that a path is on. What only root may fill is neither used nor free. */
-export function diskOf(path: string): { readonly usedBytes: number; readonly freeBytes: number } {
+export function diskUsage(path: string): { readonly usedBytes: number; readonly freeBytes: number } {
   const { blocks, bfree, bavail, bsize } = statfsSync(path)
   return { usedBytes: (blocks - bfree) * bsize, freeBytes: bavail * bsize }
 }

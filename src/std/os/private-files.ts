@@ -44,7 +44,7 @@ const [setgid, sticky] = [0o2000, 0o1000]
 /** As many as Linux follows. */
 const linksMax = 40
 /** O_PATH of Linux: names a file without opening it, so that closing it drops no lock. */
-const pathOnly = 0o10000000
+const oPathFlag = 0o10000000
 
 /** With the folders above it that are missing. A folder that exists keeps its mode. */
 export function makeFolder(path: string): void {
@@ -58,7 +58,7 @@ export function makeFolderForOwner(path: string): void {
   makeFolderForOwner(parent)
   makeFolder(path)
   const { uid, gid } = statSync(parent)
-  if (isRoot()) attempt(() => changeItself(path, uid, gid, folderMode | (statSync(path).mode & setgid)))
+  if (isRoot()) attempt(() => setOwnerAndModeNoFollow(path, uid, gid, folderMode | (statSync(path).mode & setgid)))
 }
 
 /** The text of a file that nobody but this user can have written or read; else null. */
@@ -105,7 +105,7 @@ export function createFile(path: string, ownerOf?: string): number {
 /** A file that is there is removed first: its mode may be any. */
 export function writeFile(path: string, text: string, ownerOf?: string): void {
   rmSync(path, { force: true })
-  fill(createFile(path, ownerOf), text)
+  writeAndClose(createFile(path, ownerOf), text)
 }
 
 /** Replaces at once a file without secrets that another program reads. It keeps its mode and owner; a new one is 0644. */
@@ -116,7 +116,7 @@ export function publishFile(path: string, text: string): void {
   const hasOwner = old !== undefined && succeeds(() => fchownSync(file, old.uid, old.gid))
   // Under another owner, the old mode might shut its reader out.
   attempt(() => fchmodSync(file, ((old?.mode ?? 0) & 0o777) | (hasOwner ? 0 : 0o644)))
-  fill(file, text)
+  writeAndClose(file, text)
   renameSync(fresh, path)
 }
 
@@ -128,8 +128,8 @@ export function publishFile(path: string, text: string): void {
 export function makeDatabaseFile(path: string): void {
   const file = path.startsWith('file:') ? attempt(() => fileOfUri(path)) : path
   if (!hasModes || file === undefined || file === '' || path.includes(':memory:')) return
-  const real = behindLinks(file)
-  if (existsSync(real)) narrowLogs(real)
+  const real = resolveSymlinks(file)
+  if (existsSync(real)) restrictSqliteLogs(real)
   else if (!succeeds(() => linkEmptyFile(real))) attempt(() => closeSync(createFile(real)))
 }
 
@@ -150,13 +150,13 @@ function linkEmptyFile(path: string): void {
   }
 }
 
-function narrowLogs(database: string): void {
+function restrictSqliteLogs(database: string): void {
   const allowed = statOf(database)?.mode ?? 0o777
-  for (const end of ['-wal', '-shm', '-journal']) narrow(database + end, allowed)
+  for (const end of ['-wal', '-shm', '-journal']) restrictMode(database + end, allowed)
 }
 
 /** Where a path leads, also when nothing is there yet. */
-function behindLinks(path: string): string {
+function resolveSymlinks(path: string): string {
   let real = path
   for (let links = 0; links < linksMax; links++) {
     const next = attempt(() => resolve(realpathSync(dirname(real)), readlinkSync(real)))
@@ -171,19 +171,19 @@ function behindLinks(path: string): string {
  * `main`: users share a file by its mode, and root works on the files of others.
  * Without `main` it is private.
  */
-export function followFile(path: string, main?: string): void {
+export function inheritPermissions(path: string, main?: string): void {
   const found = attempt(() => lstatSync(path))
   if (!hasModes || found === undefined || !isOwn(found)) return
   const { uid, gid, mode } = (main === undefined ? undefined : statOf(main)) ?? { uid: found.uid, gid: found.gid, mode: 0 }
   const writers = (0o700 | (mode & 0o020 ? 0o070 : 0) | (mode & 0o002 ? 0o007 : 0)) & (found.isDirectory() ? 0o777 : 0o666)
   const user = isRoot() ? uid : found.uid
   if ((found.mode & 0o777) === writers && found.uid === user && found.gid === gid) return
-  attempt(() => changeItself(path, user, gid, writers))
+  attempt(() => setOwnerAndModeNoFollow(path, user, gid, writers))
 }
 
 /** Whoever may write the folder can put a link in the place of `path` at any moment. */
-function changeItself(path: string, uid: number, gid: number, mode: number): void {
-  const file = process.platform === 'linux' ? openSync(path, pathOnly | constants.O_NOFOLLOW) : null
+function setOwnerAndModeNoFollow(path: string, uid: number, gid: number, mode: number): void {
+  const file = process.platform === 'linux' ? openSync(path, oPathFlag | constants.O_NOFOLLOW) : null
   try {
     const found = file === null ? lstatSync(path) : fstatSync(file)
     if (found.isSymbolicLink() || !isOwn(found) || (!found.isDirectory() && found.nlink > 1)) return
@@ -200,31 +200,31 @@ export function makeFolderFor(path: string, main: string): boolean {
   makeFolder(path)
   const [{ uid }, owner] = [lstatSync(path), statOf(main)]
   if (owner !== undefined && (owner.mode & 0o022) === 0 && ![0, owner.uid, process.geteuid?.() ?? 0].includes(uid)) return false
-  followFile(path, main)
+  inheritPermissions(path, main)
   return true
 }
 
 /** Closes what Headrace alone uses, where every user could use it. A folder that hands down its group (setgid) is a volume of that group. */
-export function tighten(path: string): void {
-  if (!isOpenToAll(path)) return
+export function restrictAccess(path: string): void {
+  if (!isWorldAccessible(path)) return
   const folder = statOf(path)?.isDirectory() === true ? path : dirname(path)
-  narrow(path, (statOf(folder)?.mode ?? 0) & setgid ? 0o7770 : 0o700)
-  if (folder !== path) narrowLogs(path)
+  restrictMode(path, (statOf(folder)?.mode ?? 0) & setgid ? 0o7770 : 0o700)
+  if (folder !== path) restrictSqliteLogs(path)
 }
 
 /** Access for a group is somebody's decision, and so is a folder for all, such as /tmp. */
-export function isOpenToAll(path: string): boolean {
+export function isWorldAccessible(path: string): boolean {
   const mode = statOf(path)?.mode ?? 0
   return hasModes && (mode & 0o006) !== 0 && (mode & sticky) === 0
 }
 
-function narrow(path: string, allowed: number): void {
+function restrictMode(path: string, allowed: number): void {
   const found = attempt(() => lstatSync(path))
   if (found === undefined || found.isSymbolicLink() || !isOwn(found) || (found.mode & 0o077 & ~allowed) === 0) return
   attempt(() => chmodSync(path, found.mode & (allowed | 0o700) & 0o7777))
 }
 
-function fill(file: number, text: string): void {
+function writeAndClose(file: number, text: string): void {
   try {
     writeFileSync(file, text)
   } finally {

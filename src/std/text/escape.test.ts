@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { shown, shownLines } from './escape.ts'
+import { escapeForDisplay, escapeLines } from './escape.ts'
 
 /** By number, so that the test does not repeat the pattern of the code. */
 const ranges = [
@@ -27,8 +27,8 @@ describe('text of others', () => {
   it('is shown without anything that begins a line or gives orders, and a second time changes nothing', () => {
     fc.assert(
       fc.property(anyText, (text) => {
-        expect(unseenIn(shown(text))).toEqual([])
-        expect(shown(shown(text))).toBe(shown(text))
+        expect(unseenIn(escapeForDisplay(text))).toEqual([])
+        expect(escapeForDisplay(escapeForDisplay(text))).toBe(escapeForDisplay(text))
       }),
       seeded,
     )
@@ -38,23 +38,23 @@ describe('text of others', () => {
     const changed: number[] = []
     for (let code = 0; code <= 0x1ffff; code += 1) {
       const character = String.fromCodePoint(code)
-      if ((shown(character) !== character) !== isUnseen(code)) changed.push(code)
+      if ((escapeForDisplay(character) !== character) !== isUnseen(code)) changed.push(code)
     }
     expect(changed).toEqual([])
     const ordinary = 'Köln 東京 می\u200cخواهم שלום हिन्दी 👩\u200d👩\u200d👧 ❤\ufe0f C:\\temp'
-    expect(shown(ordinary)).toBe(ordinary)
+    expect(escapeForDisplay(ordinary)).toBe(ordinary)
   })
 
   it('parses to the same value where it is JSON', () => {
     fc.assert(
       fc.property(anyText, anyText, (name, text) => {
-        expect(JSON.parse(shown(JSON.stringify({ [name]: [text] })))).toEqual({ [name]: [text] })
+        expect(JSON.parse(escapeForDisplay(JSON.stringify({ [name]: [text] })))).toEqual({ [name]: [text] })
       }),
       seeded,
     )
   })
 
   it('stands behind a bar in each further line, where lines are kept', () => {
-    expect(shownLines('Error: a\r\nb\rc\n    at d')).toEqual(['Error: a', '  | b\\rc', '  |     at d'])
+    expect(escapeLines('Error: a\r\nb\rc\n    at d')).toEqual(['Error: a', '  | b\\rc', '  |     at d'])
   })
 })

@@ -1,5 +1,5 @@
 /** The word of `known` that is nearest to `word` by edit distance (Levenshtein), or null when none is near. */
-export function nearest(word: string, known: readonly string[]): string | null {
+export function nearestWord(word: string, known: readonly string[]): string | null {
   let best: string | null = null
   let bestDistance = Math.max(2, Math.floor(word.length / 3)) + 1
   for (const candidate of known) {

@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest'
 import type { TransactionClock } from '../clock.ts'
-import { Cutoff, Deadlines } from './cancellation.ts'
+import { Cancellation, Deadlines } from './cancellation.ts'
 
 /** A clock that stands still until it is moved. */
-class HandClock implements TransactionClock {
+class ManualClock implements TransactionClock {
   #now = 0
   readonly #pauses = new Set<{ readonly until: number; readonly done: () => void }>()
 
@@ -40,22 +40,22 @@ class HandClock implements TransactionClock {
 
 describe('a cutoff', () => {
   it('is heard once, with the first reason', () => {
-    const cutoff = new Cutoff()
-    const heard: unknown[] = []
-    cutoff.on(() => heard.push(cutoff.reason))
-    const off = (): void => void heard.push('off')
-    cutoff.on(off)
-    cutoff.off(off)
-    expect(cutoff.cut).toBe(false)
-    cutoff.now('first')
-    cutoff.now('second')
-    expect([cutoff.cut, heard]).toEqual([true, ['first']])
+    const cancellation = new Cancellation()
+    const fired: unknown[] = []
+    cancellation.on(() => fired.push(cancellation.reason))
+    const off = (): void => void fired.push('off')
+    cancellation.on(off)
+    cancellation.off(off)
+    expect(cancellation.isCancelled).toBe(false)
+    cancellation.cancel('first')
+    cancellation.cancel('second')
+    expect([cancellation.isCancelled, fired]).toEqual([true, ['first']])
   })
 
   it('is the same as its signal, whether that was asked for before or after', () => {
-    const [before, after] = [new Cutoff(), new Cutoff()]
+    const [before, after] = [new Cancellation(), new Cancellation()]
     const { signal } = before
-    for (const cutoff of [before, after]) cutoff.now('why')
+    for (const cancellation of [before, after]) cancellation.cancel('why')
     expect([signal.aborted, signal.reason]).toEqual([true, 'why'])
     expect([after.signal.aborted, after.signal.reason]).toEqual([true, 'why'])
   })
@@ -63,42 +63,42 @@ describe('a cutoff', () => {
 
 describe('deadlines', () => {
   it('are each heard at their time, whatever the order in which they were set', async () => {
-    const clock = new HandClock()
+    const clock = new ManualClock()
     const deadlines = new Deadlines(clock)
-    const heard: number[] = []
+    const fired: number[] = []
     for (const ms of [300, 100, 200]) {
-      deadlines.add(ms, () => heard.push(ms))
+      deadlines.add(ms, () => fired.push(ms))
       await clock.to(0)
     }
     await clock.to(99)
-    expect(heard).toEqual([])
+    expect(fired).toEqual([])
     await clock.to(100)
-    expect(heard).toEqual([100])
+    expect(fired).toEqual([100])
     await clock.to(300)
-    expect(heard.sort()).toEqual([100, 200, 300])
+    expect(fired.sort()).toEqual([100, 200, 300])
   })
 
   it('that are met are not heard, and nothing waits any more when there are none', async () => {
-    const clock = new HandClock()
+    const clock = new ManualClock()
     const deadlines = new Deadlines(clock)
-    const heard: string[] = []
-    const met = deadlines.add(100, () => heard.push('met'))
-    deadlines.add(200, () => heard.push('late'))
+    const fired: string[] = []
+    const met = deadlines.add(100, () => fired.push('met'))
+    deadlines.add(200, () => fired.push('late'))
     met()
     await clock.to(150)
-    expect([heard, clock.pauses]).toEqual([[], 1])
+    expect([fired, clock.pauses]).toEqual([[], 1])
     await clock.to(200)
-    expect([heard, clock.pauses]).toEqual([['late'], 0])
-    const again = deadlines.add(100, () => heard.push('again'))
+    expect([fired, clock.pauses]).toEqual([['late'], 0])
+    const again = deadlines.add(100, () => fired.push('again'))
     expect(clock.pauses).toBe(1)
     again()
     await clock.to(200)
     expect(clock.pauses).toBe(0)
     // One that comes in the turn in which the last one goes is heard all the same.
-    deadlines.add(50, () => heard.push('gone'))()
-    deadlines.add(80, () => heard.push('next'))
+    deadlines.add(50, () => fired.push('gone'))()
+    deadlines.add(80, () => fired.push('next'))
     await clock.to(280)
     await clock.to(360)
-    expect(heard).toEqual(['late', 'next'])
+    expect(fired).toEqual(['late', 'next'])
   })
 })

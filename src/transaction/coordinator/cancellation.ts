@@ -1,5 +1,5 @@
 /**
- * A `Cutoff` ends a transaction from outside: at its deadline, when its caller
+ * A `Cancellation` ends a transaction from outside: at its deadline, when its caller
  * gives up, or when the coordinator closes.
  *
  * Nearly every transaction ends by itself before that. So the AbortSignal is made
@@ -7,17 +7,17 @@
  * would cost more than the rest of the bookkeeping of a transaction.
  */
 import { detach } from '../../std/async/detach.ts'
-import { aborted, bounded } from '../../std/async/timeout.ts'
+import { aborted, withCancellation } from '../../std/async/timeout.ts'
 import type { TransactionClock } from '../clock.ts'
 
-export class Cutoff {
-  #cut = false
+export class Cancellation {
+  #isCancelled = false
   #reason: unknown
   #controller: AbortController | null = null
   readonly #listeners = new Set<() => void>()
 
-  get cut(): boolean {
-    return this.#cut
+  get isCancelled(): boolean {
+    return this.#isCancelled
   }
 
   get reason(): unknown {
@@ -28,15 +28,15 @@ export class Cutoff {
   get signal(): AbortSignal {
     if (this.#controller === null) {
       this.#controller = new AbortController()
-      if (this.#cut) this.#controller.abort(this.#reason)
+      if (this.#isCancelled) this.#controller.abort(this.#reason)
     }
     return this.#controller.signal
   }
 
   /** Once; later reasons are not heard. */
-  now(reason: unknown): void {
-    if (this.#cut) return
-    this.#cut = true
+  cancel(reason: unknown): void {
+    if (this.#isCancelled) return
+    this.#isCancelled = true
     this.#reason = reason
     for (const listener of [...this.#listeners]) listener()
     this.#controller?.abort(reason)
@@ -51,40 +51,40 @@ export class Cutoff {
     this.#listeners.delete(listener)
   }
 
-  /** `unless` without the cost of a signal: waits for `work` until it is cut. */
-  unless<T>(work: PromiseLike<T>): Promise<T | typeof aborted> {
-    const watch = (cut: () => void): (() => void) => {
-      if (this.#cut) cut()
-      else this.on(cut)
-      return () => this.off(cut)
+  /** `race` without the cost of a signal: waits for `work` until it is cut. */
+  race<T>(work: PromiseLike<T>): Promise<T | typeof aborted> {
+    const watch = (onCancel: () => void): (() => void) => {
+      if (this.#isCancelled) onCancel()
+      else this.on(onCancel)
+      return () => this.off(onCancel)
     }
-    return bounded(work, watch, (): typeof aborted => aborted)
+    return withCancellation(work, watch, (): typeof aborted => aborted)
   }
 }
 
-interface Entry {
-  readonly until: number
-  readonly late: () => void
+interface DeadlineEntry {
+  readonly expiresAt: number
+  readonly onTimeout: () => void
 }
 
 /** Many deadlines with one timer, which runs only while there are some. */
 export class Deadlines {
   readonly #clock: TransactionClock
-  readonly #entries = new Set<Entry>()
+  readonly #entries = new Set<DeadlineEntry>()
   #wake: AbortController | null = null
   /** When the timer ends. */
-  #next = Number.POSITIVE_INFINITY
+  #nextExpiresAt = Number.POSITIVE_INFINITY
 
   constructor(clock: TransactionClock) {
     this.#clock = clock
   }
 
-  /** Calls `late` after `timeoutMs`, unless the function that it returns is called before. */
-  add(timeoutMs: number, late: () => void): () => void {
-    const entry: Entry = { until: this.#clock.now() + timeoutMs, late }
+  /** Calls `onTimeout` after `timeoutMs`, unless the function that it returns is called before. */
+  add(timeoutMs: number, onTimeout: () => void): () => void {
+    const entry: DeadlineEntry = { expiresAt: this.#clock.now() + timeoutMs, onTimeout }
     this.#entries.add(entry)
     if (this.#wake === null) detach(this.#run())
-    else if (entry.until < this.#next) this.#wake.abort(null)
+    else if (entry.expiresAt < this.#nextExpiresAt) this.#wake.abort(null)
     return () => {
       this.#entries.delete(entry)
       if (this.#entries.size === 0) this.#wake?.abort(null)
@@ -93,15 +93,15 @@ export class Deadlines {
 
   async #run(): Promise<void> {
     while (this.#entries.size > 0) {
-      this.#next = Number.POSITIVE_INFINITY
-      for (const { until } of this.#entries) this.#next = Math.min(this.#next, until)
+      this.#nextExpiresAt = Number.POSITIVE_INFINITY
+      for (const { expiresAt } of this.#entries) this.#nextExpiresAt = Math.min(this.#nextExpiresAt, expiresAt)
       this.#wake = new AbortController()
-      await this.#clock.pause(Math.max(0, this.#next - this.#clock.now()), this.#wake.signal)
+      await this.#clock.pause(Math.max(0, this.#nextExpiresAt - this.#clock.now()), this.#wake.signal)
       const now = this.#clock.now()
       for (const entry of this.#entries) {
-        if (entry.until > now) continue
+        if (entry.expiresAt > now) continue
         this.#entries.delete(entry)
-        entry.late()
+        entry.onTimeout()
       }
     }
     this.#wake = null

@@ -180,12 +180,12 @@ describe('a transaction', () => {
 
   it('refuses a call after its end, and a transaction inside a transaction', async () => {
     const here = await world()
-    let kept: Database | undefined
+    let leakedHandle: Database | undefined
     await here.coordinator.transaction({}, async (tx) => {
-      kept = tx.database('stock')
-      await take(kept)
+      leakedHandle = tx.database('stock')
+      await take(leakedHandle)
     })
-    await expect(take(kept as Database)).rejects.toEqual(code('transaction-closed'))
+    await expect(take(leakedHandle as Database)).rejects.toEqual(code('transaction-closed'))
     const nested = here.coordinator.transaction({}, async () => {
       await here.coordinator.transaction({}, all)
     })
@@ -273,9 +273,9 @@ describe('a transaction', () => {
 describe('the protocol', () => {
   it('is none, one phase or last resource, as the writes need it, and is told', async () => {
     const here = await world()
-    const told: string[] = []
+    const events: string[] = []
     const stop = listen('headrace:transaction', ({ gid, protocol, end, databases }) => {
-      if (parseGid(gid)?.deployment === 'test') told.push(`${protocol} ${end} ${databases.join('+')}`)
+      if (parseGid(gid)?.deployment === 'test') events.push(`${protocol} ${end} ${databases.join('+')}`)
     })
     await here.coordinator.transaction({}, async (tx) => {
       await tx.database('stock').selectIn('t', 'id', ['x'], { lock: false })
@@ -290,7 +290,7 @@ describe('the protocol', () => {
       expect(tx.explain()).toMatchObject({ protocol: 'last-resource', commit: 'stock', prepare: ['orders', 'wallet'], waitsForDisk: 2 })
     })
     stop()
-    expect(told).toEqual(['none committed stock', 'one-phase committed stock+wallet', 'last-resource committed stock+orders+wallet'])
+    expect(events).toEqual(['none committed stock', 'one-phase committed stock+wallet', 'last-resource committed stock+orders+wallet'])
   })
 
   it('keeps the decision in a database that was not written to, when that one is home', async () => {
@@ -352,8 +352,8 @@ describe('the protocol', () => {
 describe('many transactions that wait for one database', () => {
   it('go on behind the answer without a warning of the process', async () => {
     const warnings: Error[] = []
-    const hear = (warning: Error): void => void warnings.push(warning)
-    process.on('warning', hear)
+    const onWarning = (warning: Error): void => void warnings.push(warning)
+    process.on('warning', onWarning)
     const here = await world(
       { phase2WaitMs: 0, closeTimeoutMs: 50 },
       { wallet: { fault: (call) => (call === 'commitPrepared' ? 'lost-before' : null) } },
@@ -366,7 +366,7 @@ describe('many transactions that wait for one database', () => {
     }
     expect(here.coordinator.counts.unfinished).toBe(15)
     await here.coordinator.close()
-    process.off('warning', hear)
+    process.off('warning', onWarning)
     expect(warnings).toEqual([])
   })
 })
@@ -410,9 +410,9 @@ describe('a commit whose connection is lost', () => {
   it('is never told as undone once another process may have dropped the decision', async () => {
     const here = await world({ settleWaitMs: 5 })
     const other = await world({ graceMs: 0 }, {}, here.stores)
-    const away = Array.from({ length: 30 }, () => 'lost-before' as const)
+    const outage = Array.from({ length: 30 }, () => 'lost-before' as const)
     here.plan('stock', 'commit', 'lost-after')
-    here.plan('stock', 'decideAbort', ...away)
+    here.plan('stock', 'decideAbort', ...outage)
     const error: unknown = await here.coordinator.transaction({}, all).catch((thrown: unknown) => thrown)
     const gid = HeadraceError.is(error) ? String(error.details?.['gid']) : ''
     // The other recoverer ends the branches, and drops the decision in the same pass or the next.

@@ -16,7 +16,7 @@ import { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { type TransactionCrashPointName, transactionCrashPointNames } from '../../std/crash-point.ts'
-import { because } from '../../../test/crash/disk.ts'
+import { skipSuffix } from '../../../test/crash/disk.ts'
 import { sampled } from '../../../test/support/sample.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
@@ -30,14 +30,14 @@ const transfers = 3
 /** Each test starts dozens of processes one after the other, which takes long on a busy machine. */
 const timeout = 900_000
 
-interface DatabasePlace {
+interface DatabaseLocation {
   readonly name: string
   readonly engine: 'postgres' | 'mysql' | 'sqlite'
   /** Of SQLite the path of the file. */
   readonly url: string
 }
 
-interface Said {
+interface WorkerOutput {
   readonly begun: string[]
   readonly done: string[]
   readonly killed: boolean
@@ -45,7 +45,7 @@ interface Said {
 
 describe.skipIf(missing !== null)(`a coordinator that is killed${missing === null ? '' : ` (${missing})`}`, { timeout }, () => {
   const folder = mkdtempSync(join(tmpdir(), 'headrace-crash-'))
-  const places: Record<string, DatabasePlace> = {}
+  const places: Record<string, DatabaseLocation> = {}
 
   beforeAll(async () => {
     for (const [name, engine] of [
@@ -86,10 +86,10 @@ describe.skipIf(missing !== null)(`a coordinator that is killed${missing === nul
   const visited = new Set<TransactionCrashPointName>()
 
   const all = Object.entries(sets)
-  const tried = sampled(all, 1)
-  for (const [title, { names, home, visits = [1, 2] }] of tried) {
+  const selected = sampled(all, 1)
+  for (const [title, { names, home, visits = [1, 2] }] of selected) {
     test(`changes ${title} all or none, wherever it is killed, and its recoverer with it`, async () => {
-      const databases = names.map((name) => places[name] as DatabasePlace)
+      const databases = names.map((name) => places[name] as DatabaseLocation)
       for (const [index, point] of own.entries()) {
         if (names.length === 1 && ofSeveral.includes(point)) continue
         // Commits of a file may be so quick that all are forgotten at once.
@@ -116,12 +116,12 @@ describe.skipIf(missing !== null)(`a coordinator that is killed${missing === nul
     })
   }
 
-  const sampleOnly = tried.length < all.length ? 'skipped: a sample of the cases ran' : null
-  test.skipIf(sampleOnly !== null)(`visits every point${because(sampleOnly)}`, () => {
+  const sampleOnly = selected.length < all.length ? 'skipped: a sample of the cases ran' : null
+  test.skipIf(sampleOnly !== null)(`visits every point${skipSuffix(sampleOnly)}`, () => {
     expect([...visited].sort()).toEqual([...transactionCrashPointNames].sort())
   })
 
-  async function check(names: readonly string[], databases: readonly DatabasePlace[], work: Said, where: string): Promise<void> {
+  async function check(names: readonly string[], databases: readonly DatabaseLocation[], work: WorkerOutput, where: string): Promise<void> {
     const deployment: Deployment = await openDeployment({ deployment: 'crash', databases: await Promise.all(databases.map(connect)) })
     try {
       for (const participant of deployment.participants.values())
@@ -144,13 +144,13 @@ describe.skipIf(missing !== null)(`a coordinator that is killed${missing === nul
   }
 })
 
-function connect(place: DatabasePlace | undefined): Promise<Participant> {
-  const { name, engine, url } = place as DatabasePlace
+function connect(location: DatabaseLocation | undefined): Promise<Participant> {
+  const { name, engine, url } = location as DatabaseLocation
   if (engine === 'sqlite') return sqlite(name, { file: url, schema }).connect()
   return engine === 'postgres' ? postgres(name, { url, schema }).connect() : mysql(name, { url, schema }).connect()
 }
 
-async function run(spec: Readonly<Record<string, unknown>>, crashAt?: string): Promise<Said> {
+async function run(spec: Readonly<Record<string, unknown>>, crashAt?: string): Promise<WorkerOutput> {
   const child = spawn(process.execPath, [fileURLToPath(new URL('../test-support/worker.mjs', import.meta.url)), JSON.stringify(spec)], {
     stdio: ['ignore', 'pipe', 'inherit'],
     env: { ...process.env, ...(crashAt === undefined ? {} : { HEADRACE_CRASH_POINT: crashAt }) },

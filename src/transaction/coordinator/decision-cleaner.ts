@@ -16,7 +16,7 @@ import type { TransactionClock } from '../clock.ts'
 import type { CoordinatorLimits } from './options.ts'
 import type { Deployment } from './deployment.ts'
 
-export interface Forgettable {
+export interface CleanupEntry {
   readonly gid: string
   /** Whose decision goes; null when there is none to drop. */
   readonly home: string | null
@@ -24,15 +24,15 @@ export interface Forgettable {
   readonly participants: readonly string[]
 }
 
-export class Forgetter {
+export class DecisionCleaner {
   readonly #deployment: Deployment
   readonly #limits: CoordinatorLimits
   readonly #clock: TransactionClock
-  readonly #waiting = new Map<string, Forgettable>()
-  readonly #life = new Lifetime()
-  #runs = false
-  #hasGivenUp = false
-  #dropped = 0
+  readonly #pending = new Map<string, CleanupEntry>()
+  readonly #lifetime = new Lifetime()
+  #isRunning = false
+  #isAborted = false
+  #overflowCount = 0
 
   constructor(deployment: Deployment, limits: CoordinatorLimits, clock: TransactionClock) {
     this.#deployment = deployment
@@ -40,77 +40,81 @@ export class Forgetter {
     this.#clock = clock
   }
 
-  get waiting(): number {
-    return this.#waiting.size
+  get pending(): number {
+    return this.#pending.size
   }
 
   /** How many entries had no room; recovery drops their decisions later. */
   get leftToRecovery(): number {
-    return this.#dropped
+    return this.#overflowCount
   }
 
   has(gid: string): boolean {
-    return this.#waiting.has(gid)
+    return this.#pending.has(gid)
   }
 
-  add(entry: Forgettable): void {
-    if (this.#waiting.size >= this.#limits.forgetMax) {
-      const [oldest] = this.#waiting.keys()
-      this.#waiting.delete(oldest as string)
-      this.#dropped += 1
+  add(entry: CleanupEntry): void {
+    if (this.#pending.size >= this.#limits.forgetMax) {
+      const [oldest] = this.#pending.keys()
+      this.#pending.delete(oldest as string)
+      this.#overflowCount += 1
     }
-    this.#waiting.set(entry.gid, entry)
-    if (this.#runs || this.#life.isOver) return
-    this.#runs = true
-    detach(this.#life.keep(this.#run()))
+    this.#pending.set(entry.gid, entry)
+    if (this.#isRunning || this.#lifetime.isClosed) return
+    this.#isRunning = true
+    detach(this.#lifetime.track(this.#run()))
   }
 
   /** Makes a last round, after the one that is under way. */
   close(): Promise<void> {
-    return this.#life.close(async () => {
-      await this.#life.settled()
-      await this.#round()
+    return this.#lifetime.close(async () => {
+      await this.#lifetime.settled()
+      await this.#runRound()
     })
   }
 
   /** Drops nothing more: recovery finds the decisions that are left. */
-  giveUp(): void {
-    this.#hasGivenUp = true
-    this.#life.end()
+  abort(): void {
+    this.#isAborted = true
+    this.#lifetime.end()
   }
 
   async #run(): Promise<void> {
-    while (this.#waiting.size > 0) {
-      await this.#clock.pause(this.#limits.forgetEveryMs, this.#life.signal)
-      if (this.#life.isOver) break
-      await this.#round()
+    while (this.#pending.size > 0) {
+      await this.#clock.pause(this.#limits.forgetEveryMs, this.#lifetime.signal)
+      if (this.#lifetime.isClosed) break
+      await this.#runRound()
     }
-    this.#runs = false
+    this.#isRunning = false
   }
 
   /** One round over everything that waits. A database that fails is left out until the next, so it holds the others up only once. */
-  async #round(): Promise<void> {
-    const entries = [...this.#waiting.values()]
-    const away = new Set<string>()
+  async #runRound(): Promise<void> {
+    const entries = [...this.#pending.values()]
+    const unavailable = new Set<string>()
     for (let from = 0; from < entries.length; from += this.#limits.forgetBatchMax) {
-      await this.#drop(entries.slice(from, from + this.#limits.forgetBatchMax), away)
+      await this.#deleteBatch(entries.slice(from, from + this.#limits.forgetBatchMax), unavailable)
     }
   }
 
-  async #drop(entries: readonly Forgettable[], away: Set<string>): Promise<void> {
+  async #deleteBatch(entries: readonly CleanupEntry[], unavailable: Set<string>): Promise<void> {
     crashPoint('transaction.before-forget')
-    const homeOf = ({ home }: Forgettable): string[] => (home === null ? [] : [home])
-    const othersOf = ({ home, participants }: Forgettable): string[] => participants.filter((name) => name !== home)
-    const undecided = await this.#dropAt(entries, homeOf, away)
-    for (const { gid } of await this.#dropAt(undecided, othersOf, away)) this.#waiting.delete(gid)
+    const homeOf = ({ home }: CleanupEntry): string[] => (home === null ? [] : [home])
+    const othersOf = ({ home, participants }: CleanupEntry): string[] => participants.filter((name) => name !== home)
+    const decisionDeleted = await this.#deleteFrom(entries, homeOf, unavailable)
+    for (const { gid } of await this.#deleteFrom(decisionDeleted, othersOf, unavailable)) this.#pending.delete(gid)
   }
 
-  /** Drops each entry in the databases that `where` names, side by side. Returns the entries that are gone from all of them. */
-  async #dropAt(entries: readonly Forgettable[], where: (entry: Forgettable) => string[], away: Set<string>): Promise<Forgettable[]> {
-    if (this.#hasGivenUp) return []
+  /** Drops each entry in the databases that `databasesOf` names, side by side. Returns the entries that are gone from all of them. */
+  async #deleteFrom(
+    entries: readonly CleanupEntry[],
+    databasesOf: (entry: CleanupEntry) => string[],
+    unavailable: Set<string>,
+  ): Promise<CleanupEntry[]> {
+    if (this.#isAborted) return []
     const byName = new Map<string, string[]>()
     for (const entry of entries) {
-      for (const name of where(entry)) {
+      for (const name of databasesOf(entry)) {
         const gids = byName.get(name) ?? []
         gids.push(entry.gid)
         byName.set(name, gids)
@@ -118,14 +122,14 @@ export class Forgetter {
     }
     await Promise.all(
       [...byName].map(async ([name, gids]) => {
-        if (away.has(name)) return
+        if (unavailable.has(name)) return
         try {
           await (this.#deployment.participants.get(name) ?? this.#deployment.logs.get(name))?.forget(gids)
         } catch {
-          away.add(name)
+          unavailable.add(name)
         }
       }),
     )
-    return entries.filter((entry) => !where(entry).some((name) => away.has(name)))
+    return entries.filter((entry) => !databasesOf(entry).some((name) => unavailable.has(name)))
   }
 }

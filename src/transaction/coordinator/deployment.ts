@@ -5,7 +5,7 @@
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ConnectOptions, DecisionLog, Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
-import { checkDeployment, gidPrefix, type GidParts, homeless, homeTag } from './gid.ts'
+import { checkDeployment, gidPrefix, type GidParts, noHomeTag, homeTag } from './gid.ts'
 
 export interface DeploymentOptions {
   /** 1 to 12 lower-case letters and digits, the same for all nodes; deployments that share a database do not touch each other's transactions. */
@@ -74,13 +74,13 @@ export async function openDeployment(
   }
 }
 
-function isHandle(given: ParticipantHandle | Participant | undefined): given is ParticipantHandle {
-  return given !== undefined && 'connect' in given && typeof given.connect === 'function'
+function isHandle(database: ParticipantHandle | Participant | undefined): database is ParticipantHandle {
+  return database !== undefined && 'connect' in database && typeof database.connect === 'function'
 }
 
 /** Two names with one digest would make two homes look like one. */
 function checkDistinct(names: readonly string[]): void {
-  const tags = new Map<string, string>([[homeless, '(none)']])
+  const tags = new Map<string, string>([[noHomeTag, '(none)']])
   for (const name of names) {
     const other = tags.get(homeTag(name))
     if (other === name) throw new HeadraceError('option-invalid', `Two databases are named '${name}'. Give each a name of its own.`)

@@ -22,9 +22,9 @@ import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { openDeployment } from './deployment.ts'
 import { listDoubts } from './in-doubt.ts'
-import { because, whyNoStrace } from '../../../test/crash/disk.ts'
+import { skipSuffix, whyNoStrace } from '../../../test/crash/disk.ts'
 
-const why = whyNoStrace() ?? serverMissing('postgres')
+const skipReason = whyNoStrace() ?? serverMissing('postgres')
 const schema = `create table if not exists account (name varchar(40) primary key, balance bigint not null);
   create table if not exists entry (id varchar(40) primary key, amount bigint not null)`
 const syncs = 'fdatasync,fsync'
@@ -43,7 +43,7 @@ interface Line {
   readonly code?: string
 }
 
-describe.skipIf(why !== null)(`an fsync that fails in the commit of home${because(why)}`, { timeout }, () => {
+describe.skipIf(skipReason !== null)(`an fsync that fails in the commit of home${skipSuffix(skipReason)}`, { timeout }, () => {
   let url: string
   const folder = mkdtempSync(join(tmpdir(), 'headrace-fsync-'))
   const places = (): Record<string, { name: string; engine: 'postgres' | 'sqlite'; url: string }> => ({
@@ -133,9 +133,9 @@ async function run(
   under: readonly string[] = [],
 ): Promise<{ readonly lines: readonly Line[]; readonly ended: number | null }> {
   const worker = [process.execPath, fileURLToPath(new URL('../test-support/worker.mjs', import.meta.url)), JSON.stringify(spec)]
-  const [program = '', ...given] = [...under, ...worker]
+  const [program = '', ...args] = [...under, ...worker]
   // A start that the disk refuses ends with a stack: what it says is not looked at.
-  const child = spawn(program, given, { stdio: ['ignore', 'pipe', under.length > 0 ? 'ignore' : 'inherit'] })
+  const child = spawn(program, args, { stdio: ['ignore', 'pipe', under.length > 0 ? 'ignore' : 'inherit'] })
   const lines: Line[] = []
   const reading = createInterface({ input: child.stdout })
   reading.on('line', (text) => lines.push(JSON.parse(text) as Line))

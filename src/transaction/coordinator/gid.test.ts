@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { gidPattern } from '../../databases/participant-contract.ts'
-import { checkDeployment, checkNode, gidPrefix, GidSource, homeless, homeTag, parseGid, retirementGid } from './gid.ts'
+import { checkDeployment, checkNode, gidPrefix, GidSource, noHomeTag, homeTag, parseGid, retirementGid } from './gid.ts'
 
 describe('a gid', () => {
   it('fits every engine, with the longest of everything in it', () => {
@@ -14,7 +14,7 @@ describe('a gid', () => {
 
   it('says who made it, and where its decision is', () => {
     const source = new GidSource({ deployment: 'shop', node: 'n1', epoch: 77 })
-    source.next(homeless)
+    source.next(noHomeTag)
     const parts = parseGid(source.next(homeTag('stock')))
     expect(parts).toMatchObject({
       deployment: 'shop',
@@ -24,30 +24,30 @@ describe('a gid', () => {
       number: 2,
       incarnation: source.incarnation,
     })
-    expect(parseGid(new GidSource({ deployment: 'shop', node: 'n1' }).next(homeless))).toMatchObject({ epoch: null, home: homeless })
+    expect(parseGid(new GidSource({ deployment: 'shop', node: 'n1' }).next(noHomeTag))).toMatchObject({ epoch: null, home: noHomeTag })
   })
 
   it('is never made twice, nor taken for one of another coordinator', () => {
     const one = new GidSource({ deployment: 'shop', node: 'n1', epoch: 1 })
     const two = new GidSource({ deployment: 'shop', node: 'n1', epoch: 1 })
-    const gids = [one, two].flatMap((source) => Array.from({ length: 1_000 }, () => source.next(homeless)))
+    const gids = [one, two].flatMap((source) => Array.from({ length: 1_000 }, () => source.next(noHomeTag)))
     expect(new Set(gids).size).toBe(2_000)
     const parts = parseGid(gids[0] as string)
-    expect(parts !== null && one.made(parts)).toBe(true)
-    expect(parts !== null && two.made(parts)).toBe(false)
+    expect(parts !== null && one.isOwn(parts)).toBe(true)
+    expect(parts !== null && two.isOwn(parts)).toBe(false)
     one.renew()
-    expect(parts !== null && one.made(parts)).toBe(true)
-    expect(parseGid(one.next(homeless))?.incarnation).not.toBe(parts?.incarnation)
+    expect(parts !== null && one.isOwn(parts)).toBe(true)
+    expect(parseGid(one.next(noHomeTag))?.incarnation).not.toBe(parts?.incarnation)
   })
 
   it('of one deployment does not start like one of another', () => {
-    const gid = new GidSource({ deployment: 'shop2', node: 'n' }).next(homeless)
+    const gid = new GidSource({ deployment: 'shop2', node: 'n' }).next(noHomeTag)
     expect(gid.startsWith(gidPrefix('shop'))).toBe(false)
     expect(gid.startsWith(gidPrefix('shop2'))).toBe(true)
   })
 
   it('keeps number 0 for the end of an incarnation', () => {
-    const gid = new GidSource({ deployment: 'shop', node: 'n' }).next(homeless)
+    const gid = new GidSource({ deployment: 'shop', node: 'n' }).next(noHomeTag)
     const parts = parseGid(gid)
     expect(parts?.number).toBe(1)
     if (parts !== null) expect(parseGid(retirementGid(parts))).toEqual({ ...parts, number: 0 })

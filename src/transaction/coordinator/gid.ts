@@ -42,7 +42,7 @@ export interface GidParts {
 }
 
 /** The home of transactions whose databases cannot decide: they have one branch that writes, or none. */
-export const homeless = 'nohome'
+export const noHomeTag = 'nohome'
 
 /** Six characters for the name of a log. */
 export function homeTag(name: string): string {
@@ -91,8 +91,8 @@ export interface GidSourceOptions {
 /** Makes the gids of one coordinator. */
 export class GidSource {
   readonly #options: GidSourceOptions
-  readonly #own: string[] = []
-  #number = 0
+  readonly #incarnations: string[] = []
+  #sequence = 0
 
   constructor(options: GidSourceOptions) {
     this.#options = options
@@ -100,28 +100,28 @@ export class GidSource {
   }
 
   get incarnation(): string {
-    return this.#own[0] as string
+    return this.#incarnations[0] as string
   }
 
   next(home: string): string {
-    if (this.#number >= numberMax) this.renew()
-    this.#number += 1
-    const gid = `${this.#options.deployment}_${this.#options.node}_${this.incarnation}_${home}_${this.#number.toString(36)}`
+    if (this.#sequence >= numberMax) this.renew()
+    this.#sequence += 1
+    const gid = `${this.#options.deployment}_${this.#options.node}_${this.incarnation}_${home}_${this.#sequence.toString(36)}`
     if (!gidPattern.test(gid)) throw new HeadraceError('internal', `'${gid}' is not a gid.`)
     return gid
   }
 
   /** Whether this coordinator made it. */
-  made({ node, incarnation }: GidParts): boolean {
-    return node === this.#options.node && this.#own.includes(incarnation)
+  isOwn({ node, incarnation }: GidParts): boolean {
+    return node === this.#options.node && this.#incarnations.includes(incarnation)
   }
 
   /** Goes on as another incarnation. */
   renew(): void {
     const draw = this.#options.randomInt ?? randomInt
     const random = Array.from({ length: randomLength }, () => draw(36).toString(36)).join('')
-    this.#own.unshift(`${this.#options.epoch === undefined ? '' : this.#options.epoch.toString(36)}${random}`)
-    this.#own.length = Math.min(this.#own.length, incarnationsMax)
-    this.#number = 0
+    this.#incarnations.unshift(`${this.#options.epoch === undefined ? '' : this.#options.epoch.toString(36)}${random}`)
+    this.#incarnations.length = Math.min(this.#incarnations.length, incarnationsMax)
+    this.#sequence = 0
   }
 }

@@ -14,36 +14,36 @@
  */
 import type { Database } from '../../databases/contract.ts'
 import { checkNames } from '../../std/options/bounds.ts'
-import { tell } from '../../std/diagnostics.ts'
+import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BranchEnd, Decision, DecisionLog, PartitionEpoch } from '../../databases/participant-contract.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { detach } from '../../std/async/detach.ts'
-import { aborted, unless } from '../../std/async/timeout.ts'
+import { aborted, withAbort } from '../../std/async/timeout.ts'
 import { Branches } from './branches.ts'
-import { inTime, type TransactionClock } from '../clock.ts'
-import type { Cutoff } from './cancellation.ts'
-import { decideOwn } from './unconfirmed-commits.ts'
+import { withClockTimeout, type TransactionClock } from '../clock.ts'
+import type { Cancellation } from './cancellation.ts'
+import { abortUnlessDecided } from './unconfirmed-commits.ts'
 import type { PhaseTwo } from './phase-two.ts'
-import type { Forgetter } from './decision-cleaner.ts'
+import type { DecisionCleaner } from './decision-cleaner.ts'
 import type { GidSource } from './gid.ts'
 import type { CommitOptions, CommitReceipt, GlobalTransaction, PreparedTransaction } from '../global-transaction-contract.ts'
 import type { CoordinatorLimits } from './options.ts'
 import { type Plan, planCommit, type Protocol } from './planner.ts'
-import type { LostCommits } from './unconfirmed-commits.ts'
+import type { UnconfirmedCommits } from './unconfirmed-commits.ts'
 import type { Deployment } from './deployment.ts'
-import type { Failure, StatsBook } from './stats.ts'
+import type { Failure, StatsCollector } from './stats.ts'
 
 /** What the coordinator shares with its transactions. */
-export interface TransactionParts {
+export interface TransactionDependencies {
   readonly deployment: Deployment
   readonly limits: CoordinatorLimits
   readonly clock: TransactionClock
   readonly gids: GidSource
   readonly phaseTwo: PhaseTwo
-  readonly forgetter: Forgetter
-  readonly lostCommits: LostCommits
-  readonly stats: StatsBook
+  readonly decisionCleaner: DecisionCleaner
+  readonly unconfirmedCommits: UnconfirmedCommits
+  readonly stats: StatsCollector
   /** Gids of transactions under way here: recovery leaves them alone. */
   readonly live: Set<string>
 }
@@ -56,7 +56,7 @@ export interface TransactionStart {
   readonly statementTimeoutMs: number
   readonly lockTimeoutMs: number | undefined
   /** Cut at the deadline, or when the caller gives up; its reason is thrown. */
-  readonly cutoff: Cutoff
+  readonly cancellation: Cancellation
   readonly attempt: number
   readonly startedAt: number
   /** Called when the transaction has ended: the next one may run. */
@@ -67,33 +67,33 @@ export class OpenTransaction implements GlobalTransaction {
   readonly gid: string
   readonly home: string | null
   readonly names: readonly string[]
-  readonly #parts: TransactionParts
+  readonly #dependencies: TransactionDependencies
   readonly #start: TransactionStart
   readonly #branches: Branches
   /** Ends statements under way. Never fired once a decision may be on its way. */
-  readonly #breaker = new AbortController()
+  readonly #statementAbort = new AbortController()
   readonly #startedAt: number
   #state: 'open' | 'committing' | 'ended' = 'open'
   #prepareMs = 0
   #decideMs = 0
-  #ending: Promise<void> | null = null
+  #aborting: Promise<void> | null = null
   /** Branches that are prepared or committed: `abort` does not undo them any more. */
-  readonly #beyond = new Set<string>()
+  readonly #preparedOrCommitted = new Set<string>()
   /** Phase 2, if it began when home told how a lost commit had ended. */
   #finishing: Promise<boolean> | null = null
 
-  constructor(parts: TransactionParts, start: TransactionStart) {
-    this.#parts = parts
+  constructor(dependencies: TransactionDependencies, start: TransactionStart) {
+    this.#dependencies = dependencies
     this.#start = start
     this.gid = start.gid
     this.home = start.home
     this.names = start.names
     this.#startedAt = start.startedAt
     const { gid, epochs, statementTimeoutMs, lockTimeoutMs } = start
-    const branchStart = { gid, epochs, statementTimeoutMs, lockTimeoutMs, signal: this.#breaker.signal }
-    this.#branches = new Branches(parts.deployment, branchStart, start.names)
-    parts.live.add(gid)
-    start.cutoff.on(this.#onDeadline)
+    const branchStart = { gid, epochs, statementTimeoutMs, lockTimeoutMs, signal: this.#statementAbort.signal }
+    this.#branches = new Branches(dependencies.deployment, branchStart, start.names)
+    dependencies.live.add(gid)
+    start.cancellation.on(this.#onDeadline)
   }
 
   /** The first statement that failed, and has not been undone by a savepoint. */
@@ -102,12 +102,12 @@ export class OpenTransaction implements GlobalTransaction {
   }
 
   /** Cut at the deadline, or when the caller gives up. */
-  get cutoff(): Cutoff {
-    return this.#start.cutoff
+  get cancellation(): Cancellation {
+    return this.#start.cancellation
   }
 
   /** The databases that were used so far. */
-  get used(): string[] {
+  get usedDatabases(): string[] {
     return this.#branches.all().map((branch) => branch.participant)
   }
 
@@ -120,7 +120,7 @@ export class OpenTransaction implements GlobalTransaction {
   }
 
   async waitForRows(ms: number): Promise<void> {
-    this.#mustBeOpen()
+    this.#assertOpen()
     await this.#branches.waitForRows(ms)
   }
 
@@ -129,27 +129,27 @@ export class OpenTransaction implements GlobalTransaction {
   }
 
   async savepoint(isOwn?: () => boolean): Promise<void> {
-    this.#mustBeOpen()
+    this.#assertOpen()
     await this.#branches.savepoint(isOwn)
   }
 
   async rollbackToSavepoint(): Promise<void> {
-    this.#mustBeOpen()
+    this.#assertOpen()
     await this.#branches.rollbackToSavepoint()
   }
 
   async releaseSavepoint(): Promise<void> {
-    this.#mustBeOpen()
+    this.#assertOpen()
     await this.#branches.releaseSavepoint()
   }
 
   async check(): Promise<void> {
-    this.#mustBeOpen()
+    this.#assertOpen()
     await this.#branches.check()
   }
 
   explain(): Plan {
-    const { deployment } = this.#parts
+    const { deployment } = this.#dependencies
     const branches = this.#branches.all().map(({ participant, wrote }) => {
       const { name, canPrepare, canDecide } = deployment.participant(participant)
       return { name, wrote, canPrepare, canDecide }
@@ -160,12 +160,12 @@ export class OpenTransaction implements GlobalTransaction {
   async commit<T = undefined>(options: CommitOptions<T> = {}): Promise<CommitReceipt<T>> {
     checkNames('commit', options, ['decide'])
     const { decide } = options
-    this.#mustBeOpen()
+    this.#assertOpen()
     this.#state = 'committing'
     await this.#branches.close()
     const plan = this.explain()
     const { vote } = this.#branches
-    if (vote !== null) return this.#fail(this.#why(vote.error), plan, [{ participant: vote.participant, kind: 'statement' }])
+    if (vote !== null) return this.#fail(this.#cancelReasonOr(vote.error), plan, [{ participant: vote.participant, kind: 'statement' }])
     if (plan.protocol === 'unavailable') return this.#fail(new HeadraceError('protocol-unavailable', plan.reasons.join(' ')), plan, [])
     const external = this.#callerDecides
     if (external !== (decide !== undefined)) {
@@ -189,9 +189,9 @@ export class OpenTransaction implements GlobalTransaction {
       this.#state = 'committing'
       const plan = this.explain()
       const vote = this.#branches.vote
-      this.#ending = this.#undo(cause, plan, vote === null ? [] : [{ participant: vote.participant, kind: 'statement' }])
+      this.#aborting = this.#rollBack(cause, plan, vote === null ? [] : [{ participant: vote.participant, kind: 'statement' }])
     }
-    await this.#ending
+    await this.#aborting
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -199,140 +199,147 @@ export class OpenTransaction implements GlobalTransaction {
   }
 
   readonly #onDeadline = (): void => {
-    const { reason } = this.#start.cutoff
-    this.#breaker.abort(reason)
+    const { reason } = this.#start.cancellation
+    this.#statementAbort.abort(reason)
     // A transaction of begin() may have been left by its caller.
     detach(this.abort(reason))
   }
 
   get #log(): DecisionLog | undefined {
-    return this.home === null ? undefined : this.#parts.deployment.logs.get(this.home)
+    return this.home === null ? undefined : this.#dependencies.deployment.logs.get(this.home)
   }
 
   /** Whether the decision is a commit of the caller's own, which is made whatever was written. */
   get #callerDecides(): boolean {
-    return this.home !== null && this.#parts.deployment.isExternal(this.home) && this.#log?.beginDecision === undefined
+    return this.home !== null && this.#dependencies.deployment.isExternal(this.home) && this.#log?.beginDecision === undefined
   }
 
   /** The `decide` of a log that stores decisions by itself. When it throws, everything is undone. */
   async #beginDecision<T>(plan: Plan): Promise<CommitOptions<T>['decide']> {
     try {
-      const commit = await this.cutoff.unless(Promise.resolve(this.#log?.beginDecision?.(this.gid)))
-      if (commit === aborted || commit === undefined) throw this.cutoff.reason
+      const commit = await this.cancellation.race(Promise.resolve(this.#log?.beginDecision?.(this.gid)))
+      if (commit === aborted || commit === undefined) throw this.cancellation.reason
       return ({ participants }) => commit(participants) as Promise<T>
     } catch (error) {
       return this.#fail(error, plan, [])
     }
   }
 
-  #mustBeOpen(): void {
+  #assertOpen(): void {
     if (this.#state === 'open') return
-    if (this.#start.cutoff.cut) throw this.#start.cutoff.reason
+    if (this.#start.cancellation.isCancelled) throw this.#start.cancellation.reason
     throw new HeadraceError('transaction-closed', `The transaction '${this.gid}' has ended, or is being committed.`)
   }
 
   /** Phase 1. Throws when a branch votes to abort; then everything is undone. */
   async #prepare(plan: Plan): Promise<void> {
-    const { clock } = this.#parts
-    const from = clock.now()
+    const { clock } = this.#dependencies
+    const startedAt = clock.now()
     crashPoint('transaction.before-prepare')
-    if (plan.prepare.length === 0 && !this.#start.cutoff.cut) return
+    if (plan.prepare.length === 0 && !this.#start.cancellation.isCancelled) return
     const votes = await Promise.allSettled(
       plan.prepare.map(async (name) => {
         await this.#branches.get(name)?.prepare()
-        this.#beyond.add(name)
+        this.#preparedOrCommitted.add(name)
         crashPoint('transaction.between-prepares')
       }),
     )
-    this.#prepareMs = clock.now() - from
+    this.#prepareMs = clock.now() - startedAt
     const failures = votes.flatMap((vote, index): Failure[] =>
       vote.status === 'rejected' ? [{ participant: plan.prepare[index] as string, kind: 'prepare' }] : [],
     )
-    const no = votes.find((vote) => vote.status === 'rejected')
-    if (no !== undefined) return this.#fail(this.#why(await this.#whyRefused(no.reason)), plan, failures, true)
-    if (this.#start.cutoff.cut) return this.#fail(this.#start.cutoff.reason, plan, [], true)
+    const rejection = votes.find((vote) => vote.status === 'rejected')
+    if (rejection !== undefined) return this.#fail(this.#cancelReasonOr(await this.#explainRefusal(rejection.reason)), plan, failures, true)
+    if (this.#start.cancellation.isCancelled) return this.#fail(this.#start.cancellation.reason, plan, [], true)
   }
 
   /** Returns only when 'commit' is durable. */
   async #decide<T>(plan: Plan, decide: CommitOptions<T>['decide']): Promise<T | undefined> {
-    const { clock, deployment } = this.#parts
+    const { clock, deployment } = this.#dependencies
     // From here on a deadline does not end anything any more.
-    this.#start.cutoff.off(this.#onDeadline)
-    const from = clock.now()
+    this.#start.cancellation.off(this.#onDeadline)
+    const startedAt = clock.now()
     const prepared: PreparedTransaction = { gid: this.gid, participants: plan.prepare }
     const decision: Decision = { ...prepared, verdict: 'commit', decidedAt: Date.now() }
     let decided: T | undefined
     crashPoint('transaction.before-decision')
     try {
-      if (decide !== undefined) decided = await this.#answerOf(Promise.resolve(decide(prepared)))
+      if (decide !== undefined) decided = await this.#awaitDecision(Promise.resolve(decide(prepared)))
       else if (plan.protocol === 'one-phase') await this.#branches.get(plan.commit as string)?.commit()
       else if (plan.home !== null) await (await this.#branches.begin(plan.home)).commit(decision)
-      if (decide === undefined) this.#beyond.add(plan.commit ?? plan.home ?? '')
+      if (decide === undefined) this.#preparedOrCommitted.add(plan.commit ?? plan.home ?? '')
     } catch (error) {
-      const culprit = plan.commit ?? plan.home
-      const failures: Failure[] = culprit !== null && deployment.participants.has(culprit) ? [{ participant: culprit, kind: 'commit' }] : []
+      const committer = plan.commit ?? plan.home
+      const failures: Failure[] =
+        committer !== null && deployment.participants.has(committer) ? [{ participant: committer, kind: 'commit' }] : []
       const unknown = HeadraceError.is(error) && error.code === 'transaction-unknown'
-      if (!unknown) return this.#fail(decide === undefined ? await this.#whyRefused(error) : error, plan, failures, true)
+      if (!unknown) return this.#fail(decide === undefined ? await this.#explainRefusal(error) : error, plan, failures, true)
       // No branch is prepared, so home has no decision to ask for: only the caller can look at its own commit.
       if (decide !== undefined && plan.prepare.length === 0) {
-        detach(this.#parts.lostCommits.start(this.gid, () => Promise.resolve('unknown')))
+        detach(this.#dependencies.unconfirmedCommits.start(this.gid, () => Promise.resolve('unknown')))
         return this.#fail(error, plan, [])
       }
-      await this.#settle(plan, error, failures)
+      await this.#resolveUnconfirmedCommit(plan, error, failures)
     }
     crashPoint('transaction.after-decision')
-    this.#decideMs = clock.now() - from
+    this.#decideMs = clock.now() - startedAt
     return decided
   }
 
   /** A `decide` that outlasts the transaction by `settleWaitMs` counts as a commit whose answer was lost. */
-  async #answerOf<T>(deciding: Promise<T>): Promise<T> {
-    const { clock, limits, phaseTwo } = this.#parts
-    let answer = await this.cutoff.unless(deciding)
-    if (answer === aborted)
-      answer = await inTime<T | typeof aborted, typeof aborted>(clock, unless(deciding, phaseTwo.stopped), limits.settleWaitMs, aborted)
-    if (answer !== aborted) return answer
+  async #awaitDecision<T>(deciding: Promise<T>): Promise<T> {
+    const { clock, limits, phaseTwo } = this.#dependencies
+    let result = await this.cancellation.race(deciding)
+    if (result === aborted)
+      result = await withClockTimeout<T | typeof aborted, typeof aborted>(
+        clock,
+        withAbort(deciding, phaseTwo.stopped),
+        limits.settleWaitMs,
+        aborted,
+      )
+    if (result !== aborted) return result
     const { gid, home } = this
     throw new HeadraceError('transaction-unknown', `decide() of '${gid}' timed out.`, { details: { gid, home } })
   }
 
   /** Finds out how a commit ended whose connection was lost. Returns when it committed. */
-  async #settle(plan: Plan, cause: unknown, failures: readonly Failure[]): Promise<void> {
-    const { clock, limits, lostCommits } = this.#parts
-    const settling = lostCommits.start(this.gid, () => this.#ask(plan))
-    const end = await inTime(clock, settling, limits.settleWaitMs, 'unknown' as const)
+  async #resolveUnconfirmedCommit(plan: Plan, cause: unknown, failures: readonly Failure[]): Promise<void> {
+    const { clock, limits, unconfirmedCommits } = this.#dependencies
+    const settling = unconfirmedCommits.start(this.gid, () => this.#queryResult(plan))
+    const end = await withClockTimeout(clock, settling, limits.settleWaitMs, 'unknown' as const)
     if (end === 'committed') {
-      this.#beyond.add(plan.commit ?? plan.home ?? '')
+      this.#preparedOrCommitted.add(plan.commit ?? plan.home ?? '')
       return
     }
-    await this.#branches.abort(this.#beyond)
+    await this.#branches.abort(this.#preparedOrCommitted)
     if (end === 'aborted') {
       const lost = new HeadraceError('engine-unavailable', 'The connection was lost during the commit, and nothing was committed.', {
         cause,
       })
-      throw this.#told(lost, plan, 'aborted', failures)
+      throw this.#recordEnd(lost, plan, 'aborted', failures)
     }
     const unknown = new HeadraceError(
       'transaction-unknown',
       `It is not known yet how '${this.gid}' ended. Recovery determines the result when '${plan.commit ?? plan.home}' is available again.`,
       { details: { gid: this.gid, home: plan.home, participants: plan.prepare }, cause },
     )
-    throw this.#told(unknown, plan, 'unknown', failures)
+    throw this.#recordEnd(unknown, plan, 'unknown', failures)
   }
 
   /** Asks until there is an answer, and ends the branches by it. */
-  async #ask(plan: Plan): Promise<BranchEnd | 'unknown'> {
-    const { phaseTwo, forgetter, gids, deployment } = this.#parts
+  async #queryResult(plan: Plan): Promise<BranchEnd | 'unknown'> {
+    const { phaseTwo, decisionCleaner, gids, deployment } = this.#dependencies
     if (plan.protocol === 'one-phase') {
       const name = plan.commit as string
-      const end = await phaseTwo.insist(name, () => deployment.participant(name).settle(this.gid))
+      const end = await phaseTwo.retryUntilDone(name, () => deployment.participant(name).settle(this.gid))
       if (end === null) return 'unknown'
-      if (end === 'committed') forgetter.add({ gid: this.gid, home: null, participants: [name] })
-      this.#parts.live.delete(this.gid)
+      if (end === 'committed') decisionCleaner.add({ gid: this.gid, home: null, participants: [name] })
+      this.#dependencies.live.delete(this.gid)
       return end
     }
     const log = plan.home === null ? undefined : deployment.logs.get(plan.home)
-    const verdict = log === undefined ? null : await phaseTwo.insist(log.name, () => decideOwn(log, this.gid, plan.prepare))
+    const verdict =
+      log === undefined ? null : await phaseTwo.retryUntilDone(log.name, () => abortUnlessDecided(log, this.gid, plan.prepare))
     if (verdict === null) return 'unknown'
     if (verdict === 'lost') gids.renew()
     const ended = phaseTwo.finish({
@@ -340,80 +347,80 @@ export class OpenTransaction implements GlobalTransaction {
       verdict: verdict === 'commit' ? 'commit' : 'abort',
       participants: plan.prepare,
       home: plan.home,
-      forgetHome: verdict === 'commit',
+      deleteDecision: verdict === 'commit',
     })
     this.#finishing = ended
-    detach(ended.then(() => this.#parts.live.delete(this.gid)))
+    detach(ended.then(() => this.#dependencies.live.delete(this.gid)))
     return verdict === 'commit' ? 'committed' : verdict === 'abort' ? 'aborted' : 'unknown'
   }
 
   /** Phase 2: waits for it, but not for ever. */
   async #finish(plan: Plan): Promise<Pick<CommitReceipt<unknown>, 'finished' | 'finishing'>> {
-    const { clock, phaseTwo, forgetter, limits, live } = this.#parts
-    const alone = plan.protocol === 'one-phase' || plan.prepare.length === 0
-    if (plan.commit !== null && alone) forgetter.add({ gid: this.gid, home: null, participants: [plan.commit] })
-    const finishing = alone
+    const { clock, phaseTwo, decisionCleaner, limits, live } = this.#dependencies
+    const skipsPhaseTwo = plan.protocol === 'one-phase' || plan.prepare.length === 0
+    if (plan.commit !== null && skipsPhaseTwo) decisionCleaner.add({ gid: this.gid, home: null, participants: [plan.commit] })
+    const finishing = skipsPhaseTwo
       ? Promise.resolve(true)
       : (this.#finishing ??
-        phaseTwo.finish({ gid: this.gid, verdict: 'commit', participants: plan.prepare, home: plan.home, forgetHome: true }))
+        phaseTwo.finish({ gid: this.gid, verdict: 'commit', participants: plan.prepare, home: plan.home, deleteDecision: true }))
     detach(finishing.then(() => live.delete(this.gid)))
     const [finished] = await Promise.all([
-      alone ? finishing : inTime(clock, finishing, limits.phase2WaitMs, false),
-      this.#branches.abort(this.#beyond),
+      skipsPhaseTwo ? finishing : withClockTimeout(clock, finishing, limits.phase2WaitMs, false),
+      this.#branches.abort(this.#preparedOrCommitted),
     ])
-    this.#told(null, plan, 'committed', [])
+    this.#recordEnd(null, plan, 'committed', [])
     return { finished, finishing }
   }
 
   /** The error is thrown, never returned: a promise would look at its `then`, and code of the user may throw anything. */
-  async #fail(error: unknown, plan: Plan, failures: readonly Failure[], prepared = false): Promise<never> {
-    await this.#undo(error, plan, failures, prepared)
+  async #fail(error: unknown, plan: Plan, failures: readonly Failure[], mayBePrepared = false): Promise<never> {
+    await this.#rollBack(error, plan, failures, mayBePrepared)
     throw error
   }
 
   /** Undoes every branch. `prepared`: branches of the plan may be prepared. */
-  async #undo(error: unknown, plan: Plan, failures: readonly Failure[], prepared = false): Promise<void> {
-    const { clock, phaseTwo, limits, live } = this.#parts
-    this.#breaker.abort(error)
-    await this.#branches.abort(this.#beyond)
+  async #rollBack(error: unknown, plan: Plan, failures: readonly Failure[], mayBePrepared = false): Promise<void> {
+    const { clock, phaseTwo, limits, live } = this.#dependencies
+    this.#statementAbort.abort(error)
+    await this.#branches.abort(this.#preparedOrCommitted)
     // A prepare whose answer was lost may have happened, and its branch is not undone by its connection.
-    const names = prepared ? plan.prepare : []
+    const names = mayBePrepared ? plan.prepare : []
     const ending =
       names.length === 0
         ? Promise.resolve(true)
-        : phaseTwo.finish({ gid: this.gid, verdict: 'abort', participants: names, home: plan.home, forgetHome: plan.home !== null })
+        : phaseTwo.finish({ gid: this.gid, verdict: 'abort', participants: names, home: plan.home, deleteDecision: plan.home !== null })
     detach(ending.then(() => live.delete(this.gid)))
-    if (names.length > 0) await inTime(clock, ending, limits.phase2WaitMs, false)
-    this.#told(error, plan, 'aborted', failures)
+    if (names.length > 0) await withClockTimeout(clock, ending, limits.phase2WaitMs, false)
+    this.#recordEnd(error, plan, 'aborted', failures)
   }
 
   /** A call that the cutoff has ended knows only that it was ended. */
-  #why(error: unknown): unknown {
-    return this.cutoff.cut ? this.cutoff.reason : error
+  #cancelReasonOr(error: unknown): unknown {
+    return this.cancellation.isCancelled ? this.cancellation.reason : error
   }
 
   /** The engine reports only a conflict; when recovery of another process decided first, the error should say so. */
-  async #whyRefused(error: unknown): Promise<unknown> {
+  async #explainRefusal(error: unknown): Promise<unknown> {
     const log = this.#log
-    const decision = log === undefined ? null : await this.cutoff.unless(log.decision(this.gid)).catch(() => null)
+    const decision = log === undefined ? null : await this.cancellation.race(log.decision(this.gid)).catch(() => null)
     if (decision === aborted || decision?.verdict !== 'abort') return error
     return new HeadraceError('transaction-aborted', undefined, { details: { gid: this.gid }, cause: error })
   }
 
-  #told<E>(error: E, plan: Plan, end: 'committed' | 'aborted' | 'unknown', failures: readonly Failure[]): E {
+  #recordEnd<E>(error: E, plan: Plan, end: 'committed' | 'aborted' | 'unknown', failures: readonly Failure[]): E {
     this.#state = 'ended'
-    this.#start.cutoff.off(this.#onDeadline)
-    const { clock, deployment, stats } = this.#parts
-    const { used } = this
+    this.#start.cancellation.off(this.#onDeadline)
+    const { clock, deployment, stats } = this.#dependencies
+    const { usedDatabases } = this
     const protocol: Protocol | null = plan.protocol === 'unavailable' ? null : plan.protocol
-    stats.attempt(used, protocol, end, failures, end === 'aborted' && failures.length === 0)
-    tell('headrace:transaction', () => ({
+    stats.recordAttempt(usedDatabases, protocol, end, failures, end === 'aborted' && failures.length === 0)
+    publish('headrace:transaction', () => ({
       deployment: deployment.name,
       gid: this.gid,
       protocol: plan.protocol,
       end,
       branches: plan.prepare.length + (plan.commit === null ? 0 : 1),
-      databases: used,
+      databases: usedDatabases,
       attempt: this.#start.attempt,
       failures: failures.map(({ participant, kind }) => ({ database: participant, kind })),
       prepareMs: this.#prepareMs,

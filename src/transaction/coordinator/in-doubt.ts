@@ -6,22 +6,22 @@
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BranchEnd, Decision, DecisionLog, Participant } from '../../databases/participant-contract.ts'
 import { parseGid } from './gid.ts'
-import { provenBy } from './markers.ts'
-import { Permits } from '../../std/async/semaphore.ts'
+import { verdictFromMarkers } from './markers.ts'
+import { Semaphore } from '../../std/async/semaphore.ts'
 import type { Deployment } from './deployment.ts'
 
 /**
  * - `undecided`: prepared, and home has no decision. Recovery will undo it.
  * - `unfinished`: prepared, and decided. Recovery will end it.
- * - `away`: a database of it does not answer. Recovery waits for it.
+ * - `unavailable`: a database of it does not answer. Recovery waits for it.
  * - `home-unknown`: prepared, and the log that keeps its decision is not among those connected here.
- * - `heuristic`: a branch ended otherwise than decided: somebody ended it by hand.
+ * - `heuristicError`: a branch ended otherwise than decided: somebody ended it by hand.
  */
 export type DoubtState = 'undecided' | 'unfinished' | 'away' | 'home-unknown' | 'heuristic'
 
 export interface DoubtBranch {
   readonly participant: string
-  /** `gone`: neither prepared nor marked; `away`: the database does not answer; `unknown`: it is not connected here. */
+  /** `gone`: neither prepared nor marked; `unavailable`: the database does not answer; `unknown`: it is not connected here. */
   readonly state: 'prepared' | BranchEnd | 'gone' | 'away' | 'unknown'
   readonly preparedAt: number | null
 }
@@ -53,20 +53,20 @@ export type DoubtVerdict = 'commit' | 'abort' | 'forget'
 /** Decisions to commit that are read from one log. */
 const decisionsMax = 10_000
 /** Transactions that are looked into at once: more would only wait for connections, and look like a database that is away. */
-const judgedMax = 16
+const concurrencyMax = 16
 
 interface Evidence {
   readonly prepared: Map<string, Map<string, number | null>>
   readonly decisions: Map<string, Decision>
-  readonly away: Set<string>
+  readonly unavailable: Set<string>
 }
 
 /** Every transaction in doubt, oldest first. A database that is away hides its own; what waits for it names it. */
 export async function listDoubts(deployment: Deployment): Promise<Doubt[]> {
-  const evidence = await gather(deployment)
+  const evidence = await gatherEvidence(deployment)
   const gids = new Set([...evidence.prepared.keys(), ...evidence.decisions.keys()])
-  const turns = new Permits(judgedMax)
-  const doubts = await Promise.all([...gids].map((gid) => turns.use(() => judge(deployment, gid, evidence))))
+  const semaphore = new Semaphore(concurrencyMax)
+  const doubts = await Promise.all([...gids].map((gid) => semaphore.use(() => classifyDoubt(deployment, gid, evidence))))
   return doubts.filter((doubt) => doubt !== null).sort((a, b) => (a.since ?? Infinity) - (b.since ?? Infinity))
 }
 
@@ -84,10 +84,10 @@ export async function showDoubt(deployment: Deployment, gid: string): Promise<Do
 export async function resolveDoubt(deployment: Deployment, gid: string, verdict: DoubtVerdict): Promise<void> {
   const doubt = await showDoubt(deployment, gid)
   if (doubt === null) throw new HeadraceError('option-invalid', `'${gid}' is not in doubt. See: headrace tx ls.`)
-  if (verdict === 'forget') return forget(deployment, doubt)
-  mustFollowMarkers(doubt, verdict)
+  if (verdict === 'forget') return forgetDoubt(deployment, doubt)
+  assertMatchesMarkers(doubt, verdict)
   const log = doubt.home === null ? null : (deployment.logs.get(doubt.home) ?? null)
-  if (log !== null) await mustAgree(log, doubt, verdict)
+  if (log !== null) await assertHomeAgrees(log, doubt, verdict)
   const prepared = doubt.branches.filter((branch) => branch.state === 'prepared')
   const ends = await Promise.allSettled(
     prepared.map(({ participant }) =>
@@ -99,7 +99,7 @@ export async function resolveDoubt(deployment: Deployment, gid: string, verdict:
   for (const end of ends) if (end.status === 'rejected') throw end.reason
 }
 
-async function forget(deployment: Deployment, { gid, state, home, branches }: Doubt): Promise<void> {
+async function forgetDoubt(deployment: Deployment, { gid, state, home, branches }: Doubt): Promise<void> {
   if (state !== 'heuristic') {
     throw new HeadraceError(
       'option-invalid',
@@ -121,28 +121,33 @@ async function forget(deployment: Deployment, { gid, state, home, branches }: Do
 }
 
 /** What is committed somewhere must be committed everywhere, and the other way round. */
-function mustFollowMarkers({ gid, home, decision, verdict, branches }: Doubt, wanted: 'commit' | 'abort'): void {
+function assertMatchesMarkers({ gid, home, decision, verdict, branches }: Doubt, wanted: 'commit' | 'abort'): void {
   if (decision !== null) return
-  const refuse = (why: string): HeadraceError => new HeadraceError('option-invalid', `'${gid}' cannot be resolved with '${wanted}': ${why}`)
-  const named = (state: DoubtBranch['state']): string =>
+  const refusalError = (reason: string): HeadraceError =>
+    new HeadraceError('option-invalid', `'${gid}' cannot be resolved with '${wanted}': ${reason}`)
+  const namesInState = (state: DoubtBranch['state']): string =>
     branches
       .filter((branch) => branch.state === state && branch.participant !== home)
       .map(({ participant }) => participant)
       .join(' and ')
-  if (verdict === null && named('away') !== '')
-    throw refuse(
-      `no response from ${named('away')}, where the transaction may have ended. Bring each such database back, or leave it out if it is permanently lost.`,
+  if (verdict === null && namesInState('away') !== '')
+    throw refusalError(
+      `no response from ${namesInState('away')}, where the transaction may have ended. Bring each such database back, or leave it out if it is permanently lost.`,
     )
   if (verdict === null || verdict === wanted) return
-  throw refuse(verdict === 'commit' ? `${named('committed')} committed it.` : `${named('aborted')} rolled it back.`)
+  throw refusalError(verdict === 'commit' ? `${namesInState('committed')} committed it.` : `${namesInState('aborted')} rolled it back.`)
 }
 
 /** A person may not overrule a home that answers. */
-async function mustAgree(log: DecisionLog, { gid, state, branches, decision: seen }: Doubt, verdict: 'commit' | 'abort'): Promise<void> {
+async function assertHomeAgrees(
+  log: DecisionLog,
+  { gid, state, branches, decision: knownDecision }: Doubt,
+  verdict: 'commit' | 'abort',
+): Promise<void> {
   let decision: Decision | null
   try {
     const names = branches.map(({ participant }) => participant)
-    decision = seen ?? (await (verdict === 'abort' ? log.decideAbort(gid, names) : log.decision(gid)))
+    decision = knownDecision ?? (await (verdict === 'abort' ? log.decideAbort(gid, names) : log.decision(gid)))
   } catch (error) {
     // Its commit may be under way: it has listed its decisions a moment ago, or says that the key of this one is held.
     if (state !== 'away' || (HeadraceError.is(error) && error.code === 'sql-busy')) throw error
@@ -157,27 +162,27 @@ async function mustAgree(log: DecisionLog, { gid, state, branches, decision: see
   )
 }
 
-async function gather(deployment: Deployment): Promise<Evidence> {
-  const evidence: Evidence = { prepared: new Map(), decisions: new Map(), away: new Set() }
-  const asked = async <T>(name: string, call: () => Promise<T[]>): Promise<T[]> => {
+async function gatherEvidence(deployment: Deployment): Promise<Evidence> {
+  const evidence: Evidence = { prepared: new Map(), decisions: new Map(), unavailable: new Set() }
+  const listOrMarkUnavailable = async <T>(name: string, call: () => Promise<T[]>): Promise<T[]> => {
     try {
       return await call()
     } catch {
-      evidence.away.add(name)
+      evidence.unavailable.add(name)
       return []
     }
   }
   await Promise.all([
     ...[...deployment.participants.values()].map(async (participant: Participant) => {
       if (!participant.canPrepare) return
-      for (const { gid, preparedAt } of await asked(participant.name, () => participant.prepared(deployment.prefix))) {
+      for (const { gid, preparedAt } of await listOrMarkUnavailable(participant.name, () => participant.prepared(deployment.prefix))) {
         const branches = evidence.prepared.get(gid) ?? new Map<string, number | null>()
         branches.set(participant.name, preparedAt)
         evidence.prepared.set(gid, branches)
       }
     }),
     ...[...deployment.logs.values()].map(async (log) => {
-      for (const decision of await asked(log.name, () => decisionsOf(log, deployment.prefix)))
+      for (const decision of await listOrMarkUnavailable(log.name, () => listDecisions(log, deployment.prefix)))
         evidence.decisions.set(decision.gid, decision)
     }),
   ])
@@ -185,30 +190,34 @@ async function gather(deployment: Deployment): Promise<Evidence> {
 }
 
 /** Aborts stay for good and come first in the list, so the list must reach beyond them. */
-async function decisionsOf(log: DecisionLog, prefix: string): Promise<Decision[]> {
+async function listDecisions(log: DecisionLog, prefix: string): Promise<Decision[]> {
   for (let limit = decisionsMax; ; limit *= 2) {
     const decisions = await log.decisions(prefix, limit)
     if (decisions.length < limit || decisions.filter(({ verdict }) => verdict === 'commit').length >= decisionsMax) return decisions
   }
 }
 
-async function judge(deployment: Deployment, gid: string, { prepared, decisions, away }: Evidence): Promise<Doubt | null> {
+async function classifyDoubt(deployment: Deployment, gid: string, { prepared, decisions, unavailable }: Evidence): Promise<Doubt | null> {
   const parts = parseGid(gid)
   if (parts === null || parts.number === 0) return null
   const home = deployment.homeOf(parts)
-  const here = prepared.get(gid) ?? new Map<string, number | null>()
+  const preparedBranches = prepared.get(gid) ?? new Map<string, number | null>()
   // A branch that was decided after the decisions were listed would look undecided.
-  const decision = decisions.get(gid) ?? (home === null || away.has(home.name) ? null : await home.decision(gid).catch(() => null))
-  const homeTells = home !== null && !away.has(home.name)
+  const decision = decisions.get(gid) ?? (home === null || unavailable.has(home.name) ? null : await home.decision(gid).catch(() => null))
+  const isHomeAvailable = home !== null && !unavailable.has(home.name)
   // Without a decision, nobody says which databases it was in: all are asked.
-  const names = new Set([...here.keys(), ...(decision?.participants ?? (here.size === 0 ? [] : deployment.participants.keys()))])
-  const looked = await Promise.all([...names].map((name) => look(deployment, gid, name, here, away)))
-  const branches = looked.filter(({ state }) => decision !== null || (state !== 'gone' && !(state === 'away' && homeTells)))
-  const verdict = decision?.verdict ?? provenBy(branches.map(({ state }) => (state === 'committed' || state === 'aborted' ? state : null)))
-  const is = (state: DoubtBranch['state']): string[] =>
+  const names = new Set([
+    ...preparedBranches.keys(),
+    ...(decision?.participants ?? (preparedBranches.size === 0 ? [] : deployment.participants.keys())),
+  ])
+  const inspected = await Promise.all([...names].map((name) => inspectBranch(deployment, gid, name, preparedBranches, unavailable)))
+  const branches = inspected.filter(({ state }) => decision !== null || (state !== 'gone' && !(state === 'away' && isHomeAvailable)))
+  const verdict =
+    decision?.verdict ?? verdictFromMarkers(branches.map(({ state }) => (state === 'committed' || state === 'aborted' ? state : null)))
+  const participantsIn = (state: DoubtBranch['state']): string[] =>
     branches.filter((branch) => branch.state === state).map((branch) => branch.participant)
-  const since = [...here.values(), decision?.decidedAt ?? null].filter((each) => each !== null).sort((a, b) => a - b)[0] ?? null
-  const tell = (state: DoubtState, message: string): Doubt => ({
+  const since = [...preparedBranches.values(), decision?.decidedAt ?? null].filter((each) => each !== null).sort((a, b) => a - b)[0] ?? null
+  const buildDoubt = (state: DoubtState, message: string): Doubt => ({
     gid,
     state,
     node: parts.node,
@@ -221,49 +230,55 @@ async function judge(deployment: Deployment, gid: string, { prepared, decisions,
     message,
   })
   if (decision !== null) {
-    const other = decision.verdict === 'commit' ? [...is('aborted'), ...is('gone')] : is('committed')
-    if (other.length > 0 && (await stillDecided(home, gid))) {
-      return tell(
+    const conflicting =
+      decision.verdict === 'commit' ? [...participantsIn('aborted'), ...participantsIn('gone')] : participantsIn('committed')
+    if (conflicting.length > 0 && (await isStillDecided(home, gid))) {
+      return buildDoubt(
         'heuristic',
-        `The decision is to ${decision.verdict}, but somebody ended the transaction differently in ${other.join(', ')}. Compare the databases, then forget the transaction.`,
+        `The decision is to ${decision.verdict}, but somebody ended the transaction differently in ${conflicting.join(', ')}. Compare the databases, then forget the transaction.`,
       )
     }
-    const missing = [...is('away'), ...is('unknown')]
+    const missing = [...participantsIn('away'), ...participantsIn('unknown')]
     if (missing.length > 0 && decision.verdict === 'commit')
-      return tell('away', `The decision is to commit. The transaction is waiting for ${missing.join(', ')}.`)
-    if (is('prepared').length === 0) return null
-    return tell('unfinished', `The decision is to ${decision.verdict}. Recovery finishes the transaction.`)
+      return buildDoubt('away', `The decision is to commit. The transaction is waiting for ${missing.join(', ')}.`)
+    if (participantsIn('prepared').length === 0) return null
+    return buildDoubt('unfinished', `The decision is to ${decision.verdict}. Recovery finishes the transaction.`)
   }
-  if (here.size === 0) return null
-  const ended = verdict === 'commit' ? `${is('committed').join(' and ')} committed it` : `${is('aborted').join(' and ')} rolled it back`
+  if (preparedBranches.size === 0) return null
+  const ended =
+    verdict === 'commit'
+      ? `${participantsIn('committed').join(' and ')} committed it`
+      : `${participantsIn('aborted').join(' and ')} rolled it back`
   const remedy =
     verdict === null
       ? 'Bring that database back, or resolve the transaction by hand.'
       : `But ${ended}, so the other branches must also end with '${verdict}'.`
-  if (home === null) return tell('home-unknown', `The database that stores the transaction's decision is not connected here. ${remedy}`)
-  if (away.has(home.name)) return tell('away', `The transaction's decision is in ${home.name}, which does not respond. ${remedy}`)
-  if (verdict === 'commit') return tell('unfinished', `${home.name} has lost the transaction's decision. ${remedy}`)
-  return tell('undecided', 'The transaction was never decided. Recovery rolls it back.')
+  if (home === null)
+    return buildDoubt('home-unknown', `The database that stores the transaction's decision is not connected here. ${remedy}`)
+  if (unavailable.has(home.name))
+    return buildDoubt('away', `The transaction's decision is in ${home.name}, which does not respond. ${remedy}`)
+  if (verdict === 'commit') return buildDoubt('unfinished', `${home.name} has lost the transaction's decision. ${remedy}`)
+  return buildDoubt('undecided', 'The transaction was never decided. Recovery rolls it back.')
 }
 
 /** Decisions are dropped before markers: a missing marker says something only while the decision is there. */
-async function stillDecided(home: DecisionLog | null, gid: string): Promise<boolean> {
+async function isStillDecided(home: DecisionLog | null, gid: string): Promise<boolean> {
   if (home === null) return true
   return (await home.decision(gid).catch(() => undefined)) !== null
 }
 
-async function look(
+async function inspectBranch(
   deployment: Deployment,
   gid: string,
   name: string,
-  here: ReadonlyMap<string, number | null>,
-  away: ReadonlySet<string>,
+  preparedBranches: ReadonlyMap<string, number | null>,
+  unavailable: ReadonlySet<string>,
 ): Promise<DoubtBranch> {
-  const preparedAt = here.get(name) ?? null
-  if (here.has(name)) return { participant: name, state: 'prepared', preparedAt }
+  const preparedAt = preparedBranches.get(name) ?? null
+  if (preparedBranches.has(name)) return { participant: name, state: 'prepared', preparedAt }
   const participant = deployment.participants.get(name)
   if (participant === undefined) return { participant: name, state: 'unknown', preparedAt }
-  if (away.has(name)) return { participant: name, state: 'away', preparedAt }
+  if (unavailable.has(name)) return { participant: name, state: 'away', preparedAt }
   try {
     const marker = await participant.marker(gid)
     if (marker !== null) return { participant: name, state: marker, preparedAt }

@@ -9,13 +9,17 @@ import type { BranchEnd } from '../../databases/participant-contract.ts'
 import type { Deployment } from './deployment.ts'
 
 /** A commit counts more than an abort: what is committed cannot be undone. */
-export function provenBy(ends: readonly (BranchEnd | null)[]): 'commit' | 'abort' | null {
-  if (ends.includes('committed')) return 'commit'
-  return ends.includes('aborted') ? 'abort' : null
+export function verdictFromMarkers(markers: readonly (BranchEnd | null)[]): 'commit' | 'abort' | null {
+  if (markers.includes('committed')) return 'commit'
+  return markers.includes('aborted') ? 'abort' : null
 }
 
 /** Asks the databases that are not in `except`; those that do not answer prove nothing. */
-export async function askMarkers(deployment: Deployment, gid: string, except: readonly string[]): Promise<'commit' | 'abort' | null> {
+export async function readVerdictFromMarkers(
+  deployment: Deployment,
+  gid: string,
+  except: readonly string[],
+): Promise<'commit' | 'abort' | null> {
   const others = [...deployment.participants.values()].filter(({ name }) => !except.includes(name))
-  return provenBy(await Promise.all(others.map((participant) => participant.marker(gid).catch(() => null))))
+  return verdictFromMarkers(await Promise.all(others.map((participant) => participant.marker(gid).catch(() => null))))
 }

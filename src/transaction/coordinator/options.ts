@@ -55,8 +55,8 @@ export const coordinatorLimitTable = Object.freeze({
 
 export type CoordinatorLimits = { readonly [K in keyof typeof coordinatorLimitTable]: number }
 
-export function checkLimits(given: Optional<CoordinatorLimits>): CoordinatorLimits {
-  const limits = checkBounds(coordinatorLimitTable, given)
+export function checkLimits(options: Optional<CoordinatorLimits>): CoordinatorLimits {
+  const limits = checkBounds(coordinatorLimitTable, options)
   checkOrder(limits, 'retryBaseMs', 'retryMaxMs')
   checkOrder(limits, 'finishBaseMs', 'finishMaxMs')
   return limits

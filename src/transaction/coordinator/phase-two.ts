@@ -5,42 +5,42 @@
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { crashPoint } from '../../std/crash-point.ts'
-import { insist } from '../../std/async/retry.ts'
+import { retry } from '../../std/async/retry.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import type { TransactionClock } from '../clock.ts'
-import type { Forgetter } from './decision-cleaner.ts'
+import type { DecisionCleaner } from './decision-cleaner.ts'
 import type { CoordinatorLimits } from './options.ts'
-import { PermitsByName } from '../../std/async/semaphore.ts'
+import { SemaphoresByName } from '../../std/async/semaphore.ts'
 import type { Deployment } from './deployment.ts'
 
-export interface Ending {
+export interface PhaseTwoTask {
   readonly gid: string
   readonly verdict: 'commit' | 'abort'
   readonly participants: readonly string[]
   readonly home: string | null
   /** Whether the decision at home is dropped afterwards. False when a commit may still be on its way there. */
-  readonly forgetHome: boolean
+  readonly deleteDecision: boolean
 }
 
-export interface PhaseTwoParts {
+export interface PhaseTwoDependencies {
   readonly deployment: Deployment
   readonly limits: CoordinatorLimits
   readonly clock: TransactionClock
   readonly random: () => number
-  readonly forgetter: Forgetter
+  readonly decisionCleaner: DecisionCleaner
   /** Called when a database answers again that was away. */
-  readonly onBack: () => void
+  readonly onDatabaseRecovered: () => void
 }
 
 export class PhaseTwo {
-  readonly #parts: PhaseTwoParts
-  readonly #calls: PermitsByName
-  readonly #life = new Lifetime()
+  readonly #dependencies: PhaseTwoDependencies
+  readonly #semaphores: SemaphoresByName
+  readonly #lifetime = new Lifetime()
   #unfinished = 0
 
-  constructor(parts: PhaseTwoParts) {
-    this.#parts = parts
-    this.#calls = new PermitsByName(parts.limits.finishCallsMax)
+  constructor(dependencies: PhaseTwoDependencies) {
+    this.#dependencies = dependencies
+    this.#semaphores = new SemaphoresByName(dependencies.limits.finishCallsMax)
   }
 
   /** Decided transactions whose branches have not all confirmed, and commits whose end is not known. */
@@ -50,39 +50,39 @@ export class PhaseTwo {
 
   /** Aborts when no call is begun any more. */
   get stopped(): AbortSignal {
-    return this.#life.signal
+    return this.#lifetime.signal
   }
 
   /** Resolves when every branch has ended, true when all did as decided; never rejects. */
-  finish(ending: Ending): Promise<boolean> {
-    return this.keep(this.#finish(ending))
+  finish(task: PhaseTwoTask): Promise<boolean> {
+    return this.track(this.#finish(task))
   }
 
   /** Counts work as unfinished until it is done. */
-  keep<T>(work: Promise<T>): Promise<T> {
+  track<T>(work: Promise<T>): Promise<T> {
     this.#unfinished += 1
-    const over = (): void => {
+    const onSettled = (): void => {
       this.#unfinished -= 1
     }
-    work.then(over, over)
-    return this.#life.keep(work)
+    work.then(onSettled, onSettled)
+    return this.#lifetime.track(work)
   }
 
   /** Resolves with what `call` to this database gives, repeated through errors until it does; null when the coordinator stops before. */
-  async insist<T>(database: string, call: () => Promise<T>): Promise<T | null> {
-    const { clock, limits, random, onBack } = this.#parts
-    const calls = this.#calls.of(database)
+  async retryUntilDone<T>(database: string, call: () => Promise<T>): Promise<T | null> {
+    const { clock, limits, random, onDatabaseRecovered } = this.#dependencies
+    const semaphore = this.#semaphores.of(database)
     let failed = false
     try {
-      const answer = await insist(
+      const result = await retry(
         () =>
-          calls.use(() => {
-            this.#life.check()
+          semaphore.use(() => {
+            this.#lifetime.throwIfClosed()
             return call()
           }),
         {
           // What is decided must be done, whatever the error: a person may have to grant a right first.
-          passes: () => {
+          shouldRetry: () => {
             failed = true
             return true
           },
@@ -93,17 +93,17 @@ export class PhaseTwo {
           pause: (ms, signal) => clock.pause(ms, signal),
         },
       )
-      if (failed) onBack()
-      return answer
+      if (failed) onDatabaseRecovered()
+      return result
     } catch {
       return null
     }
   }
 
   /** Ends one branch; recovery calls this, too. Throws only errors after which another call may succeed. */
-  async endBranch(ending: Ending, name: string): Promise<'ended' | 'heuristic'> {
-    const { deployment } = this.#parts
-    const { gid, verdict, home } = ending
+  async endBranch(task: PhaseTwoTask, name: string): Promise<'ended' | 'heuristic'> {
+    const { deployment } = this.#dependencies
+    const { gid, verdict, home } = task
     try {
       const participant = deployment.participant(name)
       await (verdict === 'commit' ? participant.commitPrepared(gid) : participant.rollbackPrepared(gid))
@@ -116,32 +116,32 @@ export class PhaseTwo {
         return log !== undefined && (await log.decision(gid)) === null ? 'ended' : 'heuristic'
       }
       // The decision is the evidence that outlives this process.
-      await log?.decideAbort(gid, ending.participants)
+      await log?.decideAbort(gid, task.participants)
       return 'heuristic'
     }
   }
 
   /** Begins no call any more, and waits for those under way. */
   stop(): Promise<void> {
-    return this.#life.close()
+    return this.#lifetime.close()
   }
 
   /** Resolves when nothing is unfinished. */
   idle(): Promise<void> {
-    return this.#life.settled()
+    return this.#lifetime.settled()
   }
 
-  async #finish(ending: Ending): Promise<boolean> {
+  async #finish(task: PhaseTwoTask): Promise<boolean> {
     const ends = await Promise.all(
-      ending.participants.map(async (name) => {
-        const end = await this.insist(name, () => this.endBranch(ending, name))
+      task.participants.map(async (name) => {
+        const end = await this.retryUntilDone(name, () => this.endBranch(task, name))
         crashPoint('transaction.between-commits')
         return end
       }),
     )
     if (!ends.every((end) => end === 'ended')) return false
-    const { gid, home, forgetHome, participants } = ending
-    this.#parts.forgetter.add({ gid, home: forgetHome ? home : null, participants })
+    const { gid, home, deleteDecision, participants } = task
+    this.#dependencies.decisionCleaner.add({ gid, home: deleteDecision ? home : null, participants })
     return true
   }
 }

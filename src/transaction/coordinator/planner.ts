@@ -45,7 +45,7 @@ export function planCommit({ branches, home, externalHome }: PlanInput): Plan {
   const writers = branches.filter((each) => each.wrote)
   const readOnly = branches.filter((each) => !each.wrote).map((each) => each.name)
   const reasons =
-    readOnly.length === 0 ? [] : [`${list(readOnly)} only read. Read-only branches take no part in the protocol and are ended last.`]
+    readOnly.length === 0 ? [] : [`${formatList(readOnly)} only read. Read-only branches take no part in the protocol and are ended last.`]
   const plan = (protocol: Plan['protocol'], rest: Partial<Plan>, ...why: string[]): Plan => ({
     protocol,
     prepare: [],
@@ -57,34 +57,42 @@ export function planCommit({ branches, home, externalHome }: PlanInput): Plan {
     reasons: [...reasons, ...why],
   })
   const names = writers.map((each) => each.name)
-  const unable = writers.filter((each) => !each.canPrepare).map((each) => each.name)
+  const unableToPrepare = writers.filter((each) => !each.canPrepare).map((each) => each.name)
 
   if (writers.length === 0) {
     return plan('none', { home: externalHome ? home : null, waitsForDisk: externalHome ? 1 : 0 }, 'Nothing was written to a database.')
   }
   if (externalHome) {
-    if (unable.length > 0) {
-      return plan('unavailable', {}, `${list(unable)} cannot prepare, and the decision is stored in ${home}, outside of the databases.`)
+    if (unableToPrepare.length > 0) {
+      return plan(
+        'unavailable',
+        {},
+        `${formatList(unableToPrepare)} cannot prepare, and the decision is stored in ${home}, outside of the databases.`,
+      )
     }
     return plan('two-phase', { prepare: names, home, waitsForDisk: 3 }, `${home} stores the decision, in a commit of its own.`)
   }
   if (writers.length === 1) return plan('one-phase', { commit: names[0] as string, waitsForDisk: 1 }, `Only ${names[0]} was written to.`)
-  if (unable.length > 1)
-    return plan('unavailable', {}, `${list(unable)} cannot prepare, and a transaction may write to only one database that cannot prepare.`)
-  if (home === null) return plan('unavailable', {}, `${list(names)} were written to, and none of the databases can store a decision.`)
-  const last = writers.find((each) => each.name === home)
-  if (unable.length === 1 && unable[0] !== home) {
-    return plan('unavailable', {}, `${unable[0]} cannot prepare, so it would have to store the decision, but ${home} stores it.`)
+  if (unableToPrepare.length > 1)
+    return plan(
+      'unavailable',
+      {},
+      `${formatList(unableToPrepare)} cannot prepare, and a transaction may write to only one database that cannot prepare.`,
+    )
+  if (home === null) return plan('unavailable', {}, `${formatList(names)} were written to, and none of the databases can store a decision.`)
+  const homeBranch = writers.find((each) => each.name === home)
+  if (unableToPrepare.length === 1 && unableToPrepare[0] !== home) {
+    return plan('unavailable', {}, `${unableToPrepare[0]} cannot prepare, so it would have to store the decision, but ${home} stores it.`)
   }
-  if (last?.canDecide) {
+  if (homeBranch?.canDecide) {
     const prepare = names.filter((name) => name !== home)
     return plan(
       'last-resource',
       { prepare, commit: home, home, waitsForDisk: 2 },
-      `${home} was written to and stores the decision. Its own commit decides the transaction, after ${list(prepare)} ${prepare.length === 1 ? 'is' : 'are'} prepared.`,
+      `${home} was written to and stores the decision. Its own commit decides the transaction, after ${formatList(prepare)} ${prepare.length === 1 ? 'is' : 'are'} prepared.`,
     )
   }
-  if (last !== undefined) return plan('unavailable', {}, `${home} is home, but cannot store a decision.`)
+  if (homeBranch !== undefined) return plan('unavailable', {}, `${home} is home, but cannot store a decision.`)
   return plan('two-phase', { prepare: names, home, waitsForDisk: 3 }, `${home} stores the decision, but was not written to.`)
 }
 
@@ -102,10 +110,10 @@ export interface HomeCandidate {
  */
 export function chooseHome(databases: readonly HomeCandidate[], others: readonly HomeCandidate[], wanted: string | null): string | null {
   if (wanted !== null) return wanted
-  const able = databases.filter((each) => each.canDecide)
-  return (able.find((each) => !each.canPrepare) ?? able[0] ?? others.find((each) => each.canDecide))?.name ?? null
+  const deciders = databases.filter((each) => each.canDecide)
+  return (deciders.find((each) => !each.canPrepare) ?? deciders[0] ?? others.find((each) => each.canDecide))?.name ?? null
 }
 
-function list(names: readonly string[]): string {
+function formatList(names: readonly string[]): string {
   return names.length < 2 ? (names[0] ?? '') : `${names.slice(0, -1).join(', ')} and ${names.at(-1)}`
 }

@@ -11,7 +11,7 @@ import { homeTag } from './gid.ts'
 
 const never = (): Promise<never> => new Promise(() => undefined)
 const code = (expected: string): unknown => expect.objectContaining({ code: expected })
-const ending = (work: Promise<unknown>): Promise<unknown> => work.catch((error: unknown) => error)
+const resultOrError = (work: Promise<unknown>): Promise<unknown> => work.catch((error: unknown) => error)
 
 class World {
   readonly clock = new VirtualClock(3_600_000)
@@ -61,12 +61,13 @@ class World {
   }
 }
 
-const gidOf = (life: number, number: number): string => `shop_n_${String(life).padStart(8, '0')}_${homeTag('orders')}_${number}`
+const gidOf = (incarnation: number, number: number): string =>
+  `shop_n_${String(incarnation).padStart(8, '0')}_${homeTag('orders')}_${number}`
 
-function history(name: string, play: (world: World) => Promise<void>): void {
+function history(name: string, scenario: (world: World) => Promise<void>): void {
   it(name, () => {
     const world = new World()
-    return world.clock.run(play(world))
+    return world.clock.run(scenario(world))
   })
 }
 
@@ -75,7 +76,7 @@ describe('close()', () => {
     const coordinator = await world.open({ logs: [world.ledger], home: 'ledger', closeTimeoutMs: 200, settleWaitMs: 600_000 })
     const tx = await coordinator.begin({ timeoutMs: 600_000 })
     await tx.database('wallet').insertMany('item', [{ id: 1 }])
-    const end = ending(tx.commit({ decide: never }))
+    const end = resultOrError(tx.commit({ decide: never }))
     expect(await world.timed(coordinator.close().then(() => end))).toBeLessThanOrEqual(2_200)
     expect(await end).toEqual(code('transaction-unknown'))
     expect(world.wallet.store.prepared.size).toBe(1)
@@ -90,7 +91,7 @@ describe('close()', () => {
 
   history('ends the pause before a retry, and refuses what is asked afterwards', async (world) => {
     const coordinator = await world.open({ retryBaseMs: 4_000, retryMaxMs: 4_000 })
-    const end = ending(coordinator.transaction({}, () => Promise.reject(new HeadraceError('sql-conflict'))))
+    const end = resultOrError(coordinator.transaction({}, () => Promise.reject(new HeadraceError('sql-conflict'))))
     await world.clock.pause(10)
     expect(await world.timed(coordinator.close().then(() => end))).toBe(0)
     await expect(coordinator.recover()).rejects.toEqual(code('stopping'))
@@ -120,7 +121,7 @@ describe('a transaction', () => {
     const coordinator = await world.open()
     const [holder, waiter] = [await coordinator.begin(), await coordinator.begin({ timeoutMs: 50 })]
     await holder.database('wallet').insertMany('item', [{ id: 1 }])
-    const insert = ending(waiter.database('wallet').insertMany('item', [{ id: 1 }]))
+    const insert = resultOrError(waiter.database('wallet').insertMany('item', [{ id: 1 }]))
     await expect(waiter.commit()).rejects.toEqual(code('transaction-timeout'))
     await insert
   })
@@ -143,7 +144,7 @@ describe('a transaction', () => {
     for (let turns = 0; turns < 30; turns += 1) {
       const first = await coordinator.begin()
       const caller = new AbortController()
-      const second = ending(coordinator.begin({ signal: caller.signal }))
+      const second = resultOrError(coordinator.begin({ signal: caller.signal }))
       const undone = first.abort()
       for (let turn = 0; turn < turns; turn += 1) await Promise.resolve()
       caller.abort()
@@ -184,10 +185,10 @@ describe('a database that hangs', () => {
 
 describe('recovery', () => {
   history('sees behind more rows that stay than a page has', async (world) => {
-    for (let life = 1; life <= 9; life += 1) {
-      world.leaveDecision(gidOf(life, 0), 'abort')
-      world.leaveDecision(gidOf(life, 1), 'abort')
-      world.leaveDecision(gidOf(life, 2), 'commit', ['elsewhere'])
+    for (let incarnation = 1; incarnation <= 9; incarnation += 1) {
+      world.leaveDecision(gidOf(incarnation, 0), 'abort')
+      world.leaveDecision(gidOf(incarnation, 1), 'abort')
+      world.leaveDecision(gidOf(incarnation, 2), 'commit', ['elsewhere'])
     }
     world.leaveDecision(gidOf(10, 1), 'commit')
     const coordinator = await world.open({ graceMs: 0, decisionsPageMax: 2 })
@@ -195,7 +196,7 @@ describe('recovery', () => {
   })
 
   history('lists doubts behind any number of rows that stay', async (world) => {
-    for (let life = 1; life <= 10_000; life += 1) world.leaveDecision(gidOf(life, 0), 'abort')
+    for (let incarnation = 1; incarnation <= 10_000; incarnation += 1) world.leaveDecision(gidOf(incarnation, 0), 'abort')
     world.leaveDecision(gidOf(0, 1), 'commit', ['wallet'])
     expect(await (await world.open()).doubts()).toMatchObject([{ state: 'heuristic' }])
   })
@@ -222,9 +223,9 @@ describe('recovery', () => {
 })
 
 describe('a statement beside a savepoint', () => {
-  async function beside(world: World, end: () => void): Promise<unknown> {
+  async function runConcurrentStatement(world: World, end: () => void): Promise<unknown> {
     const coordinator = await world.open()
-    return ending(
+    return resultOrError(
       coordinator.transaction({}, async (tx) => {
         const saved = tx.savepoint(async () => {
           await tx.database('orders').insertMany('item', [{ id: 1 }])
@@ -233,7 +234,7 @@ describe('a statement beside a savepoint', () => {
         })
         await world.clock.pause(10)
         await tx.database('wallet').insertMany('item', [{ id: 2 }])
-        await ending(saved)
+        await resultOrError(saved)
       }),
     )
   }
@@ -251,19 +252,19 @@ describe('a statement beside a savepoint', () => {
   /** Undoes a savepoint whose `run` is made of an insert, and commits another row. */
   async function undone(runOf: (insert: () => Promise<unknown>) => () => Promise<unknown>): Promise<unknown> {
     const world = new World()
-    const play = async () =>
+    const scenario = async () =>
       (await world.open()).transaction({}, async (tx) => {
         const insert = (id: number) => tx.database('orders').insertMany('item', [{ id }])
-        await ending(tx.savepoint(runOf(() => insert(1).then(refuse))))
+        await resultOrError(tx.savepoint(runOf(() => insert(1).then(refuse))))
         await insert(2)
       })
-    await world.clock.run(play())
+    await world.clock.run(scenario())
     return world.orders.store.rows('item')
   }
 
   it('is not lost in silence when the savepoint is undone', async () => {
     const [world, warned] = [new World(), warnings()]
-    await world.clock.run(beside(world, refuse))
+    await world.clock.run(runConcurrentStatement(world, refuse))
     expect(warned).toEqual([[expect.stringContaining("'wallet'"), { code: 'transaction-nested' }]])
   })
 
@@ -285,7 +286,7 @@ describe('a statement beside a savepoint', () => {
 
   it('commits when the savepoint is kept', async () => {
     const world = new World()
-    expect(await world.clock.run(beside(world, () => undefined))).toBeUndefined()
+    expect(await world.clock.run(runConcurrentStatement(world, () => undefined))).toBeUndefined()
     expect(world.wallet.store.rows('item')).toEqual([{ id: 2 }])
   })
 })
@@ -295,21 +296,21 @@ it('recovery does not take home for away when the database of a branch falls sil
   const gid = gidOf(1, 1)
   const prepared = world.wallet.prepared.bind(world.wallet)
   world.wallet.prepared = (prefix) => (prefix === gid ? world.hang() : prepared(prefix))
-  const play = async () => {
+  const scenario = async () => {
     await world.leavePrepared(gid)
     return (await world.open({ graceMs: 0 })).recover()
   }
-  const { away, waiting } = await world.clock.run(play())
+  const { away, waiting } = await world.clock.run(scenario())
   expect([Object.keys(away), waiting]).toEqual([['wallet'], [gid]])
 })
 
 it('the end of a lost decide() without prepared branches is unknown to the coordinator', async () => {
   const world = new World()
-  const play = async () => {
+  const scenario = async () => {
     const coordinator = await world.open({ logs: [world.ledger] })
     const tx = await coordinator.begin({ home: 'ledger' })
-    await ending(tx.commit({ decide: () => Promise.reject(new HeadraceError('transaction-unknown')) }))
+    await resultOrError(tx.commit({ decide: () => Promise.reject(new HeadraceError('transaction-unknown')) }))
     return coordinator.ended(tx.gid)
   }
-  expect(await world.clock.run(play())).toBe('unknown')
+  expect(await world.clock.run(scenario())).toBe('unknown')
 })

@@ -121,8 +121,8 @@ describe('recovery', () => {
     const other = await deployment.node()
     let meddle = true
     const { coordinator } = await deployment.node({ retriesMax: 1, retryBaseMs: 1 })
-    const told: (string | null)[] = []
-    const stop = listen('headrace:transaction', ({ code, end }) => told.push(code ?? end))
+    const events: (string | null)[] = []
+    const stop = listen('headrace:transaction', ({ code, end }) => events.push(code ?? end))
     const home = deployment.stores[0] as MemoryStore
     const { beginCommit } = home
     const recovering: Promise<unknown>[] = []
@@ -138,14 +138,14 @@ describe('recovery', () => {
     await coordinator.transaction({}, take)
     await Promise.all(recovering)
     stop()
-    expect(told).toEqual(['transaction-aborted', 'committed'])
+    expect(events).toEqual(['transaction-aborted', 'committed'])
     expect(deployment.values).toEqual([9, 9, 9])
   })
 
   it('leaves the transactions of its own coordinator alone, and those of other deployments', async () => {
     const deployment = new Deployment()
     const { coordinator } = await deployment.node()
-    const stranger = await deployment.node({ deployment: 'test2' })
+    const otherDeployment = await deployment.node({ deployment: 'test2' })
     const reports: unknown[] = []
     const commits = deployment.stores[0] as MemoryStore
     const { beginCommit } = commits
@@ -155,7 +155,7 @@ describe('recovery', () => {
       beginCommit.call(commits, session, decision)
     }
     await coordinator.transaction({}, take)
-    await stranger.coordinator.transaction({}, take)
+    await otherDeployment.coordinator.transaction({}, take)
     await Promise.all(passes)
     expect(reports).toHaveLength(2)
     for (const report of reports) expect(report).toMatchObject({ resolved: [], heuristics: [], waiting: [] })

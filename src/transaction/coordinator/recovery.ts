@@ -25,21 +25,21 @@
  * it cannot arrive any more.
  */
 import { Totals } from '../../std/collections/totals.ts'
-import { tell } from '../../std/diagnostics.ts'
+import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Decision, DecisionLog } from '../../databases/participant-contract.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { Rounds } from '../../std/async/coalescer.ts'
+import { Coalescer } from '../../std/async/coalescer.ts'
 import { Wakeup } from '../../std/async/wakeup.ts'
 import type { TransactionClock } from '../clock.ts'
-import type { Ending, PhaseTwo } from './phase-two.ts'
-import type { Forgetter } from './decision-cleaner.ts'
+import type { PhaseTwoTask, PhaseTwo } from './phase-two.ts'
+import type { DecisionCleaner } from './decision-cleaner.ts'
 import { type GidParts, type GidSource, parseGid, retirementGid } from './gid.ts'
-import { askMarkers } from './markers.ts'
+import { readVerdictFromMarkers } from './markers.ts'
 import type { CoordinatorLimits } from './options.ts'
-import { Permits } from '../../std/async/semaphore.ts'
+import { Semaphore } from '../../std/async/semaphore.ts'
 import type { Deployment } from './deployment.ts'
 
 export interface RecoveredBranch {
@@ -65,19 +65,19 @@ export interface RecoveryReport {
   readonly oldestMs: number
 }
 
-export interface RecoveryParts {
+export interface RecoveryDependencies {
   readonly deployment: Deployment
   readonly limits: CoordinatorLimits
   readonly clock: TransactionClock
   readonly random: () => number
   readonly gids: GidSource
   readonly phaseTwo: PhaseTwo
-  readonly forgetter: Forgetter
+  readonly decisionCleaner: DecisionCleaner
   readonly live: ReadonlySet<string>
   readonly isRetired: (coordinator: GidParts) => boolean
 }
 
-interface Pass {
+interface PassState {
   readonly resolved: RecoveredBranch[]
   readonly heuristics: { gid: string; participant: string }[]
   readonly waiting: string[]
@@ -88,41 +88,41 @@ interface Pass {
   /** Databases whose branches or decisions could not be listed. */
   readonly unlisted: Set<string>
   /** Databases that have let a call wait in vain: this pass asks them no more, so that they hold the others up only once. */
-  readonly silent: Set<string>
+  readonly unresponsive: Set<string>
   forgotten: number
 }
 
 /** What is remembered of a gid from pass to pass. Times are of the monotonic clock. */
-interface Sighting {
-  readonly firstAt: number
+interface Observation {
+  readonly firstSeenAt: number
   /** The database that listed it last. */
-  where: string
+  listedBy: string
   /** When all branches of its decision had confirmed. */
   confirmedAt: number | null
 }
 
 /** A call that fails after so long was not refused: its database is silent. */
-const silentMs = 500
+const unresponsiveMs = 500
 
 /** The unfinished transactions of the open coordinators of this process, by deployment. */
 const unfinishedTotals = new Totals()
 
 export class Recovery {
-  readonly #parts: RecoveryParts
-  readonly #life = new Lifetime(() => new HeadraceError('stopping', 'The coordinator is closed.'))
+  readonly #dependencies: RecoveryDependencies
+  readonly #lifetime = new Lifetime(() => new HeadraceError('stopping', 'The coordinator is closed.'))
   readonly #wakeup = new Wakeup()
-  readonly #sightings = new Map<string, Sighting>()
+  readonly #observations = new Map<string, Observation>()
   /** By log: how many of its decisions the last pass could not drop. */
-  readonly #staying = new Map<string, number>()
+  readonly #retainedCounts = new Map<string, number>()
   readonly #retired = new Set<string>()
-  readonly #passes = new Rounds(() => this.#pass())
+  readonly #passes = new Coalescer(() => this.#executePass())
   readonly #countUnfinished: (count: number) => number
-  #awayBefore: readonly string[] = []
+  #previouslyUnavailable: readonly string[] = []
 
-  constructor(parts: RecoveryParts) {
-    this.#parts = parts
-    this.#countUnfinished = unfinishedTotals.contributor(parts.deployment.name)
-    this.#life.atClose(() => this.#countUnfinished(0))
+  constructor(dependencies: RecoveryDependencies) {
+    this.#dependencies = dependencies
+    this.#countUnfinished = unfinishedTotals.contributor(dependencies.deployment.name)
+    this.#lifetime.onClose(() => this.#countUnfinished(0))
   }
 
   start(): void {
@@ -130,25 +130,25 @@ export class Recovery {
   }
 
   /** The next pass begins now. */
-  soon(): void {
+  wake(): void {
     this.#wakeup.wake()
   }
 
   /** Begins no call any more, and waits for those under way. */
   stop(): Promise<void> {
-    return this.#life.close()
+    return this.#lifetime.close()
   }
 
   /** One pass that begins after this call; callers that come meanwhile share it. */
-  pass(): Promise<RecoveryReport> {
-    return this.#life.keep(this.#passes.next())
+  runPass(): Promise<RecoveryReport> {
+    return this.#lifetime.track(this.#passes.run())
   }
 
   async #run(): Promise<void> {
-    const { clock, limits, random } = this.#parts
-    const { signal } = this.#life
+    const { clock, limits, random } = this.#dependencies
+    const { signal } = this.#lifetime
     while (!signal.aborted) {
-      await this.pass()
+      await this.runPass()
       // Databases that come and go wake recovery often: there is a pause all the same.
       await clock.pause(limits.finishBaseMs, signal)
       // Spread, so that nodes that start together do not all look at once.
@@ -157,10 +157,10 @@ export class Recovery {
     }
   }
 
-  async #pass(): Promise<RecoveryReport> {
-    const { clock, phaseTwo, limits, deployment } = this.#parts
-    const from = clock.now()
-    const pass: Pass = {
+  async #executePass(): Promise<RecoveryReport> {
+    const { clock, phaseTwo, limits, deployment } = this.#dependencies
+    const startedAt = clock.now()
+    const pass: PassState = {
       resolved: [],
       heuristics: [],
       waiting: [],
@@ -168,66 +168,68 @@ export class Recovery {
       away: {},
       seen: new Set(),
       unlisted: new Set(),
-      silent: new Set(),
+      unresponsive: new Set(),
       forgotten: 0,
     }
-    const calls = new Permits(limits.recoveryCallsMax)
-    await this.#branches(pass, calls)
-    await Promise.all([...deployment.logs.values()].map((log) => this.#decisions(log, pass, calls)))
+    const semaphore = new Semaphore(limits.recoveryCallsMax)
+    await this.#recoverBranches(pass, semaphore)
+    await Promise.all([...deployment.logs.values()].map((log) => this.#cleanUpDecisions(log, pass, semaphore)))
     // The grace of a gid goes on while its database is away, or one that comes and goes would renew it for ever.
-    for (const [gid, { where }] of this.#sightings) if (!pass.seen.has(gid) && !pass.unlisted.has(where)) this.#sightings.delete(gid)
-    const away = Object.keys(pass.away)
-    if (this.#awayBefore.some((name) => !away.includes(name))) this.soon()
-    this.#awayBefore = away
-    const { seen: _seen, unlisted: _unlisted, silent: _silent, ...report } = pass
+    for (const [gid, { listedBy }] of this.#observations)
+      if (!pass.seen.has(gid) && !pass.unlisted.has(listedBy)) this.#observations.delete(gid)
+    const unavailable = Object.keys(pass.away)
+    if (this.#previouslyUnavailable.some((name) => !unavailable.includes(name))) this.wake()
+    this.#previouslyUnavailable = unavailable
+    const { seen: _seen, unlisted: _unlisted, unresponsive: _unresponsive, ...report } = pass
     const now = clock.now()
-    const doubted = [...pass.waiting, ...pass.homeless, ...pass.heuristics.map(({ gid }) => gid)]
-    const oldestMs = doubted.reduce((ms, gid) => Math.max(ms, now - (this.#sightings.get(gid)?.firstAt ?? now)), 0)
-    const unfinished = this.#countUnfinished(this.#life.isOver ? 0 : phaseTwo.unfinished)
-    tell('headrace:recovery-pass', () => ({
+    const inDoubtGids = [...pass.waiting, ...pass.homeless, ...pass.heuristics.map(({ gid }) => gid)]
+    const oldestMs = inDoubtGids.reduce((ms, gid) => Math.max(ms, now - (this.#observations.get(gid)?.firstSeenAt ?? now)), 0)
+    const unfinished = this.#countUnfinished(this.#lifetime.isClosed ? 0 : phaseTwo.unfinished)
+    publish('headrace:recovery-pass', () => ({
       deployment: deployment.name,
-      inDoubt: new Set(doubted).size,
+      inDoubt: new Set(inDoubtGids).size,
       oldestMs,
       resolved: pass.resolved.length,
       heuristics: pass.heuristics.length,
       unfinished,
-      away,
-      ms: now - from,
+      away: unavailable,
+      ms: now - startedAt,
     }))
     return { ...report, oldestMs }
   }
 
   /** Prepared branches, of all databases side by side. */
-  async #branches(pass: Pass, calls: Permits): Promise<void> {
-    const { live, deployment } = this.#parts
+  async #recoverBranches(pass: PassState, semaphore: Semaphore): Promise<void> {
+    const { live, deployment } = this.#dependencies
     const prepared = new Map<string, string[]>()
     await Promise.all(
       [...deployment.participants.values()].map(async ({ name, canPrepare }) => {
         if (!canPrepare) return
-        const list = await this.#asked(name, pass, () => deployment.participant(name).prepared(deployment.prefix))
+        const list = await this.#tryCall(name, pass, () => deployment.participant(name).prepared(deployment.prefix))
         if (list === undefined) pass.unlisted.add(name)
         for (const { gid } of list ?? []) prepared.set(gid, [...(prepared.get(gid) ?? []), name])
       }),
     )
     await Promise.all(
       [...prepared].map(([gid, names]) =>
-        calls.use(async () => {
+        semaphore.use(async () => {
           const parts = parseGid(gid)
           // Other programs may use the prefix, and transactions that run here are not in doubt.
           if (parts === null || live.has(gid)) return
           const log = deployment.homeOf(parts)
-          const { firstAt } = this.#see(gid, names[0] as string, pass)
-          if (this.#life.isOver || this.#inGrace(firstAt, parts)) (log === null ? pass.homeless : pass.waiting).push(gid)
+          const { firstSeenAt } = this.#observe(gid, names[0] as string, pass)
+          if (this.#lifetime.isClosed || this.#isInGracePeriod(firstSeenAt, parts)) (log === null ? pass.homeless : pass.waiting).push(gid)
           else await this.#resolve(gid, log, names, pass)
         }),
       ),
     )
   }
 
-  async #resolve(gid: string, log: DecisionLog | null, names: readonly string[], pass: Pass): Promise<void> {
-    const decision = log === null ? undefined : await this.#decision(gid, log, names, pass)
+  async #resolve(gid: string, log: DecisionLog | null, names: readonly string[], pass: PassState): Promise<void> {
+    const decision = log === null ? undefined : await this.#findOrDecide(gid, log, names, pass)
     if (decision === null) return
-    const verdict = decision?.verdict ?? (await askMarkers(this.#parts.deployment, gid, [...names, ...pass.silent]))
+    const verdict =
+      decision?.verdict ?? (await readVerdictFromMarkers(this.#dependencies.deployment, gid, [...names, ...pass.unresponsive]))
     if (verdict === null) {
       ;(log === null ? pass.homeless : pass.waiting).push(gid)
       return
@@ -235,41 +237,41 @@ export class Recovery {
     crashPoint('recovery.after-decide')
     const end = verdict === 'commit' ? 'committed' : 'aborted'
     const home = decision === undefined ? null : (log?.name ?? null)
-    await this.#confirm({ gid, verdict, participants: names, home, forgetHome: false }, pass, (participant) => {
+    await this.#endBranches({ gid, verdict, participants: names, home, deleteDecision: false }, pass, (participant) => {
       pass.resolved.push({ gid, participant, end })
     })
   }
 
   /** What holds for the gid; null when its branches have ended meanwhile, undefined when a database does not answer. */
-  async #decision(gid: string, log: DecisionLog, names: readonly string[], pass: Pass): Promise<Decision | null | undefined> {
-    const { deployment } = this.#parts
-    const decision = await this.#asked(log.name, pass, () => log.decision(gid))
+  async #findOrDecide(gid: string, log: DecisionLog, names: readonly string[], pass: PassState): Promise<Decision | null | undefined> {
+    const { deployment } = this.#dependencies
+    const decision = await this.#tryCall(log.name, pass, () => log.decision(gid))
     if (decision !== null) return decision
     // It may have been decided, finished and dropped since the branches were listed.
-    const lists = await Promise.all(names.map((name) => this.#asked(name, pass, () => deployment.participant(name).prepared(gid))))
+    const lists = await Promise.all(names.map((name) => this.#tryCall(name, pass, () => deployment.participant(name).prepared(gid))))
     if (lists.includes(undefined)) return undefined
     if (!lists.some((list) => list?.some((each) => each.gid === gid))) return null
     // Home may have come back from a backup that is older than its decision.
-    if ((await askMarkers(deployment, gid, [...names, ...pass.silent])) === 'commit')
+    if ((await readVerdictFromMarkers(deployment, gid, [...names, ...pass.unresponsive])) === 'commit')
       return { gid, verdict: 'commit', participants: names, decidedAt: Date.now() }
     crashPoint('recovery.before-decide')
-    return this.#asked(log.name, pass, () => log.decideAbort(gid, names))
+    return this.#tryCall(log.name, pass, () => log.decideAbort(gid, names))
   }
 
   /** Ends branches as decided, side by side. True when all have confirmed. */
-  async #confirm(ending: Ending, pass: Pass, onEnded: (participant: string) => void = () => undefined): Promise<boolean> {
-    const { phaseTwo, deployment } = this.#parts
-    const { gid, verdict, participants } = ending
+  async #endBranches(task: PhaseTwoTask, pass: PassState, onEnded: (participant: string) => void = () => undefined): Promise<boolean> {
+    const { phaseTwo, deployment } = this.#dependencies
+    const { gid, verdict, participants } = task
     const ends = await Promise.all(
       participants.map(async (participant) => {
         if (!deployment.participants.has(participant)) return false
-        const ended = await this.#asked(participant, pass, () => phaseTwo.endBranch(ending, participant))
+        const ended = await this.#tryCall(participant, pass, () => phaseTwo.endBranch(task, participant))
         crashPoint('recovery.between-branches')
         if (ended === undefined) return false
         if (ended === 'heuristic') pass.heuristics.push({ gid, participant })
         else onEnded(participant)
         const end = ended === 'heuristic' ? 'heuristic' : verdict === 'commit' ? 'committed' : 'aborted'
-        tell('headrace:recovery-branch', () => ({ deployment: deployment.name, gid, participant, end }))
+        publish('headrace:recovery-branch', () => ({ deployment: deployment.name, gid, participant, end }))
         return ended === 'ended'
       }),
     )
@@ -277,44 +279,44 @@ export class Recovery {
   }
 
   /** Decisions that stay come first in the list, so each page reaches beyond them. */
-  async #decisions(log: DecisionLog, pass: Pass, calls: Permits): Promise<void> {
-    const { limits, deployment } = this.#parts
-    const staying = new Set<string>()
-    for (let limit = limits.decisionsPageMax + (this.#staying.get(log.name) ?? 0); ; limit *= 2) {
-      const page = await this.#asked(log.name, pass, () => log.decisions(deployment.prefix, limit))
+  async #cleanUpDecisions(log: DecisionLog, pass: PassState, semaphore: Semaphore): Promise<void> {
+    const { limits, deployment } = this.#dependencies
+    const retained = new Set<string>()
+    for (let limit = limits.decisionsPageMax + (this.#retainedCounts.get(log.name) ?? 0); ; limit *= 2) {
+      const page = await this.#tryCall(log.name, pass, () => log.decisions(deployment.prefix, limit))
       if (page === undefined) {
         pass.unlisted.add(log.name)
         return
       }
-      const fresh = page.filter(({ gid }) => !staying.has(gid))
-      const ends = await Promise.all(fresh.map((decision) => calls.use(() => this.#drop(decision, log, pass))))
-      for (const [index, { gid }] of fresh.entries()) if (ends[index] === 'stays') staying.add(gid)
+      const fresh = page.filter(({ gid }) => !retained.has(gid))
+      const ends = await Promise.all(fresh.map((decision) => semaphore.use(() => this.#cleanUpDecision(decision, log, pass))))
+      for (const [index, { gid }] of fresh.entries()) if (ends[index] === 'stays') retained.add(gid)
       if (page.length < limit || ends.includes('goes')) break
     }
-    this.#staying.set(log.name, staying.size)
+    this.#retainedCounts.set(log.name, retained.size)
   }
 
   /** Confirms the branches of a decision that nobody here is working on, then drops it. 'goes': now, or after a grace. */
-  async #drop({ gid, verdict, participants }: Decision, log: DecisionLog, pass: Pass): Promise<'stays' | 'goes'> {
-    const { clock, forgetter, gids, limits, live } = this.#parts
+  async #cleanUpDecision({ gid, verdict, participants }: Decision, log: DecisionLog, pass: PassState): Promise<'stays' | 'goes'> {
+    const { clock, decisionCleaner, gids, limits, live } = this.#dependencies
     const parts = parseGid(gid)
     if (parts === null || parts.number === 0 || live.has(gid)) return 'stays'
-    if (forgetter.has(gid)) return 'goes'
-    const sighting = this.#see(gid, log.name, pass)
-    const over = this.#isRetired(parts)
-    const isKept = verdict === 'abort' && !over
-    if (this.#inGrace(sighting.firstAt, parts)) return isKept ? 'stays' : 'goes'
-    if (sighting.confirmedAt === null) {
-      if (!(await this.#confirm({ gid, verdict, participants, home: log.name, forgetHome: false }, pass))) return 'stays'
-      sighting.confirmedAt = clock.now()
+    if (decisionCleaner.has(gid)) return 'goes'
+    const observation = this.#observe(gid, log.name, pass)
+    const isRetired = this.#isRetired(parts)
+    const mustRetain = verdict === 'abort' && !isRetired
+    if (this.#isInGracePeriod(observation.firstSeenAt, parts)) return mustRetain ? 'stays' : 'goes'
+    if (observation.confirmedAt === null) {
+      if (!(await this.#endBranches({ gid, verdict, participants, home: log.name, deleteDecision: false }, pass))) return 'stays'
+      observation.confirmedAt = clock.now()
     }
-    if (isKept) return 'stays'
-    if (!gids.made(parts) && !over) {
+    if (mustRetain) return 'stays'
+    if (!gids.isOwn(parts) && !isRetired) {
       // Its coordinator may be alive, and about to drop it itself.
-      if (clock.now() - sighting.confirmedAt < limits.graceMs) return 'goes'
-      if ((await this.#asked(log.name, pass, () => this.#retire(log, parts))) === undefined) return 'goes'
+      if (clock.now() - observation.confirmedAt < limits.graceMs) return 'goes'
+      if ((await this.#tryCall(log.name, pass, () => this.#retire(log, parts))) === undefined) return 'goes'
     }
-    forgetter.add({ gid, home: log.name, participants })
+    decisionCleaner.add({ gid, home: log.name, participants })
     pass.forgotten += 1
     return 'goes'
   }
@@ -328,42 +330,42 @@ export class Recovery {
     return true
   }
 
-  #see(gid: string, where: string, pass: Pass): Sighting {
-    const sighting = this.#sightings.get(gid) ?? { firstAt: this.#parts.clock.now(), where, confirmedAt: null }
-    sighting.where = where
-    this.#sightings.set(gid, sighting)
+  #observe(gid: string, listedBy: string, pass: PassState): Observation {
+    const observation = this.#observations.get(gid) ?? { firstSeenAt: this.#dependencies.clock.now(), listedBy, confirmedAt: null }
+    observation.listedBy = listedBy
+    this.#observations.set(gid, observation)
     pass.seen.add(gid)
-    return sighting
+    return observation
   }
 
   /** Only a gid of another coordinator has a grace. */
-  #inGrace(firstAt: number, parts: GidParts): boolean {
-    const { clock, gids, limits } = this.#parts
-    return !gids.made(parts) && clock.now() - firstAt < limits.graceMs && !this.#isRetired(parts)
+  #isInGracePeriod(firstAt: number, parts: GidParts): boolean {
+    const { clock, gids, limits } = this.#dependencies
+    return !gids.isOwn(parts) && clock.now() - firstAt < limits.graceMs && !this.#isRetired(parts)
   }
 
   /** Code of the user: when it throws, it does not know. */
   #isRetired(parts: GidParts): boolean {
     try {
-      return this.#parts.isRetired(parts)
+      return this.#dependencies.isRetired(parts)
     } catch {
       return false
     }
   }
 
   /** Undefined when the database does not answer; then the next pass asks again. */
-  async #asked<T>(name: string, pass: Pass, call: () => Promise<T>): Promise<T | undefined> {
-    if (pass.silent.has(name)) return undefined
-    const { clock } = this.#parts
-    const from = clock.now()
+  async #tryCall<T>(name: string, pass: PassState, call: () => Promise<T>): Promise<T | undefined> {
+    if (pass.unresponsive.has(name)) return undefined
+    const { clock } = this.#dependencies
+    const startedAt = clock.now()
     try {
-      this.#life.check()
+      this.#lifetime.throwIfClosed()
       return await call()
     } catch (error) {
       pass.away[name] = error
       // A database that says that one branch is busy has answered.
       const isBusy = HeadraceError.is(error) && (error.code === 'sql-busy' || error.code === 'row-locked')
-      if (!isBusy && clock.now() - from >= silentMs) pass.silent.add(name)
+      if (!isBusy && clock.now() - startedAt >= unresponsiveMs) pass.unresponsive.add(name)
       return undefined
     }
   }

@@ -18,12 +18,12 @@ import type { Coordinator, CoordinatorOptions } from '../coordinator-contract.ts
 /** A history that takes longer goes round in circles. */
 const virtualMsMax = 60_000
 
-type Answer = 'committed' | 'aborted' | 'unknown' | 'died'
+type Result = 'committed' | 'aborted' | 'unknown' | 'died'
 
 interface Order {
   readonly id: string
   readonly databases: readonly string[]
-  answer: Answer
+  result: Result
   /** What the coordinator said later about one that was unknown. */
   later: string | null
 }
@@ -37,13 +37,13 @@ class History {
   readonly #stores: MemoryStore[]
   readonly #logs: readonly boolean[]
   readonly #orders: Order[] = []
-  readonly #faulty: number
-  #troubled = true
+  readonly #faultRate: number
+  #injectsFaults = true
   #number = 0
 
   constructor(seed: number) {
     this.#random = createRandom(seed)
-    this.#faulty = this.#random.pick([0, 0.01, 0.03, 0.08])
+    this.#faultRate = this.#random.pick([0, 0.01, 0.03, 0.08])
     const names = ['a', 'b', 'c'].slice(0, this.#random.between(2, 3))
     this.#stores = names.map(
       (name) =>
@@ -55,10 +55,10 @@ class History {
     // Sometimes one cannot prepare, or only some can decide.
     const odd = this.#random.int(3)
     this.#logs = names.map((_, index) => odd !== 1 || index === 0)
-    this.#unable = odd === 2 ? (names[this.#random.int(names.length)] ?? null) : null
+    this.#unableToPrepare = odd === 2 ? (names[this.#random.int(names.length)] ?? null) : null
   }
 
-  readonly #unable: string | null
+  readonly #unableToPrepare: string | null
 
   async run(): Promise<void> {
     await this.#clock.run(this.#play())
@@ -73,11 +73,11 @@ class History {
       await Promise.all([
         this.#process(generation * 2),
         random.chance(0.6) ? this.#process(generation * 2 + 1) : undefined,
-        this.#serverTrouble(),
+        this.#injectServerFaults(),
       ])
     }
     // Then peace: two recoverers alone must end everything.
-    this.#troubled = false
+    this.#injectsFaults = false
     for (const store of this.#stores) store.restart()
     await this.#clock.pause(500)
     const last = await Promise.all([this.#coordinator(90), this.#coordinator(91)])
@@ -87,7 +87,7 @@ class History {
     await Promise.all(last.map(({ coordinator }) => coordinator.close()))
   }
 
-  async #serverTrouble(): Promise<void> {
+  async #injectServerFaults(): Promise<void> {
     const random = this.#random
     if (!random.chance(0.4)) return
     await this.#clock.pause(random.int(300))
@@ -119,7 +119,7 @@ class History {
     const names = this.#stores.map((store) => store.name)
     const databases = random.shuffle(names).slice(0, random.between(1, names.length))
     this.#number += 1
-    const order: Order = { id: `t${this.#number}`, databases, answer: 'died', later: null }
+    const order: Order = { id: `t${this.#number}`, databases, result: 'died', later: null }
     this.#orders.push(order)
     const refuses = random.chance(0.1)
     try {
@@ -139,11 +139,11 @@ class History {
         )
         if (refuses) throw new Error('no')
       })
-      if (!this.#dead.has(coordinator)) order.answer = 'committed'
+      if (!this.#dead.has(coordinator)) order.result = 'committed'
     } catch (error) {
       if (this.#dead.has(coordinator)) return
       const unknown = HeadraceError.is(error) && error.code === 'transaction-unknown'
-      order.answer = unknown ? 'unknown' : 'aborted'
+      order.result = unknown ? 'unknown' : 'aborted'
       if (unknown) {
         void coordinator.ended(String(HeadraceError.is(error) ? error.details?.['gid'] : '')).then((end) => {
           if (!this.#dead.has(coordinator)) order.later = end
@@ -156,8 +156,8 @@ class History {
     const random = this.#random.fork(`process ${number}`)
     const fault = (call: MemoryCall): MemoryFault | null => {
       // A commit of which the answer is lost is what the protocol is for.
-      const share = this.#faulty * (call === 'commit' || call === 'prepare' ? 5 : 1)
-      if (!this.#troubled || !random.chance(share)) return null
+      const share = this.#faultRate * (call === 'commit' || call === 'prepare' ? 5 : 1)
+      if (!this.#injectsFaults || !random.chance(share)) return null
       const kind = random.pick<MemoryFault>(['refused', 'lost-before', 'lost-after', 'late'])
       // A question that arrives when its transaction is over and forgotten leaves a false alarm (docs/components/transactions.md), and no harm.
       return call === 'decideAbort' && kind === 'late' ? 'lost-before' : kind
@@ -166,7 +166,7 @@ class History {
       (store, index) =>
         new MemoryParticipant(store.name, store, {
           tables: {},
-          canPrepare: store.name !== this.#unable,
+          canPrepare: store.name !== this.#unableToPrepare,
           canDecide: this.#logs[index] ?? true,
           fault,
           delayMs: () => random.int(8),
@@ -190,7 +190,7 @@ class History {
       forgetEveryMs: random.pick([1, 50]),
       finishMaxMs: 100,
       closeTimeoutMs: 200,
-      ...(this.#unable === null && random.chance(0.3) ? { home: 'a' } : {}),
+      ...(this.#unableToPrepare === null && random.chance(0.3) ? { home: 'a' } : {}),
     }
     return {
       coordinator: await createCoordinator(options),
@@ -201,22 +201,22 @@ class History {
   }
 
   #check(): void {
-    for (const { id, databases, answer, later } of this.#orders) {
+    for (const { id, databases, result, later } of this.#orders) {
       const found = this.#stores.filter((store) => store.rows('entry').some((row) => row['id'] === id)).map((store) => store.name)
-      if (found.length > 0) expect(found, `${id} is in some of its databases only (answer: ${answer})`).toEqual([...databases].sort())
-      if (answer === 'committed') expect(found.length, `${id} was said to be committed`).toBe(databases.length)
-      if (answer === 'aborted') expect(found, `${id} was said to be undone`).toEqual([])
+      if (found.length > 0) expect(found, `${id} is in some of its databases only (answer: ${result})`).toEqual([...databases].sort())
+      if (result === 'committed') expect(found.length, `${id} was said to be committed`).toBe(databases.length)
+      if (result === 'aborted') expect(found, `${id} was said to be undone`).toEqual([])
       if (later === 'committed') expect(found.length, `${id} was said later to be committed`).toBe(databases.length)
       if (later === 'aborted') expect(found, `${id} was said later to be undone`).toEqual([])
     }
     const money = this.#stores.flatMap((store) => store.rows('account')).reduce((sum, row) => sum + Number(row['balance']), 0)
     expect(money).toBe(this.#stores.length * accounts.length * start)
     for (const store of this.#stores) expect([...store.prepared.keys()], `prepared in ${store.name}`).toEqual([])
-    for (const { answer } of this.#orders) seen.set(answer, (seen.get(answer) ?? 0) + 1)
+    for (const { result } of this.#orders) seen.set(result, (seen.get(result) ?? 0) + 1)
   }
 }
 
-const seen = new Map<Answer, number>()
+const seen = new Map<Result, number>()
 const histories = Number(process.env['HEADRACE_HISTORIES'] ?? 300)
 
 describe('hundreds of histories', () => {
@@ -236,6 +236,6 @@ describe('hundreds of histories', () => {
     if (process.env['HEADRACE_TELL'] !== undefined) process.stderr.write(`${JSON.stringify([...seen])}\n`)
     // Every kind of end was met, or the histories are too tame.
     if (histories >= 300)
-      for (const answer of ['committed', 'aborted', 'unknown', 'died'] as const) expect(seen.get(answer) ?? 0, answer).toBeGreaterThan(2)
+      for (const result of ['committed', 'aborted', 'unknown', 'died'] as const) expect(seen.get(result) ?? 0, result).toBeGreaterThan(2)
   })
 })

@@ -165,8 +165,8 @@ describe('a transaction that writes to a SQLite file', () => {
 
   it('is completed by another coordinator, which finds the decision in the file', async () => {
     // Phase 2 of the first never gets through.
-    const dying = await start({ phase2WaitMs: 0, closeTimeoutMs: 0 }, (call) => (call === 'commitPrepared' ? 'lost-before' : null))
-    const tx = await dying.begin({ databases: ['server', 'shop'] })
+    const crashing = await start({ phase2WaitMs: 0, closeTimeoutMs: 0 }, (call) => (call === 'commitPrepared' ? 'lost-before' : null))
+    const tx = await crashing.begin({ databases: ['server', 'shop'] })
     for (const name of ['server', 'shop']) await take(tx.database(name))
     await tx.commit()
     expect([...store.prepared.keys()]).toEqual([tx.gid])

@@ -56,7 +56,7 @@ export interface Failure {
   readonly kind: FailureKind
 }
 
-export class StatsBook {
+export class StatsCollector {
   readonly #protocols = Object.fromEntries(
     (['none', 'one-phase', 'last-resource', 'two-phase'] as const).map((name) => [
       name,
@@ -72,7 +72,13 @@ export class StatsBook {
   #retries = 0
 
   /** An attempt ended. `protocol` is null when it was undone before one was chosen. */
-  attempt(databases: readonly string[], protocol: Protocol | null, end: AttemptEnd, failures: readonly Failure[], byCaller: boolean): void {
+  recordAttempt(
+    databases: readonly string[],
+    protocol: Protocol | null,
+    end: AttemptEnd,
+    failures: readonly Failure[],
+    byCaller: boolean,
+  ): void {
     if (protocol !== null) {
       const row = this.#protocols[protocol]
       row.attempts += 1
@@ -85,22 +91,22 @@ export class StatsBook {
       this.#callerAborts += 1
       return
     }
-    for (const name of databases) this.#participant(name).attempts += 1
-    for (const { participant, kind } of failures) this.#participant(participant)[kind] += 1
-    const set = this.#set(databases)
+    for (const name of databases) this.#participantCounters(name).attempts += 1
+    for (const { participant, kind } of failures) this.#participantCounters(participant)[kind] += 1
+    const set = this.#setCounters(databases)
     set.attempts += 1
     if (end === 'committed') set.commits += 1
   }
 
-  transaction(databases: readonly string[], committed: boolean, retries: number, retriesMax: number): void {
-    const set = this.#set(databases)
+  recordTransaction(databases: readonly string[], committed: boolean, retries: number, retriesMax: number): void {
+    const set = this.#setCounters(databases)
     set.transactions += 1
     if (committed) set.done += 1
     set.retriesMax = Math.max(set.retriesMax, retriesMax)
     this.#retries += retries
   }
 
-  read(): TransactionStats {
+  snapshot(): TransactionStats {
     const participants = Object.fromEntries(
       [...this.#participants].map(([name, { attempts, statement, prepare, commit }]) => [
         name,
@@ -136,13 +142,19 @@ export class StatsBook {
     }
   }
 
-  #participant(name: string): { attempts: number; statement: number; prepare: number; commit: number } {
+  #participantCounters(name: string): { attempts: number; statement: number; prepare: number; commit: number } {
     const row = this.#participants.get(name) ?? { attempts: 0, statement: 0, prepare: 0, commit: 0 }
     this.#participants.set(name, row)
     return row
   }
 
-  #set(databases: readonly string[]): { attempts: number; commits: number; transactions: number; done: number; retriesMax: number } {
+  #setCounters(databases: readonly string[]): {
+    attempts: number
+    commits: number
+    transactions: number
+    done: number
+    retriesMax: number
+  } {
     const names = [...databases].sort()
     const key = this.#sets.size < setsMax || this.#sets.has(names.join('+')) ? names.join('+') : ''
     const row = this.#sets.get(key) ?? {

@@ -6,9 +6,9 @@ import type { Transaction } from '../coordinator-contract.ts'
 import type { OpenTransaction } from './global-transaction.ts'
 
 /** The savepoints that the running code is inside of, of any transaction. */
-const around = new AsyncLocalStorage<readonly symbol[]>()
+const enclosingSavepoints = new AsyncLocalStorage<readonly symbol[]>()
 /** Following code makes every promise of the process slower, so it ends with the last savepoint. */
-let openCount = 0
+let openSavepointCount = 0
 
 /** Calls the callback, and waits for a savepoint that it has left open: a commit would keep a part of it. */
 export async function runCallback<T>(
@@ -17,14 +17,14 @@ export async function runCallback<T>(
   attempt: number,
   callback: (view: Transaction) => Promise<T>,
 ): Promise<T> {
-  let saving = null as Deferred<void> | null
+  let openSavepoint = null as Deferred<void> | null
   let hasReturned = false
   const nameOf = (key: string): string => keys.get(key) ?? key
   const view: Transaction = {
     gid: tx.gid,
     databases: Object.fromEntries([...keys].map(([key, name]) => [key, tx.database(name)])) as Transaction['databases'],
     get signal() {
-      return tx.cutoff.signal
+      return tx.cancellation.signal
     },
     attempt,
     database: (key) => tx.database(nameOf(key)),
@@ -32,20 +32,20 @@ export async function runCallback<T>(
     explain: () => tx.explain(),
     async savepoint(run) {
       if (hasReturned) throw new HeadraceError('transaction-closed', 'savepoint() was called after the callback had returned. Await it.')
-      if (saving !== null) {
+      if (openSavepoint !== null) {
         throw new HeadraceError(
           'transaction-nested',
           'savepoint() was called while another savepoint is open. Savepoints cannot be nested, so await the open savepoint first.',
         )
       }
-      saving = deferred()
-      openCount += 1
-      const own = Symbol('savepoint')
+      openSavepoint = deferred()
+      openSavepointCount += 1
+      const savepointId = Symbol('savepoint')
       try {
-        await tx.savepoint(() => around.getStore()?.includes(own) === true)
+        await tx.savepoint(() => enclosingSavepoints.getStore()?.includes(savepointId) === true)
         try {
           // Awaited inside: a lazy query begins only at its `then`.
-          const value = await around.run([...(around.getStore() ?? []), own], async () => await run())
+          const value = await enclosingSavepoints.run([...(enclosingSavepoints.getStore() ?? []), savepointId], async () => await run())
           await tx.releaseSavepoint()
           return value
         } catch (error) {
@@ -57,15 +57,15 @@ export async function runCallback<T>(
           throw error
         }
       } finally {
-        saving.resolve()
-        saving = null
-        openCount -= 1
-        if (openCount === 0) around.disable()
+        openSavepoint.resolve()
+        openSavepoint = null
+        openSavepointCount -= 1
+        if (openSavepointCount === 0) enclosingSavepoints.disable()
       }
     },
   }
   const value = await callback(view)
   hasReturned = true
-  if (saving !== null) await saving.promise
+  if (openSavepoint !== null) await openSavepoint.promise
   return value
 }

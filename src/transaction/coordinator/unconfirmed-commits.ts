@@ -8,7 +8,7 @@ import { parseGid, retirementGid } from './gid.ts'
 import type { PhaseTwo } from './phase-two.ts'
 
 /** Answers that are kept. */
-const answersMax = 10_000
+const resultsMax = 10_000
 
 /**
  * 'lost': another process has declared this incarnation of the coordinator over,
@@ -20,7 +20,7 @@ export type Verdict = 'commit' | 'abort' | 'lost'
  * Decides 'abort' unless there is a decision, and returns what holds. Whoever
  * inserts the decision first decides, be it the coordinator or recovery.
  */
-export async function decideOwn(log: DecisionLog, gid: string, participants: readonly string[]): Promise<Verdict> {
+export async function abortUnlessDecided(log: DecisionLog, gid: string, participants: readonly string[]): Promise<Verdict> {
   const parts = parseGid(gid)
   if (parts === null) throw new HeadraceError('internal', `'${gid}' is not a gid.`)
   const decision = await log.decideAbort(gid, participants)
@@ -29,27 +29,27 @@ export async function decideOwn(log: DecisionLog, gid: string, participants: rea
   return (await log.decision(retirementGid(parts))) === null ? 'abort' : 'lost'
 }
 
-export class LostCommits {
+export class UnconfirmedCommits {
   readonly #phaseTwo: PhaseTwo
-  readonly #answers = new Map<string, Promise<BranchEnd | 'unknown'>>()
+  readonly #results = new Map<string, Promise<BranchEnd | 'unknown'>>()
 
   constructor(phaseTwo: PhaseTwo) {
     this.#phaseTwo = phaseTwo
   }
 
-  /** Asks by `ask`, and keeps its answer. The transaction counts as unfinished until then. */
-  start(gid: string, ask: () => Promise<BranchEnd | 'unknown'>): Promise<BranchEnd | 'unknown'> {
-    const answer = this.#phaseTwo.keep(ask())
-    const [oldest] = this.#answers.keys()
-    if (this.#answers.size >= answersMax && oldest !== undefined) this.#answers.delete(oldest)
-    this.#answers.set(gid, answer)
-    return answer
+  /** Asks by `queryResult`, and keeps its answer. The transaction counts as unfinished until then. */
+  start(gid: string, queryResult: () => Promise<BranchEnd | 'unknown'>): Promise<BranchEnd | 'unknown'> {
+    const result = this.#phaseTwo.track(queryResult())
+    const [oldest] = this.#results.keys()
+    if (this.#results.size >= resultsMax && oldest !== undefined) this.#results.delete(oldest)
+    this.#results.set(gid, result)
+    return result
   }
 
   /** How a transaction ended that was 'transaction-unknown'; waits until it is known. 'unknown': this process cannot find out any more. */
-  end(gid: string): Promise<BranchEnd | 'unknown'> {
-    const answer = this.#answers.get(gid)
-    if (answer !== undefined) return answer
+  resultOf(gid: string): Promise<BranchEnd | 'unknown'> {
+    const result = this.#results.get(gid)
+    if (result !== undefined) return result
     return Promise.reject(
       new HeadraceError('option-invalid', `'${gid}' is not a transaction of this coordinator whose result was unknown.`),
     )

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { nowhere } from '../../../test/support/nowhere.ts'
-import { type Caught, type Relay, relayTo } from '../../connections/etcd/test-support/request-proxy.ts'
+import { refusingAddress } from '../../../test/support/nowhere.ts'
+import { type InterceptedRequest, type RequestProxy, startRequestProxy } from '../../connections/etcd/test-support/request-proxy.ts'
 import { memory } from '../../entries/memory.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -17,18 +17,18 @@ async function yearAgo<T>(work: () => Promise<T>): Promise<T> {
 }
 
 /** Catches a request and each of its repetitions, until `release` lets the next one pass. `deliver` is that of the first. */
-async function hold(relay: Relay, text: string): Promise<{ deliver(): Promise<void>; release(): void }> {
-  const first = await relay.catch(text)
-  const all: Caught[] = []
-  const keep = async (caught: Caught): Promise<void> => {
+async function hold(relay: RequestProxy, text: string): Promise<{ deliver(): Promise<void>; release(): void }> {
+  const first = await relay.intercept(text)
+  const all: InterceptedRequest[] = []
+  const keep = async (caught: InterceptedRequest): Promise<void> => {
     all.push(caught)
-    return keep(await relay.catch(text))
+    return keep(await relay.intercept(text))
   }
   detach(keep(first))
   return {
     deliver: first.deliver,
     release() {
-      detach(relay.catch('a text that no request has'))
+      detach(relay.intercept('a text that no request has'))
       for (const caught of all) caught.cut()
     },
   }
@@ -84,9 +84,9 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
   })
 
   it('commit once when the answer is lost', async () => {
-    const relay = await relayTo(server.port)
+    const relay = await startRequestProxy(server.port)
     const commit = await begun(open('lost', relay.url), 'x_1')
-    const [catching, committing] = [relay.catch('x_1'), commit()]
+    const [catching, committing] = [relay.intercept('x_1'), commit()]
     const caught = await catching
     await caught.deliver()
     caught.cut()
@@ -94,20 +94,20 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
   })
 
   it('are unknown when the request was sent and never answered', async () => {
-    const relay = await relayTo(server.port)
+    const relay = await startRequestProxy(server.port)
     const log = open('unknown', relay.url)
     const commit = await begun(log, 'x_1')
-    const [catching, committing] = [relay.catch('x_1'), commit().catch((error: unknown) => error)]
+    const [catching, committing] = [relay.intercept('x_1'), commit().catch((error: unknown) => error)]
     await catching
     await log.close()
     expect(await committing).toMatchObject({ code: 'transaction-unknown', details: { gid: 'x_1' } })
   })
 
   it('do not come back by a request that arrives after they were dropped', async () => {
-    const relay = await relayTo(server.port)
+    const relay = await startRequestProxy(server.port)
     const [log, other] = [open('late', relay.url), open('late')]
     const [commit, commitOfOther] = [await begun(log, 'x_1'), await begun(other, 'x_2')]
-    const [catching, committing] = [relay.catch('x_1'), commit()]
+    const [catching, committing] = [relay.intercept('x_1'), commit()]
     const caught = await catching
     caught.cut()
     await committing
@@ -118,7 +118,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
   })
 
   it('are not made again by a repeated request when a log that has written nothing has dropped them', async () => {
-    const relay = await relayTo(server.port)
+    const relay = await startRequestProxy(server.port)
     const [log, other] = [open('repeated', relay.url), open('repeated')]
     const commit = await begun(log, 'x_1')
     const [holding, committing] = [hold(relay, '"commit"'), commit().catch((error: unknown) => error)]
@@ -131,10 +131,10 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
   })
 
   it('refuse a commit that arrives after the abort of its dead coordinator was dropped', async () => {
-    const relay = await relayTo(server.port)
+    const relay = await startRequestProxy(server.port)
     const [dead, recovery, next] = [open('dead', relay.url), open('dead'), open('dead')]
     const commit = await begun(dead, 'x_1')
-    const [catching, committing] = [relay.catch('"commit"'), commit().catch(() => {})]
+    const [catching, committing] = [relay.intercept('"commit"'), commit().catch(() => {})]
     const caught = await catching
     await dead.close()
     await committing
@@ -186,7 +186,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
       const rows = () => Promise.all(databases.map(async ({ reader }) => (await reader.selectIn('item', 'id', [1, 2, 3])).length))
       await run()
       const decideAbort = logOfOther.decideAbort.bind(logOfOther)
-      vi.spyOn(logOfOther, 'decideAbort').mockImplementationOnce((...given) => yearAgo(() => decideAbort(...given)))
+      vi.spyOn(logOfOther, 'decideAbort').mockImplementationOnce((...args) => yearAgo(() => decideAbort(...args)))
       await recovered()
       return { log, logOfOther, other, run, commits, recovered, rows }
     }
@@ -209,7 +209,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
     })
 
     it('are not made again by the repeated request of their coordinator', async () => {
-      const relay = await relayTo(server.port)
+      const relay = await startRequestProxy(server.port)
       const { log, other, run, commits, recovered, rows } = await world('again', relay.url)
       await gidsOf(log)
       const [holding, running] = [hold(relay, '"commit"'), run().catch((error: unknown) => error)]
@@ -251,7 +251,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
     })
 
     it('undo everything while etcd is away, and are not needed where one database is written to', async () => {
-      const { coordinator, write, rows } = await world(`etcd://${nowhere}`)
+      const { coordinator, write, rows } = await world(`etcd://${refusingAddress}`)
       await expect(coordinator.transaction({}, (tx) => write(tx, 'a', 'b'))).rejects.toMatchObject({ code: 'engine-unavailable' })
       expect(await rows()).toEqual([0, 0])
       expect(await coordinator.transaction({}, (tx) => write(tx, 'a'))).toBe('one-phase')

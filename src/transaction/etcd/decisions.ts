@@ -23,8 +23,8 @@ import {
   etcdConnection,
   etcdConnectionOptions,
 } from '../../connections/etcd/connection.ts'
-import { failedFor, isUnanswered, mayBeApplied } from '../../connections/etcd/errors.ts'
-import { endOf, get, type KeyValue, operationsMax, put, remove, transaction, when } from '../../connections/etcd/requests.ts'
+import { hasFailureReason, mayBeInFlight, mayBeApplied } from '../../connections/etcd/errors.ts'
+import { prefixEnd, get, type KeyValue, operationsMax, put, remove, transaction, when } from '../../connections/etcd/requests.ts'
 import type { Decision, DecisionLog } from '../../databases/participant-contract.ts'
 import { dropOldest } from '../../std/collections/drop-oldest.ts'
 import { checkNames } from '../../std/options/bounds.ts'
@@ -44,23 +44,23 @@ export interface EtcdDecisions extends DecisionLog, AsyncDisposable {
 }
 
 /** Decisions that one transaction drops, beside its write to `repeats`. */
-const dropsMax = operationsMax - 1
+const deletesMax = operationsMax - 1
 /** Tries of one write that finds `repeats` changed. */
-const triesMax = 10
+const attemptsMax = 10
 /** Gids that are remembered as answered. The drop of an older one costs each other process a try. */
-const answeredMax = 20_000
+const settledGidsMax = 20_000
 
 /** Keys, and the revision of `repeats` at the same moment. */
-interface Found {
+interface ReadResult {
   readonly items: readonly KeyValue[]
   readonly repeats: bigint
 }
 
 /** What one request to create a key has found. */
-interface Tried {
+interface InsertResult {
   /** Null when there is none, and `repeats` has changed. */
-  readonly holds: Decision | null
-  readonly wasRepeated: boolean
+  readonly stored: Decision | null
+  readonly wasRetried: boolean
 }
 
 /** A log of decisions on etcd: `createCoordinator({ logs: [etcdDecisions('quorum', { url })], home: 'quorum', … })`. */
@@ -74,9 +74,9 @@ class EtcdDecisionLog implements EtcdDecisions {
   readonly #connection: EtcdConnection
   readonly #keys: { readonly gid: string; readonly deployment: string; readonly repeats: string }
   /** The revision of `repeats`, as last seen. One that is too old costs a try. */
-  #repeats = 0n
+  #repeatsRevision = 0n
   /** Gids that were begun here, and of which no request is on its way. */
-  readonly #answered = new Set<string>()
+  readonly #settledGids = new Set<string>()
   /** Deployments whose key this log has written or found. */
   readonly #deployments = new Set<string>()
 
@@ -93,33 +93,33 @@ class EtcdDecisionLog implements EtcdDecisions {
 
   async beginDecision(gid: string): Promise<(participants: readonly string[]) => Promise<void>> {
     const deployment = parseGid(gid)?.deployment ?? ''
-    if (!this.#deployments.has(deployment)) await this.#enter(deployment)
-    this.#noteAnswered(gid)
+    if (!this.#deployments.has(deployment)) await this.#registerDeployment(deployment)
+    this.#markSettled(gid)
     return (participants) => this.#commit({ gid, verdict: 'commit', participants, decidedAt: Date.now() })
   }
 
   async decideAbort(gid: string, participants: readonly string[]): Promise<Decision> {
     const decision: Decision = { gid, verdict: 'abort', participants, decidedAt: Date.now() }
-    for (let tries = 1; tries <= triesMax; tries++) {
-      const { holds } = await this.#insert(decision, this.#repeats)
-      if (holds !== null) return holds
+    for (let attempt = 1; attempt <= attemptsMax; attempt++) {
+      const { stored } = await this.#insert(decision, this.#repeatsRevision)
+      if (stored !== null) return stored
     }
-    throw crowded()
+    throw contentionError()
   }
 
   async decision(gid: string): Promise<Decision | null> {
     const { items } = await this.#read('reading a decision', [get(this.#keys.gid + gid)])
-    return items[0] === undefined ? null : decisionOf(items[0])
+    return items[0] === undefined ? null : parseDecision(items[0])
   }
 
   async decisions(prefix: string, limit: number): Promise<Decision[]> {
     const from = this.#keys.gid + prefix
-    const { items } = await this.#read('listing decisions', [get(from, { end: endOf(from), limit, oldestFirst: true })])
-    return items.map(decisionOf)
+    const { items } = await this.#read('listing decisions', [get(from, { end: prefixEnd(from), limit, oldestFirst: true })])
+    return items.map(parseDecision)
   }
 
   async forget(gids: readonly string[]): Promise<void> {
-    for (let from = 0; from < gids.length; from += dropsMax) await this.#drop(gids.slice(from, from + dropsMax))
+    for (let from = 0; from < gids.length; from += deletesMax) await this.#deleteBatch(gids.slice(from, from + deletesMax))
   }
 
   async wasUsedBy(deployment: string): Promise<boolean> {
@@ -134,86 +134,86 @@ class EtcdDecisionLog implements EtcdDecisions {
     return this.close()
   }
 
-  async #enter(deployment: string): Promise<void> {
+  async #registerDeployment(deployment: string): Promise<void> {
     const [key, repeats] = [this.#keys.deployment + deployment, get(this.#keys.repeats)]
     const request = transaction([when.revisionIs(key, 0n)], [repeats, put(key, '')], [repeats])
-    this.#take((await this.#connection.call('beginning a decision', request)).found)
+    this.#applyReadResult((await this.#connection.call('beginning a decision', request)).found)
     this.#deployments.add(deployment)
   }
 
   async #commit(decision: Decision): Promise<void> {
     const { gid } = decision
-    for (let tries = 1; tries <= triesMax; tries++) {
-      const repeats = this.#repeats
-      const { holds, wasRepeated } = await this.#insert(decision, repeats).catch((error: unknown) =>
-        this.#afterFailure(gid, repeats, error),
+    for (let attempt = 1; attempt <= attemptsMax; attempt++) {
+      const repeats = this.#repeatsRevision
+      const { stored, wasRetried } = await this.#insert(decision, repeats).catch((error: unknown) =>
+        this.#resolveFailedCommit(gid, repeats, error),
       )
-      if (!wasRepeated) this.#noteAnswered(gid)
-      if (holds?.verdict === 'commit') return
-      if (wasRepeated) throw this.#unknown(gid, 'a response was lost.')
-      if (holds !== null) throw new HeadraceError('transaction-aborted', undefined, { details: { gid } })
+      if (!wasRetried) this.#markSettled(gid)
+      if (stored?.verdict === 'commit') return
+      if (wasRetried) throw this.#unknownResultError(gid, 'a response was lost.')
+      if (stored !== null) throw new HeadraceError('transaction-aborted', undefined, { details: { gid } })
     }
-    throw crowded()
+    throw contentionError()
   }
 
   /** Gives the decision if it can be read; throws the error itself only when the commit is not stored, and never will be. */
-  async #afterFailure(gid: string, repeats: bigint, error: unknown): Promise<Tried> {
+  async #resolveFailedCommit(gid: string, repeats: bigint, error: unknown): Promise<InsertResult> {
     if (!mayBeApplied(error)) throw error
     // A full etcd takes no abort either, so the branches would stay prepared. But it has answered, and can be read.
-    const isOver = failedFor('full', error) && !isUnanswered(error)
-    const found = isOver ? await this.#read('reading a decision', [get(this.#keys.gid + gid)]).catch(() => undefined) : undefined
-    if (found?.items[0] !== undefined) return { holds: decisionOf(found.items[0]), wasRepeated: false }
-    throw found?.repeats === repeats ? error : this.#unknown(gid, errorMessage(error), error)
+    const wasRejectedAsFull = hasFailureReason('full', error) && !mayBeInFlight(error)
+    const found = wasRejectedAsFull ? await this.#read('reading a decision', [get(this.#keys.gid + gid)]).catch(() => undefined) : undefined
+    if (found?.items[0] !== undefined) return { stored: parseDecision(found.items[0]), wasRetried: false }
+    throw found?.repeats === repeats ? error : this.#unknownResultError(gid, errorMessage(error), error)
   }
 
-  #unknown(gid: string, why: string, cause?: unknown): HeadraceError {
-    return new HeadraceError('transaction-unknown', `It is not known whether etcd has the decision of '${gid}': ${why}`, {
+  #unknownResultError(gid: string, reason: string, cause?: unknown): HeadraceError {
+    return new HeadraceError('transaction-unknown', `It is not known whether etcd has the decision of '${gid}': ${reason}`, {
       details: { gid, home: this.name },
       cause,
     })
   }
 
-  async #insert(decision: Decision, repeats: bigint): Promise<Tried> {
+  async #insert(decision: Decision, repeats: bigint): Promise<InsertResult> {
     const key = this.#keys.gid + decision.gid
     const comparisons = [when.revisionIs(key, 0n), when.revisionIs(this.#keys.repeats, repeats)]
     const request = transaction(comparisons, [put(key, JSON.stringify(decision))], [get(this.#keys.repeats), get(key)])
-    this.#answered.delete(decision.gid)
-    const { answer, wasRepeated } = await this.#connection.write('writing a decision', request)
-    if (answer.succeeded) return { holds: decision, wasRepeated }
-    const [item] = this.#take(answer.found).items
-    return { holds: item === undefined ? null : decisionOf(item), wasRepeated }
+    this.#settledGids.delete(decision.gid)
+    const { response, wasRetried } = await this.#connection.write('writing a decision', request)
+    if (response.succeeded) return { stored: decision, wasRetried }
+    const [item] = this.#applyReadResult(response.found).items
+    return { stored: item === undefined ? null : parseDecision(item), wasRetried }
   }
 
-  #noteAnswered(gid: string): void {
-    this.#answered.add(gid)
-    dropOldest(this.#answered, answeredMax)
+  #markSettled(gid: string): void {
+    this.#settledGids.add(gid)
+    dropOldest(this.#settledGids, settledGidsMax)
   }
 
-  async #drop(gids: readonly string[]): Promise<void> {
-    const mayComeAgain = gids.some((gid) => !this.#answered.has(gid))
+  async #deleteBatch(gids: readonly string[]): Promise<void> {
+    const mayBeResent = gids.some((gid) => !this.#settledGids.has(gid))
     const writes = gids.map((gid) => remove(this.#keys.gid + gid))
-    if (mayComeAgain) writes.push(put(this.#keys.repeats, ''))
+    if (mayBeResent) writes.push(put(this.#keys.repeats, ''))
     const { revision } = await this.#connection.call('dropping decisions', transaction([], writes))
-    if (mayComeAgain) this.#repeats = revision
-    for (const gid of gids) this.#answered.delete(gid)
+    if (mayBeResent) this.#repeatsRevision = revision
+    for (const gid of gids) this.#settledGids.delete(gid)
   }
 
-  async #read(what: string, gets: readonly Buffer[]): Promise<Found> {
-    return this.#take((await this.#connection.call(what, transaction([], [get(this.#keys.repeats), ...gets]))).found)
+  async #read(operation: string, gets: readonly Buffer[]): Promise<ReadResult> {
+    return this.#applyReadResult((await this.#connection.call(operation, transaction([], [get(this.#keys.repeats), ...gets]))).found)
   }
 
-  #take([repeats, items = []]: readonly (readonly KeyValue[])[]): Found {
-    this.#repeats = repeats?.[0]?.revision ?? 0n
-    return { items, repeats: this.#repeats }
+  #applyReadResult([repeats, items = []]: readonly (readonly KeyValue[])[]): ReadResult {
+    this.#repeatsRevision = repeats?.[0]?.revision ?? 0n
+    return { items, repeats: this.#repeatsRevision }
   }
 }
 
-const crowded = (): HeadraceError =>
-  new HeadraceError('engine-unavailable', `etcd has refused a decision ${triesMax} times, while other processes were recovering.`, {
+const contentionError = (): HeadraceError =>
+  new HeadraceError('engine-unavailable', `etcd has refused a decision ${attemptsMax} times, while other processes were recovering.`, {
     details: { mayBeApplied: false },
   })
 
-function decisionOf({ key, value }: KeyValue): Decision {
+function parseDecision({ key, value }: KeyValue): Decision {
   let found: unknown = null
   try {
     found = JSON.parse(value.toString())

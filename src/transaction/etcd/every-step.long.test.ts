@@ -3,21 +3,21 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { sampled } from '../../../test/support/sample.ts'
 import { memory } from '../../entries/memory.ts'
 import { fieldOf } from '../../std/errors/thrown.ts'
-import { atEveryStep, type Ending, type Scene, type Strike } from '../../../test/support/every-step.ts'
+import { injectAtEveryStep, type CallResult, type Scenario, type Fault } from '../../../test/support/every-step.ts'
 import { type Server, serverMissing, startEtcd } from '../../dev-servers/test-support/servers.ts'
 import { createCoordinator } from '../coordinator/coordinator.ts'
 import { etcdDecisions } from './decisions.ts'
 
 const missing = serverMissing('etcd')
 const names = ['a', 'b']
-const strikes: Strike[] = ['close', 'abort', 'cut', 'silence', 'silence-and-close']
+const faults: Fault[] = ['close', 'abort', 'cut', 'silence', 'silence-and-close']
 
-function sceneOf(server: Server, strike: Strike): Scene {
+function sceneOf(server: Server, fault: Fault): Scenario {
   const databases = names.map((name) => memory(name, { tables: { item: { key: 'id' } }, canDecide: false }))
-  const shared = { deployment: `d${strikes.indexOf(strike)}`, databases, home: 'log', recovery: false }
+  const shared = { deployment: `d${faults.indexOf(fault)}`, databases, home: 'log', recovery: false }
   let count = 0
 
-  const check = async (id: number, ending: Ending): Promise<void> => {
+  const check = async (id: number, ending: CallResult): Promise<void> => {
     await using log = etcdDecisions('log', { url: server.url, timeoutMs: 20_000 })
     await using next = await createCoordinator({ ...shared, logs: [log], graceMs: 0 })
     await expect.poll(() => next.recover().then(() => next.doubts())).toEqual([])
@@ -31,7 +31,7 @@ function sceneOf(server: Server, strike: Strike): Scene {
   return {
     port: server.port,
     async open(port) {
-      const log = etcdDecisions('log', { url: `etcd://127.0.0.1:${port}`, timeoutMs: strike.startsWith('silence') ? 1_500 : 20_000 })
+      const log = etcdDecisions('log', { url: `etcd://127.0.0.1:${port}`, timeoutMs: fault.startsWith('silence') ? 1_500 : 20_000 })
       const coordinator = await createCoordinator({ ...shared, logs: [log], closeTimeoutMs: 0, settleWaitMs: 200, retriesMax: 0 })
       const first = count + 1
       return {
@@ -56,8 +56,8 @@ describe.skipIf(missing !== null)(`a coordinator with its decisions on etcd${mis
   })
   afterAll(() => server.stop())
 
-  for (const strike of sampled(strikes, 1))
-    it(`bears '${strike}' at every step`, { timeout: 900_000 }, async () => {
-      await atEveryStep(strike, sceneOf(server, strike))
+  for (const fault of sampled(faults, 1))
+    it(`bears '${fault}' at every step`, { timeout: 900_000 }, async () => {
+      await injectAtEveryStep(fault, sceneOf(server, fault))
     })
 })

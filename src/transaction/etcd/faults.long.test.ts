@@ -8,8 +8,8 @@ import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { headrace, onlyDocument, temporaryFolder } from '../../../test/cli/headrace.ts'
 import { leaderFaults } from '../../../test/support/etcd-faults.ts'
-import { nowhere } from '../../../test/support/nowhere.ts'
-import { rounds, sampled } from '../../../test/support/sample.ts'
+import { refusingAddress } from '../../../test/support/nowhere.ts'
+import { repeatCount, sampled } from '../../../test/support/sample.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
@@ -64,8 +64,8 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
     const { logs, prefix } = coordinator.deployment
     const left = async (): Promise<unknown[]> => {
       await coordinator.recover()
-      const kept = (await logs.get('quorum')?.decisions(prefix, 10_000)) ?? []
-      return [...(await coordinator.doubts()), ...kept.filter(({ verdict }) => verdict === 'commit')]
+      const stored = (await logs.get('quorum')?.decisions(prefix, 10_000)) ?? []
+      return [...(await coordinator.doubts()), ...stored.filter(({ verdict }) => verdict === 'commit')]
     }
     await expect.poll(left, { interval: 200 }).toEqual([])
     const idsIn = async (name: string): Promise<string[]> =>
@@ -103,7 +103,7 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
 
   it('are shown and resolved by headrace tx', async () => {
     const id = await killedAt('after-decision')
-    const given = ['--url', `p=${urls.p}`, '--url', `m=${urls.m}`]
+    const urlArgs = ['--url', `p=${urls.p}`, '--url', `m=${urls.m}`]
     const list = async (...args: string[]) => {
       const ended = await headrace(['tx', 'ls', ...args, '--deployment', deployment, '--json'])
       return { code: ended.code, ...onlyDocument<{ doubts: Doubt[] }>(ended) }
@@ -120,8 +120,8 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
     )
     const decided = { code: 1, doubts: [{ state: 'unfinished', home: 'quorum', verdict: 'commit' }] }
     expect(await list(exporting, '--url', `m=${urls.m}`)).toMatchObject(decided)
-    expect(await list(...given, '--url', `quorum=etcd://${nowhere}`)).toMatchObject({ code: 3, away: [{ name: 'quorum' }] })
-    const all = [...given, '--url', `quorum=${cluster.url}`]
+    expect(await list(...urlArgs, '--url', `quorum=etcd://${refusingAddress}`)).toMatchObject({ code: 3, away: [{ name: 'quorum' }] })
+    const all = [...urlArgs, '--url', `quorum=${cluster.url}`]
     const listed = await list(...all)
     expect(listed).toMatchObject(decided)
     const resolve = (verdict: string) => headrace(['tx', 'resolve', listed.doubts[0]?.gid ?? '', verdict, ...all, '--yes'])
@@ -161,28 +161,28 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
       `import { etcdDecisions } from 'headrace/etcd'
       import { postgres } from 'headrace/postgres'
       export const p = postgres('p', { url: '${urls.p}' })
-      export const quorum = etcdDecisions('quorum', { url: 'etcd://${nowhere}', prefix: 'shop/' })`,
+      export const quorum = etcdDecisions('quorum', { url: 'etcd://${refusingAddress}', prefix: 'shop/' })`,
     )
-    return { gid: await decided.promise, own, exporting, given: ['--url', `m=${urls.m}`, '--url', `quorum=${cluster.url}`] }
+    return { gid: await decided.promise, own, exporting, urlArgs: ['--url', `m=${urls.m}`, '--url', `quorum=${cluster.url}`] }
   }
 
   it('are looked for under the prefix of the exported log when headrace tx is given another url for it', async () => {
-    const { gid, exporting, given } = await decidedUnderPrefix()
-    const shown = await headrace(['tx', 'show', gid, exporting, ...given, '--json'])
-    expect(onlyDocument(shown)).toMatchObject({ state: 'unfinished', verdict: 'commit' })
-    expect((await headrace(['tx', 'resolve', gid, 'abort', exporting, ...given, '--yes'])).stderr).toContain("decided 'commit'")
+    const { gid, exporting, urlArgs } = await decidedUnderPrefix()
+    const output = await headrace(['tx', 'show', gid, exporting, ...urlArgs, '--json'])
+    expect(onlyDocument(output)).toMatchObject({ state: 'unfinished', verdict: 'commit' })
+    expect((await headrace(['tx', 'resolve', gid, 'abort', exporting, ...urlArgs, '--yes'])).stderr).toContain("decided 'commit'")
   })
 
   it('are neither listed nor undone by headrace tx with a log that their deployment has never used', async () => {
-    const { gid, own, exporting, given } = await decidedUnderPrefix()
-    const byUrls = ['--url', `p=${urls.p}`, ...given]
+    const { gid, own, exporting, urlArgs } = await decidedUnderPrefix()
+    const byUrls = ['--url', `p=${urls.p}`, ...urlArgs]
     for (const words of [
       ['resolve', gid, 'abort', ...byUrls, '--yes'],
-      ['ls', exporting, ...given, '--prefix', 'other/', '--deployment', own],
+      ['ls', exporting, ...urlArgs, '--prefix', 'other/', '--deployment', own],
     ])
       expect(await headrace(['tx', ...words])).toMatchObject({ code: 2, stderr: expect.stringContaining('has never used') })
-    const shown = await headrace(['tx', 'show', gid, ...byUrls, '--prefix', 'shop/', '--json'])
-    expect(onlyDocument(shown)).toMatchObject({ verdict: 'commit', branches: [{ state: 'prepared' }, { state: 'prepared' }] })
+    const output = await headrace(['tx', 'show', gid, ...byUrls, '--prefix', 'shop/', '--json'])
+    expect(onlyDocument(output)).toMatchObject({ verdict: 'commit', branches: [{ state: 'prepared' }, { state: 'prepared' }] })
   })
 
   for (const [name, fault] of sampled(Object.entries(leaderFaults), 1))
@@ -190,11 +190,11 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
       // Short, so that each undoes transactions of the others while those wait for etcd.
       const limits = { graceMs: 300, recoveryIntervalMs: 200, transactionsMax: 3 }
       const coordinators = await Promise.all(cluster.members.map((member) => coordinatorAt(cluster.urlFrom(member), limits)))
-      const told = new Map<string, boolean>()
+      const isCommittedById = new Map<string, boolean>()
       const commits = coordinators.map(() => 0)
-      let runs = true
-      const callers = [...coordinators.entries(), ...coordinators.entries()].map(async ([place, coordinator]) => {
-        for (; runs; await pause(5)) {
+      let isRunning = true
+      const callers = [...coordinators.entries(), ...coordinators.entries()].map(async ([index, coordinator]) => {
+        for (; isRunning; await pause(5)) {
           const id = `t${++count}`
           const end = await transfer(coordinator, id).then(
             () => 'committed',
@@ -203,27 +203,27 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
                 ? coordinator.ended(String(fieldOf(fieldOf(error, 'details'), 'gid')))
                 : 'aborted',
           )
-          if (end !== 'unknown') told.set(id, end === 'committed')
-          if (end === 'committed') commits[place] = (commits[place] ?? 0) + 1
+          if (end !== 'unknown') isCommittedById.set(id, end === 'committed')
+          if (end === 'committed') commits[index] = (commits[index] ?? 0) + 1
         }
       })
-      const served = async (): Promise<void> => {
+      const waitForProgress = async (): Promise<void> => {
         const before = [...commits]
-        await expect.poll(() => Math.min(...commits.map((done, place) => done - (before[place] ?? 0)))).toBeGreaterThan(10)
+        await expect.poll(() => Math.min(...commits.map((done, index) => done - (before[index] ?? 0)))).toBeGreaterThan(10)
       }
       try {
-        for (let round = 0; round < rounds({ some: 1, all: 3 }); round++) {
-          await served()
+        for (let round = 0; round < repeatCount({ some: 1, all: 3 }); round++) {
+          await waitForProgress()
           const heal = await fault(cluster, await cluster.leader())
-          await served().finally(heal)
+          await waitForProgress().finally(heal)
         }
-        await served()
+        await waitForProgress()
       } finally {
-        runs = false
+        isRunning = false
         await Promise.all(callers)
       }
       const ids = await settled(coordinators[0] as Coordinator)
-      expect([...told].filter(([id, isCommitted]) => ids.has(id) !== isCommitted)).toEqual([])
+      expect([...isCommittedById].filter(([id, isCommitted]) => ids.has(id) !== isCommitted)).toEqual([])
     })
 
   it('are refused by an etcd that is full, and leave nothing prepared', async () => {

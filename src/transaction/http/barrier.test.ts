@@ -4,14 +4,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { rounds } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/sample.ts'
 import type { Database } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Participant } from '../../databases/participant-contract.ts'
 import { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { writeHandle } from '../../databases/sqlite/handle.ts'
-import { Verbs } from '../../databases/sqlite/methods/methods.ts'
+import { DatabaseMethods } from '../../databases/sqlite/methods/methods.ts'
 import { createRandom } from '../../std/random.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { testSeed as seed } from '../../testing/seed.ts'
@@ -30,45 +30,46 @@ import {
 import { StepRefused } from '../orchestrator/journal.ts'
 
 type Transact = <T>(use: (database: Database) => Promise<T>) => Promise<T>
-interface Place {
+interface TestDatabase {
   readonly transact: Transact
   close(): Promise<void>
 }
 
 const account = 'create table if not exists account (name varchar(60) primary key, balance bigint not null)'
 
-const engines: Readonly<Record<string, { readonly missing: string | null; readonly concurrent: boolean; open(): Promise<Place> }>> = {
-  postgres: {
-    missing: serverMissing('postgres'),
-    concurrent: true,
-    open: () => onServer('postgres', (url) => postgres('wallet', { url, schema: `${account}; ${postgresBarrierSql}` }).connect()),
-  },
-  'postgres at repeatable read': {
-    missing: serverMissing('postgres'),
-    concurrent: true,
-    open: () =>
-      onServer('postgres', (url) =>
-        postgres('wallet', { url, schema: `${account}; ${postgresBarrierSql}`, isolation: 'repeatable read' }).connect(),
-      ),
-  },
-  mariadb: {
-    missing: serverMissing('mariadb'),
-    concurrent: true,
-    open: () => onServer('mariadb', (url) => mysql('wallet', { url, schema: `${account}; ${mysqlBarrierSql}` }).connect()),
-  },
-  sqlite: { missing: null, concurrent: false, open: openSqlite },
-}
+const engines: Readonly<Record<string, { readonly missing: string | null; readonly concurrent: boolean; open(): Promise<TestDatabase> }>> =
+  {
+    postgres: {
+      missing: serverMissing('postgres'),
+      concurrent: true,
+      open: () => onServer('postgres', (url) => postgres('wallet', { url, schema: `${account}; ${postgresBarrierSql}` }).connect()),
+    },
+    'postgres at repeatable read': {
+      missing: serverMissing('postgres'),
+      concurrent: true,
+      open: () =>
+        onServer('postgres', (url) =>
+          postgres('wallet', { url, schema: `${account}; ${postgresBarrierSql}`, isolation: 'repeatable read' }).connect(),
+        ),
+    },
+    mariadb: {
+      missing: serverMissing('mariadb'),
+      concurrent: true,
+      open: () => onServer('mariadb', (url) => mysql('wallet', { url, schema: `${account}; ${mysqlBarrierSql}` }).connect()),
+    },
+    sqlite: { missing: null, concurrent: false, open: openSqlite },
+  }
 
 for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
   describe.skipIf(missing !== null)(`the barrier in ${engine}${missing === null ? '' : ` (${missing})`}`, () => {
     const itAtOnce = (name: string, run: () => Promise<void>): void =>
       concurrent ? it(name, run) : it.skip(`${name} (not applicable: ${engine} runs one transaction at a time)`, run)
-    let place: Place
+    let testDatabase: TestDatabase
     let number = 0
     beforeAll(async () => {
-      place = await open()
+      testDatabase = await open()
     }, 60_000)
-    afterAll(() => place?.close())
+    afterAll(() => testDatabase?.close())
 
     const branch = (): { call(operation: CallOperation): BranchCall; name: string; balance(): Promise<number> } => {
       number += 1
@@ -78,14 +79,14 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
         name,
         call: (operation) => ({ gid, branch: 'wallet', operation, attempt: 1 }),
         balance: () =>
-          place.transact(async (database) => {
+          testDatabase.transact(async (database) => {
             const [row] = await database.selectIn('account', 'name', [name])
             return Number(row?.['balance'] ?? 0)
           }),
       }
     }
     const pay = (name: string, call: BranchCall, amount: number) =>
-      place.transact((database) =>
+      testDatabase.transact((database) =>
         barrier(database, call, async () => {
           await database.upsertMany('account', 'name', [{ name, balance: amount }], { add: ['balance'] })
           return { paid: amount, text: 'ä𝄞' }
@@ -142,7 +143,7 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
 
     it('has seen nothing of a call whose transaction was undone', async () => {
       const { name, call, balance } = branch()
-      const failing = place.transact((database) =>
+      const failing = testDatabase.transact((database) =>
         barrier(database, call('try'), async () => {
           await database.upsertMany('account', 'name', [{ name, balance: 5 }], { add: ['balance'] })
           throw new StepRefused('poor')
@@ -155,29 +156,29 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
 
     it('refuses an answer that cannot be kept, and undoes the call', async () => {
       const { call } = branch()
-      const big = place.transact((database) => barrier(database, call('do'), () => 'x'.repeat(70_000)))
+      const big = testDatabase.transact((database) => barrier(database, call('do'), () => 'x'.repeat(70_000)))
       expect(await codeOf(big)).toBe('result-invalid')
       const circle: { self?: unknown } = {}
       circle.self = circle
-      expect(await codeOf(place.transact((database) => barrier(database, call('do'), () => circle)))).toBe('result-invalid')
-      expect(await place.transact((database) => barrier(database, call('do'), () => undefined))).toMatchObject({ outcome: 'done' })
+      expect(await codeOf(testDatabase.transact((database) => barrier(database, call('do'), () => circle)))).toBe('result-invalid')
+      expect(await testDatabase.transact((database) => barrier(database, call('do'), () => undefined))).toMatchObject({ outcome: 'done' })
     })
 
     itAtOnce('does one of many calls that come at once, and ends a race of try and cancel one way or the other', async () => {
       const { name, call, balance } = branch()
-      const ends = await Promise.all(Array.from({ length: 8 }, () => persistent(() => pay(name, call('try'), 5))))
+      const ends = await Promise.all(Array.from({ length: 8 }, () => retryUntilSettled(() => pay(name, call('try'), 5))))
       expect(ends.filter((end) => end === 'done')).toHaveLength(1)
       expect(await balance()).toBe(5)
-      for (let round = 0; round < rounds({ some: 5, all: 20 }); round += 1) {
+      for (let round = 0; round < repeatCount({ some: 5, all: 20 }); round += 1) {
         const race = branch()
-        const [tried, cancelled] = await Promise.all([
-          persistent(() => pay(race.name, race.call('try'), 5)),
-          persistent(() => pay(race.name, race.call('cancel'), -5)),
+        const [tryOutcome, cancelled] = await Promise.all([
+          retryUntilSettled(() => pay(race.name, race.call('try'), 5)),
+          retryUntilSettled(() => pay(race.name, race.call('cancel'), -5)),
         ])
         expect([
           ['done', 'done'],
           ['call-late', 'empty'],
-        ]).toContainEqual([tried, cancelled])
+        ]).toContainEqual([tryOutcome, cancelled])
         expect(await race.balance()).toBe(0)
       }
     })
@@ -191,9 +192,9 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
         const { name, call } = branch()
         await pay(name, call(first === 'do-commit' ? 'can-commit' : 'try'), 0)
         let later: Promise<string> | undefined
-        const end = await place.transact((database) =>
+        const end = await testDatabase.transact((database) =>
           barrier(database, call(first), async () => {
-            later ??= persistent(() => pay(`${name}-second`, call(second), 10))
+            later ??= retryUntilSettled(() => pay(`${name}-second`, call(second), 10))
             // Time enough for the second to come as far as it can.
             for (let trip = 0; trip < 30; trip += 1) await database.sql`select 1 as n`
           }),
@@ -209,19 +210,19 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
       const trips = async (database: Database): Promise<void> => {
         for (let trip = 0; trip < 30; trip += 1) await database.sql`select 1 as n`
       }
-      const tried = place.transact((database) =>
+      const tryCall = testDatabase.transact((database) =>
         barrier(database, call('try'), async () => {
           confirmed ??= codeOf(
-            place.transact((confirming) => {
+            testDatabase.transact((confirming) => {
               // It reads only when the try is committed.
               const late: Database = new Proxy(confirming, {
-                get(target, verb: keyof Database) {
-                  const its = (target[verb] as (...values: unknown[]) => Promise<unknown>).bind(target)
-                  return verb === 'selectIn' ? (...values: unknown[]) => tried.then(() => its(...values)) : its
+                get(target, method: keyof Database) {
+                  const original = (target[method] as (...values: unknown[]) => Promise<unknown>).bind(target)
+                  return method === 'selectIn' ? (...values: unknown[]) => tryCall.then(() => original(...values)) : original
                 },
               })
               return barrier(late, call('confirm'), async () => {
-                cancelled ??= persistent(() => pay(name, call('cancel'), 0))
+                cancelled ??= retryUntilSettled(() => pay(name, call('cancel'), 0))
                 await trips(confirming)
               })
             }),
@@ -229,9 +230,9 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
           await trips(database)
         }),
       )
-      await tried
+      await tryCall
       const end = await confirmed
-      cancelled ??= persistent(() => pay(name, call('cancel'), 0))
+      cancelled ??= retryUntilSettled(() => pay(name, call('cancel'), 0))
       expect([
         ['nothing', 'call-late'],
         ['call-early', 'done'],
@@ -244,8 +245,10 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
         const other = { ...call(operation), branch: 'fees' }
         await pay(name, call('try'), 0)
         await pay(name, { ...other, operation: 'try' }, 0)
-        const ends = await place.transact(async (database) => {
-          const outer = await barrier(database, call(operation), () => place.transact((inner) => barrier(inner, other, () => 'inner')))
+        const ends = await testDatabase.transact(async (database) => {
+          const outer = await barrier(database, call(operation), () =>
+            testDatabase.transact((inner) => barrier(inner, other, () => 'inner')),
+          )
           return [outer.outcome, outer.answer]
         })
         expect(ends).toEqual(['done', { outcome: 'done', answer: 'inner' }])
@@ -254,8 +257,8 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
 
     it('ends right whatever the order in which calls and their copies come', async () => {
       const random = createRandom(seed)
-      for (let round = 0; round < rounds({ some: 8, all: 25 }); round += 1) {
-        const told = `HEADRACE_SEED=${seed}, round ${round}`
+      for (let round = 0; round < repeatCount({ some: 8, all: 25 }); round += 1) {
+        const context = `HEADRACE_SEED=${seed}, round ${round}`
         const { name, call, balance } = branch()
         const goesForward = random.chance(0.5)
         // What a coordinator could have sent, each once or more, in any order.
@@ -266,24 +269,24 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
         )
         let confirmed = 0
         for (const operation of sent) {
-          const end = await persistent(() => pay(name, call(operation), operation === 'try' ? 5 : operation === 'cancel' ? -5 : 100))
+          const end = await retryUntilSettled(() => pay(name, call(operation), operation === 'try' ? 5 : operation === 'cancel' ? -5 : 100))
           if (operation === 'confirm' && end === 'done') confirmed += 1
-          if (operation === 'confirm') expect(['done', 'repeated', 'call-early'], told).toContain(end)
+          if (operation === 'confirm') expect(['done', 'repeated', 'call-early'], context).toContain(end)
         }
         const left = await balance()
-        if (!goesForward) expect([left, confirmed], told).toEqual([0, 0])
-        else expect([left, confirmed > 1], told).toEqual([5 + 100 * confirmed, false])
+        if (!goesForward) expect([left, confirmed], context).toEqual([0, 0])
+        else expect([left, confirmed > 1], context).toEqual([5 + 100 * confirmed, false])
       }
     })
 
     it('forgets what is old, transaction by transaction', async () => {
       const { name, call, balance } = branch()
       await pay(name, call('do'), 1)
-      await place.transact((database) => pruneBarrier(database, 1_000))
+      await testDatabase.transact((database) => pruneBarrier(database, 1_000))
       expect(await pay(name, call('do'), 1)).toMatchObject({ outcome: 'repeated' })
       let pruned = 0
       for (let count = 1; count > 0; pruned += count)
-        count = await place.transact((database) => pruneBarrier(database, Date.now() + 1_000, 5))
+        count = await testDatabase.transact((database) => pruneBarrier(database, Date.now() + 1_000, 5))
       expect(pruned).toBeGreaterThan(1)
       expect(await pay(name, call('do'), 1)).toMatchObject({ outcome: 'done' })
       expect(await balance()).toBe(2)
@@ -292,10 +295,10 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
     itAtOnce('forgets no call that comes while the old ones are looked for', async () => {
       const { name, call } = branch()
       await pay(name, call('try'), 0)
-      const tried = Date.now()
-      while (Date.now() === tried);
+      const tryAt = Date.now()
+      while (Date.now() === tryAt);
       const before = Date.now()
-      const pruning = place.transact((database) =>
+      const pruning = testDatabase.transact((database) =>
         pruneBarrier(
           {
             ...database,
@@ -318,7 +321,7 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
       const receive = (operation: string, handler?: () => unknown) =>
         receiveCall({
           headers: { 'headrace-gid': gid, 'headrace-branch': 'wallet', 'headrace-operation': operation, 'headrace-attempt': '1' },
-          transaction: place.transact,
+          transaction: testDatabase.transact,
           handlers: {
             try: async (database) => {
               await database.upsertMany('account', 'name', [{ name, balance: 1 }], { add: ['balance'] })
@@ -371,7 +374,7 @@ describe('the headers of a call', () => {
 })
 
 /** As a coordinator would: what may pass is called again. Returns how it ended. */
-async function persistent(call: () => Promise<{ readonly outcome: string }>): Promise<string> {
+async function retryUntilSettled(call: () => Promise<{ readonly outcome: string }>): Promise<string> {
   for (let attempt = 0; ; attempt += 1) {
     try {
       return (await call()).outcome
@@ -382,7 +385,7 @@ async function persistent(call: () => Promise<{ readonly outcome: string }>): Pr
   }
 }
 
-async function onServer(kind: 'postgres' | 'mariadb', connect: (url: string) => Promise<Participant>): Promise<Place> {
+async function onServer(kind: 'postgres' | 'mariadb', connect: (url: string) => Promise<Participant>): Promise<TestDatabase> {
   const participant = await connect(await newDatabase(kind))
   await participant.migrate()
   let number = 0
@@ -403,12 +406,12 @@ async function onServer(kind: 'postgres' | 'mariadb', connect: (url: string) => 
   }
 }
 
-async function openSqlite(): Promise<Place> {
+async function openSqlite(): Promise<TestDatabase> {
   const folder = mkdtempSync(join(tmpdir(), 'headrace-test-barrier-'))
   const file = new DatabaseSync(join(folder, 'wallet.sqlite'))
   file.exec(`${account}; ${sqliteBarrierSql}`)
-  const verbs = new Verbs('wallet', file)
-  const database = writeHandle(async (verb) => verbs.run(verb))
+  const methods = new DatabaseMethods('wallet', file)
+  const database = writeHandle(async (call) => methods.run(call))
   return {
     async transact(use) {
       file.exec('begin immediate')

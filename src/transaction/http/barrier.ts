@@ -38,19 +38,25 @@ export const callHeaders = Object.freeze({
   attempt: 'headrace-attempt',
 })
 
-const forwardOf = { undo: 'do', cancel: 'try', abort: 'can-commit' } as const
-const followsOf = { 'confirm': 'try', 'pre-commit': 'can-commit', 'do-commit': 'can-commit' } as const
-const backOf = { 'confirm': 'cancel', 'pre-commit': 'abort', 'do-commit': 'abort' } as const
+const compensatedOperationOf = { undo: 'do', cancel: 'try', abort: 'can-commit' } as const
+const precedingOperationOf = { 'confirm': 'try', 'pre-commit': 'can-commit', 'do-commit': 'can-commit' } as const
+const compensationOf = { 'confirm': 'cancel', 'pre-commit': 'abort', 'do-commit': 'abort' } as const
 
-type Back = keyof typeof forwardOf
-type Follow = keyof typeof followsOf
-export type CallOperation = 'do' | 'try' | 'can-commit' | Back | Follow
+type Compensation = keyof typeof compensatedOperationOf
+type FollowUp = keyof typeof precedingOperationOf
+export type CallOperation = 'do' | 'try' | 'can-commit' | Compensation | FollowUp
 
 /** The call that this one follows or takes back; null for one that begins a branch. */
-const placeOf = (operation: CallOperation): string | null =>
-  (({ ...forwardOf, ...followsOf }) as Readonly<Record<string, string>>)[operation] ?? null
+const openingOperationOf = (operation: CallOperation): string | null =>
+  (({ ...compensatedOperationOf, ...precedingOperationOf }) as Readonly<Record<string, string>>)[operation] ?? null
 
-const operations: ReadonlySet<string> = new Set(['do', 'try', 'can-commit', ...Object.keys(forwardOf), ...Object.keys(followsOf)])
+const operations: ReadonlySet<string> = new Set([
+  'do',
+  'try',
+  'can-commit',
+  ...Object.keys(compensatedOperationOf),
+  ...Object.keys(precedingOperationOf),
+])
 
 /** Which call of which branch this is, as the headers say. */
 export interface BranchCall {
@@ -61,7 +67,7 @@ export interface BranchCall {
   readonly attempt: number
 }
 
-/** `done`: it ran now. `repeated`: it ran before, with this answer. `empty`: there was nothing to undo. */
+/** `done`: it ran now. `repeated`: it ran before, with this answer. `isEmptyCompensation`: there was nothing to undo. */
 export interface BarrierEnd<T> {
   readonly outcome: 'done' | 'repeated' | 'empty'
   readonly answer: T | undefined
@@ -69,7 +75,7 @@ export interface BarrierEnd<T> {
 
 const table = 'saga_barrier'
 const branchPattern = /^[a-zA-Z][a-zA-Z0-9_-]{0,39}$/
-const answerBytesMax = 65_536
+const resultBytesMax = 65_536
 
 const scripts = scriptsOf(barrierTables)
 export const postgresBarrierSql = scripts.postgres
@@ -78,17 +84,17 @@ export const sqliteBarrierSql = scripts.sqlite
 
 /** Reads the headers of a call. Throws 'call-invalid'. */
 export function branchCall(headers: Readonly<Record<string, string | readonly string[] | undefined>>): BranchCall {
-  const one = (name: string): string => {
+  const readHeader = (name: string): string => {
     const header = headers[name]
     if (header === undefined) throw new HeadraceError('call-invalid', `The header ${name} is missing.`)
     const value = singleValue(header)
     if (value.includes(', ')) throw new HeadraceError('call-invalid', `The header ${name} appears twice, with different values.`)
     return value
   }
-  const gid = one(callHeaders.gid)
-  const branch = one(callHeaders.branch)
-  const operation = one(callHeaders.operation)
-  const attempt = one(callHeaders.attempt)
+  const gid = readHeader(callHeaders.gid)
+  const branch = readHeader(callHeaders.branch)
+  const operation = readHeader(callHeaders.operation)
+  const attempt = readHeader(callHeaders.attempt)
   if (!gidPattern.test(gid))
     throw new HeadraceError('call-invalid', `The header ${callHeaders.gid} must be 1 to 60 characters from a-z, 0-9 and _.`)
   if (!branchPattern.test(branch)) throw new HeadraceError('call-invalid', `The header ${callHeaders.branch} is not the name of a branch.`)
@@ -107,17 +113,17 @@ export function branchCall(headers: Readonly<Record<string, string | readonly st
  */
 export async function barrier<T>(database: Database, call: BranchCall, run: () => T | Promise<T>): Promise<BarrierEnd<T>> {
   const { operation } = call
-  const place = placeOf(operation)
-  const empty = place !== null && (await hold(database, call, place))
-  if (place !== null && !empty) mustFit(call, await rowsOf(database, call))
-  if (!(await take(database, call, operation))) {
-    const row = (await rowsOf(database, call)).find((each) => each.operation === operation)
-    if (row?.by !== operation) throw late(call)
+  const rowOperation = openingOperationOf(operation)
+  const isEmptyCompensation = rowOperation !== null && (await lockOpeningRow(database, call, rowOperation))
+  if (rowOperation !== null && !isEmptyCompensation) assertCallOrder(call, await readBranchRows(database, call))
+  if (!(await insertRow(database, call, operation))) {
+    const row = (await readBranchRows(database, call)).find((each) => each.operation === operation)
+    if (row?.byOperation !== operation) throw lateCallError(call)
     return { outcome: 'repeated', answer: row.answer === null ? undefined : (JSON.parse(row.answer) as T) }
   }
-  if (empty) return { outcome: 'empty', answer: undefined }
-  const answer = await run()
-  const text = answer === undefined ? null : textOf(answer, call)
+  if (isEmptyCompensation) return { outcome: 'empty', answer: undefined }
+  const result = await run()
+  const text = result === undefined ? null : serializeResult(result, call)
   const { gid, branch } = call
   if (text !== null) await database.updateMany(table, ['gid', 'branch', 'operation'], [{ gid, branch, operation, answer: text }])
   return { outcome: 'done', answer: text === null ? undefined : (JSON.parse(text) as T) }
@@ -139,12 +145,12 @@ export async function pruneBarrier(database: Database, before: number, limit = 1
 
 interface BarrierRow {
   readonly operation: string
-  readonly by: string
+  readonly byOperation: string
   readonly answer: string | null
 }
 
-async function take(database: Database, { gid, branch, operation }: BranchCall, place: string): Promise<boolean> {
-  const row = { gid, branch, operation: place, by_operation: operation, answer: null, at: Date.now() }
+async function insertRow(database: Database, { gid, branch, operation }: BranchCall, rowOperation: string): Promise<boolean> {
+  const row = { gid, branch, operation: rowOperation, by_operation: operation, answer: null, at: Date.now() }
   return (await database.insertMany(table, [row], { onConflict: 'ignore' })) === 1
 }
 
@@ -155,62 +161,64 @@ async function take(database: Database, { gid, branch, operation }: BranchCall, 
  * The row is changed, not just locked: a transaction that sees the database as it
  * was before cannot go on then (repeatable read).
  */
-async function hold(database: Database, call: BranchCall, place: string): Promise<boolean> {
+async function lockOpeningRow(database: Database, call: BranchCall, rowOperation: string): Promise<boolean> {
   const { gid, branch, operation } = call
-  const change = () => database.updateMany(table, ['gid', 'branch', 'operation'], [{ gid, branch, operation: place, at: Date.now() }])
-  if ((await change()) === 1) return false
+  const touchRow = () =>
+    database.updateMany(table, ['gid', 'branch', 'operation'], [{ gid, branch, operation: rowOperation, at: Date.now() }])
+  if ((await touchRow()) === 1) return false
   // The call that it follows may be about to commit. Without its row, what takes that call back could run beside this one.
-  if (!(operation in forwardOf)) throw early(call)
-  if (await take(database, call, place)) return true
+  if (!(operation in compensatedOperationOf)) throw earlyCallError(call)
+  if (await insertRow(database, call, rowOperation)) return true
   // It came in between.
-  await change()
+  await touchRow()
   return false
 }
 
 /** Without a lock: on MySQL that would be one on the rows of other branches, too. Whoever adds a row holds the place. */
-async function rowsOf(database: Database, { gid, branch }: BranchCall): Promise<BarrierRow[]> {
+async function readBranchRows(database: Database, { gid, branch }: BranchCall): Promise<BarrierRow[]> {
   const rows = await database.selectIn(table, ['gid', 'branch'], [[gid, branch]], { lock: false })
   return rows.map((row) => ({
     operation: String(row['operation']),
-    by: String(row['by_operation']),
+    byOperation: String(row['by_operation']),
     answer: row['answer'] === null ? null : String(row['answer']),
   }))
 }
 
 /** Throws when the branch cannot take this call any more, or not yet. */
-function mustFit(call: BranchCall, rows: readonly BarrierRow[]): void {
+function assertCallOrder(call: BranchCall, rows: readonly BarrierRow[]): void {
   const { gid, branch, operation } = call
-  if (operation in forwardOf) {
-    const follower = rows.find((each) => each.operation in followsOf && each.operation !== 'pre-commit')
-    if (follower === undefined) return
-    throw new HeadraceError('call-late', `${operation} of '${branch}' in ${gid} arrived after its ${follower.operation}.`)
+  if (operation in compensatedOperationOf) {
+    const followUpRow = rows.find((each) => each.operation in precedingOperationOf && each.operation !== 'pre-commit')
+    if (followUpRow === undefined) return
+    throw new HeadraceError('call-late', `${operation} of '${branch}' in ${gid} arrived after its ${followUpRow.operation}.`)
   }
-  const follow = operation as Follow
-  const forward = rows.find((each) => each.operation === followsOf[follow])
-  if (forward === undefined) throw early(call)
-  if (forward.by !== forward.operation || rows.some((each) => each.operation === backOf[follow])) throw late(call)
+  const followUp = operation as FollowUp
+  const forward = rows.find((each) => each.operation === precedingOperationOf[followUp])
+  if (forward === undefined) throw earlyCallError(call)
+  if (forward.byOperation !== forward.operation || rows.some((each) => each.operation === compensationOf[followUp]))
+    throw lateCallError(call)
 }
 
-function early({ gid, branch, operation }: BranchCall): HeadraceError {
+function earlyCallError({ gid, branch, operation }: BranchCall): HeadraceError {
   return new HeadraceError(
     'call-early',
-    `${operation} of '${branch}' in ${gid} arrived without a preceding ${followsOf[operation as Follow]}.`,
+    `${operation} of '${branch}' in ${gid} arrived without a preceding ${precedingOperationOf[operation as FollowUp]}.`,
   )
 }
 
-function late({ gid, branch, operation }: BranchCall): HeadraceError {
+function lateCallError({ gid, branch, operation }: BranchCall): HeadraceError {
   return new HeadraceError('call-late', `${operation} of '${branch}' in ${gid} arrived after the branch was undone.`)
 }
 
-function textOf(answer: unknown, { branch }: BranchCall): string {
+function serializeResult(result: unknown, { branch }: BranchCall): string {
   let text: string | undefined
   try {
-    text = JSON.stringify(answer)
+    text = JSON.stringify(result)
   } catch (error) {
     throw new HeadraceError('result-invalid', `The result of '${branch}' cannot be stored as JSON.`, { cause: error })
   }
-  if (text !== undefined && Buffer.byteLength(text) <= answerBytesMax) return text
-  throw new HeadraceError('result-invalid', `The result of '${branch}' must be JSON of at most ${answerBytesMax} bytes.`)
+  if (text !== undefined && Buffer.byteLength(text) <= resultBytesMax) return text
+  throw new HeadraceError('result-invalid', `The result of '${branch}' must be JSON of at most ${resultBytesMax} bytes.`)
 }
 
 export type CallHandlers = Readonly<Optional<Record<CallOperation, (database: Database, call: BranchCall) => unknown>>>

@@ -10,7 +10,7 @@ afterEach(async () => {
   await Promise.all(closers.splice(0).map((close) => close()))
 })
 
-interface Seen {
+interface ReceivedRequest {
   readonly method: string | undefined
   readonly url: string | undefined
   readonly headers: IncomingMessage['headers']
@@ -18,16 +18,16 @@ interface Seen {
 }
 
 async function service(
-  answer: (request: Seen, response: ServerResponse, count: number) => void,
-): Promise<{ origin: string; seen: Seen[] }> {
-  const seen: Seen[] = []
+  respond: (request: ReceivedRequest, response: ServerResponse, count: number) => void,
+): Promise<{ origin: string; seen: ReceivedRequest[] }> {
+  const seen: ReceivedRequest[] = []
   const server: Server = createServer((request, response) => {
     let body = ''
     request.on('data', (part: Buffer) => (body += part.toString()))
     request.on('end', () => {
       const call = { method: request.method, url: request.url, headers: request.headers, body }
       seen.push(call)
-      answer(call, response, seen.length)
+      respond(call, response, seen.length)
     })
   })
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
@@ -168,15 +168,15 @@ describe('a call of a service', () => {
   })
 
   it('has the answer that came while the process stood still, though its time is over', async () => {
-    const [heard, answers, answered] = [0, 1, 2]
+    const [received, mayRespond, responded] = [0, 1, 2]
     const flags = new Int32Array(new SharedArrayBuffer(12))
     const elsewhere = new Worker(
       `const { parentPort, workerData: flags } = require('node:worker_threads')
       const server = require('node:http').createServer((_, response) => {
-        Atomics.store(flags, ${heard}, 1)
-        Atomics.wait(flags, ${answers}, 0)
+        Atomics.store(flags, ${received}, 1)
+        Atomics.wait(flags, ${mayRespond}, 0)
         response.writeHead(200, { 'content-type': 'application/json' })
-        response.end('{"held":true}', () => { Atomics.store(flags, ${answered}, 1); Atomics.notify(flags, ${answered}) })
+        response.end('{"held":true}', () => { Atomics.store(flags, ${responded}, 1); Atomics.notify(flags, ${responded}) })
       })
       server.listen(0, '127.0.0.1', () => parentPort.postMessage(server.address().port))`,
       { eval: true, workerData: flags },
@@ -187,10 +187,10 @@ describe('a call of a service', () => {
     onTestFinished(() => void vi.useRealTimers())
     const calling = client(origin, { timeoutMs: 10_000, retriesMax: 0 }).call(call(origin))
     calling.catch(() => undefined)
-    while (Atomics.load(flags, heard) === 0) await new Promise(setImmediate)
-    Atomics.store(flags, answers, 1)
-    Atomics.notify(flags, answers)
-    Atomics.wait(flags, answered, 0)
+    while (Atomics.load(flags, received) === 0) await new Promise(setImmediate)
+    Atomics.store(flags, mayRespond, 1)
+    Atomics.notify(flags, mayRespond)
+    Atomics.wait(flags, responded, 0)
     // Timers come before what has arrived.
     vi.advanceTimersByTime(10_000)
     expect(await calling).toEqual({ status: 200, body: { held: true } })

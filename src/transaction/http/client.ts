@@ -13,19 +13,19 @@
  *   a service that hangs holds up no other.
  */
 import type { Agent, request } from 'undici'
-import { answerLimit } from '../../std/async/io-timeout.ts'
-import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { ioTimeout } from '../../std/async/io-timeout.ts'
+import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { backoffMs } from '../../std/async/backoff.ts'
-import { isPassing } from '../../std/async/retry.ts'
+import { isRetryable } from '../../std/async/retry.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { answerOf, type HttpAnswer } from './response.ts'
+import { parseResponse, type HttpAnswer } from './response.ts'
 import { callHeaders } from './barrier.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
-import { unless } from '../../std/async/timeout.ts'
+import { withAbort } from '../../std/async/timeout.ts'
 import { processClock } from '../clock.ts'
-import { type Permits, PermitsByName } from '../../std/async/semaphore.ts'
-import { linked, pauseUnless } from '../combine-signals.ts'
+import { type Semaphore, SemaphoresByName } from '../../std/async/semaphore.ts'
+import { combineSignals, pauseUnlessAborted } from '../combine-signals.ts'
 
 export interface HttpClientOptions {
   /** Origins that may be called: `https://wallet.internal:8443`. Nothing else is. */
@@ -86,7 +86,7 @@ export interface HttpClient extends AsyncDisposable {
   close(): Promise<void>
 }
 
-const numbers = {
+const limitTable = {
   timeoutMs: [10_000, 1, 3_600_000],
   answerBytesMax: [65_536, 2, 67_108_864],
   requestBytesMax: [65_536, 2, 67_108_864],
@@ -98,11 +98,11 @@ const numbers = {
   retryMaxMs: [2_000, 1, 3_600_000],
 } as const
 
-type Limits = { readonly [K in keyof typeof numbers]: number }
+type Limits = { readonly [K in keyof typeof limitTable]: number }
 
-const answerHeaderBytesMax = 16_384
+const responseHeaderBytesMax = 16_384
 /** Headers that only the client sets. */
-const ownHeaders: ReadonlySet<string> = new Set([
+const reservedHeaders: ReadonlySet<string> = new Set([
   ...Object.values(callHeaders),
   ...[
     'idempotency-key',
@@ -119,18 +119,18 @@ const ownHeaders: ReadonlySet<string> = new Set([
 
 /** Throws 'option-unknown' and 'option-invalid'. */
 export function createHttpClient(options: HttpClientOptions): HttpClient {
-  checkNames('createHttpClient', options, ['allow', 'headers', ...Object.keys(numbers)])
+  checkNames('createHttpClient', options, ['allow', 'headers', ...Object.keys(limitTable)])
   const limits = Object.fromEntries(
-    Object.entries(numbers).map(([name, [standard, min, max]]) => {
-      const value = options[name as keyof Limits] ?? standard
-      checkWhole(name, value, min, max)
+    Object.entries(limitTable).map(([name, [defaultValue, min, max]]) => {
+      const value = options[name as keyof Limits] ?? defaultValue
+      checkInteger(name, value, min, max)
       return [name, value]
     }),
   ) as Limits
   if (limits.retryBaseMs > limits.retryMaxMs) throw new HeadraceError('option-invalid', 'retryMaxMs must be at least retryBaseMs.')
   if (!Array.isArray(options.allow) || options.allow.length === 0)
     throw new HeadraceError('option-invalid', 'allow must list the origins that may be called, such as https://wallet.internal.')
-  return new UndiciClient(new Set(options.allow.map(originOf)), limits, checkHeaders(options.headers ?? {}))
+  return new UndiciClient(new Set(options.allow.map(parseOrigin)), limits, checkHeaders(options.headers ?? {}))
 }
 
 class UndiciClient implements HttpClient {
@@ -138,44 +138,44 @@ class UndiciClient implements HttpClient {
   readonly #limits: Limits
   readonly #headers: Readonly<Record<string, string>>
   #connections: Promise<{ readonly agent: Agent; readonly send: typeof request }> | null = null
-  readonly #places: PermitsByName
-  readonly #life = new Lifetime(() => new HeadraceError('stopping', 'The HTTP client is closed.'))
+  readonly #slots: SemaphoresByName
+  readonly #lifetime = new Lifetime(() => new HeadraceError('stopping', 'The HTTP client is closed.'))
 
   constructor(allowed: ReadonlySet<string>, limits: Limits, headers: Readonly<Record<string, string>>) {
     this.#allowed = allowed
     this.#limits = limits
     this.#headers = headers
-    this.#places = new PermitsByName(limits.callsMax)
+    this.#slots = new SemaphoresByName(limits.callsMax)
   }
 
   async call(call: HttpCall): Promise<HttpAnswer> {
     const { retriesMax = this.#limits.retriesMax, signal } = call
-    const url = this.#allow(call.url)
-    const body = this.#bodyOf(call)
+    const url = this.#checkUrl(call.url)
+    const body = this.#serializeBody(call)
     const { retryBaseMs, retryMaxMs } = this.#limits
-    const places = this.#places.of(url.origin)
-    this.#life.check()
-    if (!places.takeNow()) await this.#turn(places, url, signal)
+    const slots = this.#slots.of(url.origin)
+    this.#lifetime.throwIfClosed()
+    if (!slots.tryAcquire()) await this.#waitForSlot(slots, url, signal)
     try {
       for (let retry = 0; ; retry += 1) {
         try {
           return await this.#attempt(url, { ...call, attempt: call.attempt + retry }, body)
         } catch (error) {
-          if (!isPassing(error) || retry >= retriesMax || isOver(signal)) throw error
+          if (!isRetryable(error) || retry >= retriesMax || isAborted(signal)) throw error
           const ms = Math.max(backoffMs(retry, retryBaseMs, retryMaxMs), Math.min(error.retryAfterMs ?? 0, retryMaxMs))
-          await pauseUnless(processClock, ms, [signal, this.#life.signal])
-          if (isOver(signal)) throw aborted(signal)
-          if (this.#life.isOver) throw error
+          await pauseUnlessAborted(processClock, ms, [signal, this.#lifetime.signal])
+          if (isAborted(signal)) throw abortError(signal)
+          if (this.#lifetime.isClosed) throw error
         }
       }
     } finally {
-      places.give()
+      slots.release()
     }
   }
 
   /** Calls under way fail with their connections, and hand their places to calls that are refused at once. */
   close(): Promise<void> {
-    return this.#life.close(async () => {
+    return this.#lifetime.close(async () => {
       const connections = await this.#connections?.catch(() => undefined)
       await connections?.agent.destroy()
     })
@@ -185,14 +185,14 @@ class UndiciClient implements HttpClient {
     return this.close()
   }
 
-  async #turn(places: Permits, url: URL, signal: AbortSignal | undefined): Promise<void> {
+  async #waitForSlot(slots: Semaphore, url: URL, signal: AbortSignal | undefined): Promise<void> {
     const { callsMax, waitersMax } = this.#limits
-    if (places.waiting >= waitersMax)
+    if (slots.waiting >= waitersMax)
       throw new HeadraceError(
         'overloaded',
         `${callsMax} calls to ${url.origin} are in progress and ${waitersMax} are queued (callsMax, waitersMax).`,
       )
-    if (!(await places.take(signal))) throw aborted(signal)
+    if (!(await slots.acquire(signal))) throw abortError(signal)
   }
 
   /** Loads undici with the first call: whoever coordinates databases alone does not need it. */
@@ -207,22 +207,22 @@ class UndiciClient implements HttpClient {
       // Each attempt bounds the whole of its call.
       headersTimeout: 0,
       bodyTimeout: 0,
-      maxHeaderSize: answerHeaderBytesMax,
+      maxHeaderSize: responseHeaderBytesMax,
     })
     return { agent, send: undici.request }
   }
 
   async #attempt(url: URL, call: HttpCall, body: string): Promise<HttpAnswer> {
     const { timeoutMs } = this.#limits
-    this.#life.check()
-    const { controller: over, unlink } = linked([call.signal])
-    let endLimit: (() => void) | undefined
+    this.#lifetime.throwIfClosed()
+    const { controller, unlink } = combineSignals([call.signal])
+    let cancelTimeout: (() => void) | undefined
     try {
       this.#connections ??= this.#connect()
       const { agent, send } = await this.#connections
-      this.#life.check()
-      over.signal.throwIfAborted()
-      endLimit = answerLimit(timeoutMs, () => over.abort(new Error(`no response within ${timeoutMs} ms`)))
+      this.#lifetime.throwIfClosed()
+      controller.signal.throwIfAborted()
+      cancelTimeout = ioTimeout(timeoutMs, () => controller.abort(new Error(`no response within ${timeoutMs} ms`)))
       const sent = send(url, {
         dispatcher: agent,
         method: call.method ?? 'POST',
@@ -239,27 +239,31 @@ class UndiciClient implements HttpClient {
           [callHeaders.attempt]: String(call.attempt),
         },
         body,
-        signal: over.signal,
+        signal: controller.signal,
       })
       // undici hears the signal only once the request has a connection.
-      const { statusCode, headers, body: stream } = await unless(sent, over.signal, () => Promise.reject<never>(over.signal.reason))
-      return answerOf(url, statusCode, headers, await this.#read(stream, url, statusCode))
+      const {
+        statusCode,
+        headers,
+        body: stream,
+      } = await withAbort(sent, controller.signal, () => Promise.reject<never>(controller.signal.reason))
+      return parseResponse(url, statusCode, headers, await this.#readBody(stream, url, statusCode))
     } catch (error) {
       if (HeadraceError.is(error)) throw error
-      if (call.signal?.aborted === true) throw aborted(call.signal)
-      const why = errorMessage(over.signal.aborted ? over.signal.reason : error, 200)
-      throw new HeadraceError('service-failed', `${url.origin} failed: ${why}. The call may have taken effect.`, { cause: error })
+      if (call.signal?.aborted === true) throw abortError(call.signal)
+      const reason = errorMessage(controller.signal.aborted ? controller.signal.reason : error, 200)
+      throw new HeadraceError('service-failed', `${url.origin} failed: ${reason}. The call may have taken effect.`, { cause: error })
     } finally {
-      endLimit?.()
+      cancelTimeout?.()
       unlink()
     }
   }
 
-  async #read(stream: AsyncIterable<Buffer> & { destroy(): unknown }, url: URL, status: number): Promise<string> {
-    const parts: Buffer[] = []
+  async #readBody(stream: AsyncIterable<Buffer> & { destroy(): unknown }, url: URL, status: number): Promise<string> {
+    const chunks: Buffer[] = []
     let bytes = 0
-    for await (const part of stream) {
-      bytes += part.length
+    for await (const chunk of stream) {
+      bytes += chunk.length
       if (bytes > this.#limits.answerBytesMax) {
         stream.destroy()
         // The status of a failure says enough.
@@ -269,17 +273,17 @@ class UndiciClient implements HttpClient {
           `The response from ${url.origin} is longer than ${this.#limits.answerBytesMax} bytes (answerBytesMax).`,
         )
       }
-      parts.push(part)
+      chunks.push(chunk)
     }
-    return Buffer.concat(parts).toString('utf8')
+    return Buffer.concat(chunks).toString('utf8')
   }
 
-  #allow(given: string): URL {
+  #checkUrl(value: string): URL {
     let url: URL
     try {
-      url = new URL(given)
+      url = new URL(value)
     } catch {
-      throw new HeadraceError('service-forbidden', `${JSON.stringify(String(given).slice(0, 200))} is not an absolute URL.`)
+      throw new HeadraceError('service-forbidden', `${JSON.stringify(String(value).slice(0, 200))} is not an absolute URL.`)
     }
     if (url.username !== '' || url.password !== '')
       throw new HeadraceError('service-forbidden', `A URL of ${url.origin} contains credentials. Send them as a header.`)
@@ -289,7 +293,7 @@ class UndiciClient implements HttpClient {
     })
   }
 
-  #bodyOf({ body = null, branch }: HttpCall): string {
+  #serializeBody({ body = null, branch }: HttpCall): string {
     let text: string | undefined
     try {
       text = JSON.stringify(body)
@@ -304,29 +308,29 @@ class UndiciClient implements HttpClient {
   }
 }
 
-const isOver = (signal: AbortSignal | undefined): boolean => signal?.aborted === true
+const isAborted = (signal: AbortSignal | undefined): boolean => signal?.aborted === true
 
-function originOf(given: unknown): string {
+function parseOrigin(value: unknown): string {
   try {
-    const url = new URL(String(given))
+    const url = new URL(String(value))
     if ((url.protocol === 'http:' || url.protocol === 'https:') && url.href === `${url.origin}/`) return url.origin
   } catch {
     // Refused below.
   }
-  throw new HeadraceError('option-invalid', `allow: ${JSON.stringify(given)} is not an origin such as https://wallet.internal:8443.`)
+  throw new HeadraceError('option-invalid', `allow: ${JSON.stringify(value)} is not an origin such as https://wallet.internal:8443.`)
 }
 
 function checkHeaders(headers: Readonly<Record<string, string>>): Record<string, string> {
   const checked: Record<string, string> = {}
   for (const [name, value] of Object.entries(headers)) {
     const key = name.toLowerCase()
-    if (ownHeaders.has(key)) throw new HeadraceError('option-invalid', `The header ${key} is set by the client itself.`)
+    if (reservedHeaders.has(key)) throw new HeadraceError('option-invalid', `The header ${key} is set by the client itself.`)
     checked[key] = value
   }
   return checked
 }
 
-function aborted(signal: AbortSignal | undefined): HeadraceError {
+function abortError(signal: AbortSignal | undefined): HeadraceError {
   const { reason } = signal as AbortSignal
   if (HeadraceError.is(reason)) return reason
   return new HeadraceError('service-failed', 'The call was aborted. It may have taken effect.', { cause: reason })

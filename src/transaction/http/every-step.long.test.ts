@@ -4,24 +4,24 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { onTestFinished, test } from 'vitest'
 import { sampled } from '../../../test/support/sample.ts'
-import { atEveryStep, type Strike } from '../../../test/support/every-step.ts'
-import { allSettled } from '../orchestrator/run.ts'
+import { injectAtEveryStep, type Fault } from '../../../test/support/every-step.ts'
+import { settleAllOrThrow } from '../orchestrator/run.ts'
 import { createHttpClient } from './client.ts'
 
-const strikes: Strike[] = ['close', 'abort', 'cut', 'silence', 'silence-and-close']
+const faults: Fault[] = ['close', 'abort', 'cut', 'silence', 'silence-and-close']
 
-test.each(sampled(strikes, 2))("the HTTP client bears '%s' at every step", async (strike) => {
+test.each(sampled(faults, 2))("the HTTP client bears '%s' at every step", async (fault) => {
   const server = createServer((_, response) => response.setHeader('content-type', 'application/json').end('{}')).listen(0, '127.0.0.1')
   await once(server, 'listening')
   onTestFinished(() => void server.close())
-  await atEveryStep(strike, {
+  await injectAtEveryStep(fault, {
     port: (server.address() as AddressInfo).port,
     open(port) {
       const url = `http://127.0.0.1:${port}`
-      const client = createHttpClient({ allow: [url], callsMax: 1, retriesMax: 1, timeoutMs: strike === 'silence' ? 300 : 30_000 })
+      const client = createHttpClient({ allow: [url], callsMax: 1, retriesMax: 1, timeoutMs: fault === 'silence' ? 300 : 30_000 })
       const call = (signal: AbortSignal) =>
         client.call({ url, gid: 'a_1', branch: 'b', operation: 'do', attempt: 1, idempotencyKey: 'k', signal })
-      return { call: (signal) => allSettled([call(signal), call(signal)]), close: () => client.close() }
+      return { call: (signal) => settleAllOrThrow([call(signal), call(signal)]), close: () => client.close() }
     },
   })
 })

@@ -8,13 +8,13 @@ export interface HttpAnswer {
   readonly body: unknown
 }
 
-const answerDepthMax = 32
+const responseDepthMax = 32
 /** Statuses of failures that may pass. */
-const passing: ReadonlySet<number> = new Set([408, 425, 429])
+const retryableStatuses: ReadonlySet<number> = new Set([408, 425, 429])
 
-type AnswerHeaders = Readonly<Record<string, string | readonly string[] | undefined>>
+type ResponseHeaders = Readonly<Record<string, string | readonly string[] | undefined>>
 
-export function answerOf(url: URL, status: number, headers: AnswerHeaders, text: string): HttpAnswer {
+export function parseResponse(url: URL, status: number, headers: ResponseHeaders, text: string): HttpAnswer {
   if (status >= 300 && status < 400)
     throw new HeadraceError(
       'service-answer',
@@ -23,14 +23,14 @@ export function answerOf(url: URL, status: number, headers: AnswerHeaders, text:
         details: { status },
       },
     )
-  if (status >= 500 || passing.has(status)) {
-    const retryAfterMs = retryAfterOf(headers['retry-after'])
+  if (status >= 500 || retryableStatuses.has(status)) {
+    const retryAfterMs = parseRetryAfterMs(headers['retry-after'])
     throw new HeadraceError('service-failed', `${url.origin} responded with ${status}. The call may have taken effect.`, {
       details: { status },
       ...(retryAfterMs === null ? {} : { retryAfterMs }),
     })
   }
-  const body = text === '' ? null : parse(url, headers, text, status)
+  const body = text === '' ? null : parseBody(url, headers, text, status)
   if (status < 300) return { status, body }
   const code = typeof body === 'object' && body !== null && 'code' in body && typeof body.code === 'string' ? body.code : undefined
   throw new HeadraceError('service-refused', `${url.origin} refused: ${status}${code === undefined ? '' : ` ${code.slice(0, 64)}`}.`, {
@@ -38,7 +38,7 @@ export function answerOf(url: URL, status: number, headers: AnswerHeaders, text:
   })
 }
 
-function parse(url: URL, headers: AnswerHeaders, text: string, status: number): unknown {
+function parseBody(url: URL, headers: ResponseHeaders, text: string, status: number): unknown {
   const type = String(headers['content-type'] ?? '')
   const encoding = headers['content-encoding'] ?? 'identity'
   // What a refusal says is for people; that it is one is enough.
@@ -49,18 +49,18 @@ function parse(url: URL, headers: AnswerHeaders, text: string, status: number): 
   }
   try {
     const body = JSON.parse(text) as unknown
-    if (jsonDepth(body, answerDepthMax) <= answerDepthMax) return body
+    if (jsonDepth(body, responseDepthMax) <= responseDepthMax) return body
   } catch (error) {
     if (refused) return null
     throw new HeadraceError('service-answer', `The response from ${url.origin} is not JSON.`, { cause: error })
   }
   if (refused) return null
-  throw new HeadraceError('service-answer', `The response from ${url.origin} is nested deeper than ${answerDepthMax}.`)
+  throw new HeadraceError('service-answer', `The response from ${url.origin} is nested deeper than ${responseDepthMax}.`)
 }
 
 /** RFC 9110, section 10.2.3: seconds or a date. */
-function retryAfterOf(value: string | readonly string[] | undefined): number | null {
+function parseRetryAfterMs(value: string | readonly string[] | undefined): number | null {
   if (typeof value !== 'string') return null
-  const seconds = /^\d{1,9}$/.test(value) ? Number(value) * 1_000 : Date.parse(value) - Date.now()
-  return Number.isFinite(seconds) ? Math.max(0, seconds) : null
+  const ms = /^\d{1,9}$/.test(value) ? Number(value) * 1_000 : Date.parse(value) - Date.now()
+  return Number.isFinite(ms) ? Math.max(0, ms) : null
 }

@@ -13,7 +13,7 @@ import { z } from 'zod'
 import { memorySagaLog } from '../../entries/memory.ts'
 import { writeHandle } from '../../databases/sqlite/handle.ts'
 import { sqliteSagaLog, sqliteSagaSql } from '../../entries/sqlite.ts'
-import { Verbs } from '../../databases/sqlite/methods/methods.ts'
+import { DatabaseMethods } from '../../databases/sqlite/methods/methods.ts'
 import { createRandom } from '../../std/random.ts'
 import { testSeed as seed } from '../../testing/seed.ts'
 import { type CallHandlers, receiveCall, sqliteBarrierSql } from './barrier.ts'
@@ -33,12 +33,12 @@ const input = z.object({ buyer: z.string(), price: z.int() })
 const start = 100
 
 /** What the network makes of a call: `lost`: it arrives, and its answer does not. */
-type Trouble = (operation: string) => 'lost' | 'refused' | 'twice' | null
+type FaultPlan = (operation: string) => 'lost' | 'refused' | 'twice' | null
 
 /** A wallet with one account, as a service of its own. */
 class Wallet {
   origin = ''
-  trouble: Trouble = () => null
+  faultFor: FaultPlan = () => null
   readonly #file: DatabaseSyncInstance
   readonly #server: FastifyInstance = fastify()
   #turn: Promise<unknown> = Promise.resolve()
@@ -47,9 +47,9 @@ class Wallet {
     this.#file = new DatabaseSync(join(folder, `${name}.sqlite`))
     this.#file.exec(`${sqliteBarrierSql}; create table account (name text primary key not null, free integer not null, held integer not null);
       insert into account values ('ann', ${start}, 0)`)
-    const database = writeHandle(async (verb) => verbs.run(verb))
-    const verbs = new Verbs(name, this.#file)
-    const transaction = <T>(use: (given: typeof database) => Promise<T>): Promise<T> => {
+    const database = writeHandle(async (call) => methods.run(call))
+    const methods = new DatabaseMethods(name, this.#file)
+    const transaction = <T>(use: (transactional: typeof database) => Promise<T>): Promise<T> => {
       const run = async (): Promise<T> => {
         this.#file.exec('begin immediate')
         try {
@@ -81,12 +81,12 @@ class Wallet {
         cancel: () => move(price, -price),
       }
       const operation = String(request.headers['headrace-operation'])
-      const trouble = this.trouble(operation)
-      if (trouble === 'refused') return reply.code(503).send({})
+      const fault = this.faultFor(operation)
+      if (fault === 'refused') return reply.code(503).send({})
       const receive = () => receiveCall({ headers: request.headers, transaction, handlers })
       const { status, body } = await receive()
-      if (trouble === 'twice') expect(await receive()).toEqual({ status, body })
-      if (trouble === 'lost') {
+      if (fault === 'twice') expect(await receive()).toEqual({ status, body })
+      if (fault === 'lost') {
         request.raw.socket.destroy()
         return reply
       }
@@ -127,8 +127,14 @@ function pay() {
     httpStep(http, {
       ...quick,
       undoLimits: quick,
-      do: ({ input: given }: { readonly input: z.infer<typeof input> }) => ({ url: `${wallets[wallet]?.origin}/wallet`, body: given }),
-      undo: ({ input: given }: { readonly input: z.infer<typeof input> }) => ({ url: `${wallets[wallet]?.origin}/wallet`, body: given }),
+      do: ({ input: purchase }: { readonly input: z.infer<typeof input> }) => ({
+        url: `${wallets[wallet]?.origin}/wallet`,
+        body: purchase,
+      }),
+      undo: ({ input: purchase }: { readonly input: z.infer<typeof input> }) => ({
+        url: `${wallets[wallet]?.origin}/wallet`,
+        body: purchase,
+      }),
       result: z.object({ price: z.number() }),
     })
   return defineSaga('pay', { input, steps: (saga) => saga.step('left', step(0)).step('right', step(1)) })
@@ -136,9 +142,9 @@ function pay() {
 
 function order() {
   const participant = (wallet: number) => {
-    const call = ({ input: given }: { readonly input: z.infer<typeof input> }) => ({
+    const call = ({ input: purchase }: { readonly input: z.infer<typeof input> }) => ({
       url: `${wallets[wallet]?.origin}/wallet`,
-      body: given,
+      body: purchase,
     })
     return httpParticipant(http, { try: call, confirm: call, cancel: call, tryLimits: quick, finishLimits: quick })
   }
@@ -170,7 +176,7 @@ describe('services over HTTP', () => {
     expect(await (await orchestrator.start(tcc, 'a', { buyer: 'ann', price: 60 })).wait()).toMatchObject({ status: 'completed' })
     expect(balances()).toEqual([free(40), free(40)])
     // The answer of a try is lost each time: whether it was tried is not known here.
-    ;(wallets[1] as Wallet).trouble = (operation) => (operation === 'try' ? 'lost' : null)
+    ;(wallets[1] as Wallet).faultFor = (operation) => (operation === 'try' ? 'lost' : null)
     expect(await (await orchestrator.start(tcc, 'b', { buyer: 'ann', price: 10 })).wait()).toMatchObject({
       status: 'undone',
       error: { branch: 'right' },
@@ -181,16 +187,18 @@ describe('services over HTTP', () => {
   it('change once what is called twice, lost on the way, or refused for a while', async () => {
     const random = createRandom(seed)
     const [saga, tcc] = [pay(), order()]
-    for (const wallet of wallets) wallet.trouble = () => (random.chance(0.4) ? random.pick(['lost', 'refused', 'twice'] as const) : null)
+    for (const wallet of wallets) wallet.faultFor = () => (random.chance(0.4) ? random.pick(['lost', 'refused', 'twice'] as const) : null)
     await using orchestrator = createOrchestrator({ deployment: 'test', log: memorySagaLog(), runs: [saga, tcc] })
     const ends = await Promise.all(
       Array.from({ length: 20 }, async (_, index) => {
-        const given = { buyer: 'ann', price: random.between(1, 30) }
-        const run = await (index % 2 === 0 ? orchestrator.start(saga, `s${index}`, given) : orchestrator.start(tcc, `t${index}`, given))
-        return { given, end: await run.wait() }
+        const purchase = { buyer: 'ann', price: random.between(1, 30) }
+        const run = await (index % 2 === 0
+          ? orchestrator.start(saga, `s${index}`, purchase)
+          : orchestrator.start(tcc, `t${index}`, purchase))
+        return { purchase, end: await run.wait() }
       }),
     )
-    const paid = ends.filter(({ end }) => end.status === 'completed').reduce((sum, { given }) => sum + given.price, 0)
+    const paid = ends.filter(({ end }) => end.status === 'completed').reduce((sum, { purchase }) => sum + purchase.price, 0)
     expect(
       ends.filter(({ end }) => end.status === 'parked'),
       `HEADRACE_SEED=${seed}`,
@@ -206,7 +214,7 @@ describe('services over HTTP', () => {
           .step(
             'left',
             httpStep(http, {
-              do: ({ input: given }) => ({ url: `${wallets[0]?.origin}/wallet`, body: given }),
+              do: ({ input: purchase }) => ({ url: `${wallets[0]?.origin}/wallet`, body: purchase }),
               undo: () => ({ url: `${wallets[0]?.origin}/nowhere` }),
             }),
           )
@@ -226,8 +234,8 @@ describe('services over HTTP', () => {
         steps.step(
           'left',
           httpStep(http, {
-            do: ({ input: given }) => ({ url: `${wallets[0]?.origin}/wallet`, body: given }),
-            undo: ({ input: given }) => ({ url: `${wallets[0]?.origin}/wallet`, body: given }),
+            do: ({ input: purchase }) => ({ url: `${wallets[0]?.origin}/wallet`, body: purchase }),
+            undo: ({ input: purchase }) => ({ url: `${wallets[0]?.origin}/wallet`, body: purchase }),
             result: z.object({ other: z.string() }),
           }),
         ),
@@ -244,13 +252,13 @@ describe('a saga that is started in a transaction of the app', () => {
   it('is started if and only if that commits', async () => {
     const saga = defineSaga('mail', {
       input,
-      steps: (steps) => steps.step('send', { do: ({ input: given }) => given.price, undo: () => undefined }),
+      steps: (steps) => steps.step('send', { do: ({ input: purchase }) => purchase.price, undo: () => undefined }),
     })
     const file = join(folder, 'orders.sqlite')
     const orders = openToWrite(file)
     orders.exec(`pragma journal_mode = wal; ${sqliteSagaSql}; create table orders (id text primary key not null)`)
-    const verbs = new Verbs('orders', orders)
-    const database = writeHandle(async (verb) => verbs.run(verb))
+    const methods = new DatabaseMethods('orders', orders)
+    const database = writeHandle(async (call) => methods.run(call))
     const buy = async (id: string, ends: 'commit' | 'rollback'): Promise<boolean> => {
       orders.exec('begin immediate')
       await database.insertMany('orders', [{ id: `${id} ${ends}` }], { onConflict: 'ignore' })

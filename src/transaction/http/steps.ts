@@ -17,11 +17,11 @@ import type { FinalStep, Step, StepContext, UndoContext } from '../saga/saga.ts'
 import type { TccFinishContext, TccParticipant, TccTryContext } from '../tcc/tcc.ts'
 import type { HttpClient, HttpRequest } from './client.ts'
 
-type Build<Context> = (context: Context) => HttpRequest
+type RequestBuilder<Context> = (context: Context) => HttpRequest
 
 export interface HttpStepOptions<Input, Results, Result> extends Optional<CallLimits> {
-  readonly do: Build<StepContext<Input, Results>>
-  readonly undo: Build<UndoContext<Input, Results, Result>>
+  readonly do: RequestBuilder<StepContext<Input, Results>>
+  readonly undo: RequestBuilder<UndoContext<Input, Results, Result>>
   readonly undoLimits?: Optional<CallLimits> | undefined
   readonly final?: false | undefined
   /** What the answer must be. Any Standard Schema. Default: anything. */
@@ -30,7 +30,7 @@ export interface HttpStepOptions<Input, Results, Result> extends Optional<CallLi
 
 export interface HttpFinalStepOptions<Input, Results, Result> extends Optional<CallLimits> {
   readonly final: true
-  readonly do: Build<StepContext<Input, Results>>
+  readonly do: RequestBuilder<StepContext<Input, Results>>
   readonly result?: StandardSchemaV1<unknown, Result> | undefined
 }
 
@@ -48,17 +48,17 @@ export function httpStep<Input, Results, Result>(
   options: HttpStepOptions<Input, Results, Result> | HttpFinalStepOptions<Input, Results, Result>,
 ): Step<Input, Results, Result> | FinalStep<Input, Results, Result> {
   const { do: build, result, ...limits } = options
-  const act = async (context: StepContext<Input, Results>): Promise<Result> =>
-    checked(result, await send(client, context, build(context), true), context)
-  if (limits.final === true) return { ...limits, do: act }
+  const doStep = async (context: StepContext<Input, Results>): Promise<Result> =>
+    validateResult(result, await send(client, context, build(context), true), context)
+  if (limits.final === true) return { ...limits, do: doStep }
   const { undo, ...rest } = limits
-  return { ...rest, do: act, undo: (context) => send(client, context, undo(context), false) }
+  return { ...rest, do: doStep, undo: (context) => send(client, context, undo(context), false) }
 }
 
 export interface HttpParticipantOptions<Input, Result> {
-  readonly try: Build<TccTryContext<Input>>
-  readonly confirm: Build<TccFinishContext<Input, Result>>
-  readonly cancel: Build<TccFinishContext<Input, Result | undefined>>
+  readonly try: RequestBuilder<TccTryContext<Input>>
+  readonly confirm: RequestBuilder<TccFinishContext<Input, Result>>
+  readonly cancel: RequestBuilder<TccFinishContext<Input, Result | undefined>>
   readonly tryLimits?: Optional<CallLimits> | undefined
   readonly finishLimits?: Optional<CallLimits> | undefined
   readonly result?: StandardSchemaV1<unknown, Result> | undefined
@@ -70,10 +70,10 @@ export function httpParticipant<Input, Result = unknown>(
   options: HttpParticipantOptions<Input, Result>,
 ): TccParticipant<Input, Result> {
   checkKeys('httpParticipant', options, ['try', 'confirm', 'cancel', 'tryLimits', 'finishLimits', 'result'])
-  const { try: attempt, confirm, cancel, result, ...limits } = options
+  const { try: buildTry, confirm, cancel, result, ...limits } = options
   return {
     ...limits,
-    try: async (context) => checked(result, await send(client, context, attempt(context), true), context),
+    try: async (context) => validateResult(result, await send(client, context, buildTry(context), true), context),
     confirm: (context) => send(client, context, confirm(context), false),
     cancel: (context) => send(client, context, cancel(context), false),
   }
@@ -96,7 +96,7 @@ function refusalCode({ details }: HeadraceError): string {
   return typeof code === 'string' && /^[a-z0-9][a-z0-9-]{0,63}$/.test(code) ? code : `http-${String(details?.['status'])}`
 }
 
-async function checked<Result>(
+async function validateResult<Result>(
   schema: StandardSchemaV1<unknown, Result> | undefined,
   body: unknown,
   { branch }: CallContext,

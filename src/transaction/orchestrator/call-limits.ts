@@ -1,5 +1,5 @@
 /** How often and how long something of a run is called: the bounds of a step, a try, a confirm, a cancel. */
-import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Optional } from '../../std/options/optional.ts'
 
@@ -24,18 +24,18 @@ export const finishLimits: CallLimits = Object.freeze({ retriesMax: 20, retryBas
 export const callLimitNames = ['retriesMax', 'retryBaseMs', 'retryMaxMs', 'timeoutMs'] as const
 
 /** Throws 'option-unknown' and 'option-invalid', naming whose option it is. */
-export function checkCallLimits(owner: string, given: Optional<CallLimits>, defaults: CallLimits): CallLimits {
-  checkNames(owner, given, callLimitNames)
+export function checkCallLimits(owner: string, options: Optional<CallLimits>, defaults: CallLimits): CallLimits {
+  checkNames(owner, options, callLimitNames)
   const limits = {
-    retriesMax: given.retriesMax ?? defaults.retriesMax,
-    retryBaseMs: given.retryBaseMs ?? defaults.retryBaseMs,
-    retryMaxMs: given.retryMaxMs ?? defaults.retryMaxMs,
-    timeoutMs: given.timeoutMs ?? defaults.timeoutMs,
+    retriesMax: options.retriesMax ?? defaults.retriesMax,
+    retryBaseMs: options.retryBaseMs ?? defaults.retryBaseMs,
+    retryMaxMs: options.retryMaxMs ?? defaults.retryMaxMs,
+    timeoutMs: options.timeoutMs ?? defaults.timeoutMs,
   }
-  checkWhole(`retriesMax of ${owner}`, limits.retriesMax, 0, 1_000)
-  checkWhole(`retryBaseMs of ${owner}`, limits.retryBaseMs, 1, hour)
-  checkWhole(`retryMaxMs of ${owner}`, limits.retryMaxMs, 1, 24 * hour)
-  checkWhole(`timeoutMs of ${owner}`, limits.timeoutMs, 1, 24 * hour)
+  checkInteger(`retriesMax of ${owner}`, limits.retriesMax, 0, 1_000)
+  checkInteger(`retryBaseMs of ${owner}`, limits.retryBaseMs, 1, hour)
+  checkInteger(`retryMaxMs of ${owner}`, limits.retryMaxMs, 1, 24 * hour)
+  checkInteger(`timeoutMs of ${owner}`, limits.timeoutMs, 1, 24 * hour)
   if (limits.retryBaseMs > limits.retryMaxMs)
     throw new HeadraceError(
       'option-invalid',

@@ -53,9 +53,9 @@ export function checkDefinition(method: string, definition: { readonly storedNam
   throw new HeadraceError('saga-invalid', `${method} takes the definition that defineSaga, defineTcc or defineThreePhase returned${hint}.`)
 }
 
-export function checkKeys(owner: string, given: unknown, known: readonly string[]): void {
-  if (typeof given !== 'object' || given === null) throw new HeadraceError('saga-invalid', `${owner} must be an object.`)
-  checkNames(owner, given, known)
+export function checkKeys(owner: string, value: unknown, knownKeys: readonly string[]): void {
+  if (typeof value !== 'object' || value === null) throw new HeadraceError('saga-invalid', `${owner} must be an object.`)
+  checkNames(owner, value, knownKeys)
 }
 
 /** The name under which the log keeps runs of a definition. Throws 'saga-invalid'. */

@@ -1,10 +1,10 @@
 /** A saga that is struck at every step, from its start to its end, is ended by the next process; a log loses no write that it confirmed. */
 import { expect, test } from 'vitest'
 import { z } from 'zod'
-import { type Engine, isServer, newFile, sampledCases, serverDatabase, skipped } from '../../../test/support/faulty-databases.ts'
+import { type Engine, isServer, newFile, sampledCases, serverDatabase, skipSuffix } from '../../../test/support/faulty-databases.ts'
 import { memorySagaLog, MemorySagaStore } from '../../entries/memory.ts'
 import { sqliteSagaLog } from '../../entries/sqlite.ts'
-import { atEveryStep, type Scene, type Strike } from '../../../test/support/every-step.ts'
+import { injectAtEveryStep, type Scenario, type Fault } from '../../../test/support/every-step.ts'
 import { defineSaga } from '../saga/saga.ts'
 import type { SagaLog } from './log-contract.ts'
 import { createOrchestrator } from './orchestrator.ts'
@@ -38,17 +38,17 @@ async function logsOn(engine: Engine): Promise<Logs> {
   }
 }
 
-async function directly(logs: Logs, look: (log: SagaLog) => Promise<void>): Promise<void> {
+async function withDirectLog(logs: Logs, inspect: (log: SagaLog) => Promise<void>): Promise<void> {
   const { log, close } = await logs.open()
   try {
-    await look(log)
+    await inspect(log)
   } finally {
     await close()
   }
 }
 
-const scenes: Record<'orchestrator' | 'log', (logs: Logs, strike: Strike) => Scene['open']> = {
-  orchestrator(logs, strike) {
+const scenes: Record<'orchestrator' | 'log', (logs: Logs, fault: Fault) => Scenario['open']> = {
+  orchestrator(logs, fault) {
     const charged = new Set<string>()
     const saga = defineSaga('pay', {
       input: z.null(),
@@ -64,11 +64,11 @@ const scenes: Record<'orchestrator' | 'log', (logs: Logs, strike: Strike) => Sce
         async call(signal) {
           const run = await orchestrator.start(saga, `run-${++count}`, null)
           // A wait has no limit of its own: it lasts until the log is back.
-          if (strike !== 'silence') await run.wait({ signal })
+          if (fault !== 'silence') await run.wait({ signal })
         },
         close: () => orchestrator.close().then(close),
         check: (ending) =>
-          directly(logs, async (log) => {
+          withDirectLog(logs, async (log) => {
             await using next = createOrchestrator({ ...options, log, pollMs: 10 })
             const isThere = (await next.get(first)) !== null
             if (ending.status === 'fulfilled') expect(isThere).toBe(true)
@@ -93,7 +93,7 @@ const scenes: Record<'orchestrator' | 'log', (logs: Logs, strike: Strike) => Sce
         },
         close,
         check: (ending) =>
-          directly(logs, async (log) => {
+          withDirectLog(logs, async (log) => {
             expect(ending.status === 'fulfilled' ? [2] : [0, 2]).toContain((await log.records(first)).length)
           }),
       }
@@ -101,15 +101,15 @@ const scenes: Record<'orchestrator' | 'log', (logs: Logs, strike: Strike) => Sce
   },
 }
 
-const cases = sampledCases((struck) =>
+const cases = sampledCases((faultCase) =>
   (['orchestrator', 'log'] as const)
-    .filter((subject) => !(subject === 'log' && struck.strike === 'abort'))
-    .map((subject) => ({ ...struck, subject })),
+    .filter((subject) => !(subject === 'log' && faultCase.fault === 'abort'))
+    .map((subject) => ({ ...faultCase, subject })),
 )
-for (const { engine, strike, subject } of cases) {
-  const name = `the ${subject} of sagas bears '${strike}' at every step, on ${engine}${skipped(engine)}`
-  test.skipIf(skipped(engine) !== '')(name, { timeout: 900_000 }, async () => {
+for (const { engine, fault, subject } of cases) {
+  const name = `the ${subject} of sagas bears '${fault}' at every step, on ${engine}${skipSuffix(engine)}`
+  test.skipIf(skipSuffix(engine) !== '')(name, { timeout: 900_000 }, async () => {
     const logs = await logsOn(engine)
-    await atEveryStep(strike, { ...(logs.port === undefined ? {} : { port: logs.port }), open: scenes[subject](logs, strike) })
+    await injectAtEveryStep(fault, { ...(logs.port === undefined ? {} : { port: logs.port }), open: scenes[subject](logs, fault) })
   })
 }

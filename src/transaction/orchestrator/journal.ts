@@ -43,7 +43,7 @@ export interface CallState {
   readonly failed: { readonly error: RunError; readonly certain: boolean } | null
 }
 
-const untouched: CallState = Object.freeze({ attempts: 0, tries: 0, done: false, result: undefined, failed: null })
+const initialCallState: CallState = Object.freeze({ attempts: 0, tries: 0, done: false, result: undefined, failed: null })
 
 const messageLengthMax = 500
 
@@ -77,7 +77,7 @@ export class RunState {
   }
 
   call(branch: string, operation: string): CallState {
-    return this.#calls.get(`${branch}/${operation}`) ?? untouched
+    return this.#calls.get(`${branch}/${operation}`) ?? initialCallState
   }
 
   /** Whether the call may have had an effect: it was begun, and nobody knows that it had none. */

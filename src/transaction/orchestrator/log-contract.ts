@@ -92,7 +92,7 @@ export interface RunCensus {
   readonly oldestStartedAt: number
 }
 
-export interface OwnerBeat {
+export interface OwnerHeartbeat {
   readonly owner: string
   /** Grows while the owner lives. An owner of runs that never said so has 0. */
   readonly beats: number
@@ -116,7 +116,7 @@ export interface SagaLog {
   /** Lets a parked run go on under no owner and a higher epoch, with one more record. False when it is not parked. */
   redrive(id: string, record: string): Promise<boolean>
   /** Tells that `owner` lives; answers all owners of running runs, and all that ever said so and did not leave. */
-  beat(owner: string): Promise<OwnerBeat[]>
+  beat(owner: string): Promise<OwnerHeartbeat[]>
   /** Gives all runs of an owner free, and forgets the owner. */
   leave(owner: string): Promise<void>
   /** Drops runs that completed or were undone before this moment (milliseconds since 1970), with their records; of these names, or of all. Returns how many. */
@@ -150,7 +150,7 @@ export function newRunRow({ id, name, gid, input, owner }: NewRun, now: number):
 }
 
 /** A row as an engine gives it back: integers may come as bigint or text. */
-export function storedRun(row: Readonly<Record<string, unknown>>): StoredRun {
+export function parseRunRow(row: Readonly<Record<string, unknown>>): StoredRun {
   return {
     id: String(row['id']),
     name: String(row['name']),
@@ -167,7 +167,7 @@ export function storedRun(row: Readonly<Record<string, unknown>>): StoredRun {
 }
 
 /** A row of a census as an engine gives it back. */
-export function runCensus(row: Readonly<Record<string, unknown>>): RunCensus {
+export function parseRunCountRow(row: Readonly<Record<string, unknown>>): RunCensus {
   return {
     name: String(row['name']),
     status: String(row['status']) as RunCensus['status'],

@@ -1,6 +1,6 @@
 /** A run that is to be started: its names and its input, checked. */
 import { createHash } from 'node:crypto'
-import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import type { Database } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { newRunRow, type NewRun, runIdPattern, runTable } from './log-contract.ts'
@@ -34,14 +34,14 @@ export async function newRun(
   inputBytesMax: number,
 ): Promise<NewRun> {
   checkRunId(id)
-  const what = `${definition.kind} '${definition.name}'`
+  const label = `${definition.kind} '${definition.name}'`
   const checked = await definition.input['~standard'].validate(input)
   if (checked.issues !== undefined) {
     const issues = checked.issues.slice(0, issuesMax).map(({ message, path = [] }) => ({
       path: path.map((part) => (typeof part === 'object' ? part.key : part)).join('.'),
       message,
     }))
-    throw new HeadraceError('input-invalid', `The input of the ${what} is not valid: ${issues[0]?.message ?? 'no reason given'}`, {
+    throw new HeadraceError('input-invalid', `The input of the ${label} is not valid: ${issues[0]?.message ?? 'no reason given'}`, {
       details: { issues },
     })
   }
@@ -49,20 +49,20 @@ export async function newRun(
     id,
     name: definition.storedName,
     gid: runGid(deployment, definition.storedName, id),
-    input: textOf(what, checked.value, inputBytesMax),
+    input: serializeInput(label, checked.value, inputBytesMax),
     owner,
   }
 }
 
-function textOf(what: string, input: unknown, bytesMax: number): string {
+function serializeInput(label: string, input: unknown, bytesMax: number): string {
   let text: string | undefined
   try {
     text = JSON.stringify(input ?? null)
   } catch (error) {
-    throw new HeadraceError('input-invalid', `The input of the ${what} cannot be stored as JSON.`, { cause: error })
+    throw new HeadraceError('input-invalid', `The input of the ${label} cannot be stored as JSON.`, { cause: error })
   }
   if (text !== undefined && Buffer.byteLength(text) <= bytesMax) return text
-  throw new HeadraceError('input-invalid', `The input of the ${what} must be JSON of at most ${bytesMax} bytes (inputBytesMax).`)
+  throw new HeadraceError('input-invalid', `The input of the ${label} must be JSON of at most ${bytesMax} bytes (inputBytesMax).`)
 }
 
 export interface EnqueueOptions {
@@ -89,7 +89,7 @@ export async function enqueueSaga<Input>(
   checkNames('enqueueSaga', options, ['deployment', 'inputBytesMax'])
   const { deployment, inputBytesMax = orchestratorLimitTable.inputBytesMax.default } = options
   checkDeployment(deployment)
-  checkWhole('inputBytesMax', inputBytesMax, 2, orchestratorLimitTable.inputBytesMax.max)
+  checkInteger('inputBytesMax', inputBytesMax, 2, orchestratorLimitTable.inputBytesMax.max)
   const run = await newRun(definition as RunDefinition, deployment, id, input, '', inputBytesMax)
   return (await database.insertMany(runTable, [newRunRow(run, Date.now())], { onConflict: 'ignore' })) === 1
 }

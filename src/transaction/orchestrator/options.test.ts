@@ -12,12 +12,12 @@ describe('the options of an orchestrator', () => {
   })
 
   it('have bounds around their default, and bounds that are held', () => {
-    const given = { deployment: 'test', runs: [] }
-    expect(checkOrchestratorOptions(given)).toMatchObject({ runsMax: 100, leaseMs: 5_000 })
+    const baseOptions = { deployment: 'test', runs: [] }
+    expect(checkOrchestratorOptions(baseOptions)).toMatchObject({ runsMax: 100, leaseMs: 5_000 })
     for (const [name, { default: value, min, max }] of Object.entries(orchestratorLimitTable)) {
       expect(min <= value && value <= max, name).toBe(true)
       for (const wrong of [min - 1, max + 1, 1.5, '1'])
-        expect(() => checkOrchestratorOptions({ ...given, [name]: wrong }), name).toThrow(name)
+        expect(() => checkOrchestratorOptions({ ...baseOptions, [name]: wrong }), name).toThrow(name)
     }
   })
 })

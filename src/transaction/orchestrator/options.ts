@@ -40,8 +40,8 @@ export const orchestratorLimitTable = Object.freeze({
 export type OrchestratorLimitName = keyof typeof orchestratorLimitTable
 export type OrchestratorLimits = { readonly [K in OrchestratorLimitName]: number }
 
-function checkLimits(given: Optional<OrchestratorLimits>): OrchestratorLimits {
-  const limits = checkBounds(orchestratorLimitTable, given)
+function checkLimits(options: Optional<OrchestratorLimits>): OrchestratorLimits {
+  const limits = checkBounds(orchestratorLimitTable, options)
   const atLeast = (high: OrchestratorLimitName, low: OrchestratorLimitName, times: number): void => {
     if (limits[high] < limits[low] * times)
       throw new HeadraceError('option-invalid', `${high} (${limits[high]}) must be at least ${times} times ${low} (${limits[low]}).`)
@@ -54,14 +54,14 @@ function checkLimits(given: Optional<OrchestratorLimits>): OrchestratorLimits {
 const nodePattern = /^[A-Za-z0-9.-]{1,40}$/
 const optionNames = ['deployment', 'log', 'runs', 'node', 'work', 'clock', 'random', ...Object.keys(orchestratorLimitTable)]
 
-interface Given extends Optional<OrchestratorLimits> {
+interface OptionsToCheck extends Optional<OrchestratorLimits> {
   readonly deployment: string
   readonly runs: readonly { readonly storedName: string }[]
   readonly node?: string | undefined
 }
 
 /** Throws 'option-unknown' and 'option-invalid'. */
-export function checkOrchestratorOptions(options: Given): OrchestratorLimits {
+export function checkOrchestratorOptions(options: OptionsToCheck): OrchestratorLimits {
   checkNames('createOrchestrator', options, optionNames)
   checkDeployment(options.deployment)
   const limits = checkLimits(options)

@@ -14,7 +14,7 @@
  *   claimed again;
  * - no more runs are worked on, wait in line, or are waited for than the limits say.
  */
-import { type DiagnosticEvents, tell } from '../../std/diagnostics.ts'
+import { type DiagnosticEvents, publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { runOwnerPattern, type NewRun, type SagaLog, type StoredRun } from './log-contract.ts'
 import { backoffMs } from '../../std/async/backoff.ts'
@@ -23,14 +23,14 @@ import { crashPoint } from '../../std/crash-point.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { Wakeup } from '../../std/async/wakeup.ts'
-import { unless } from '../../std/async/timeout.ts'
-import { ClosingTime, processClock, type TransactionClock } from '../clock.ts'
-import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { withAbort } from '../../std/async/timeout.ts'
+import { CloseDeadline, processClock, type TransactionClock } from '../clock.ts'
+import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { isInstance } from '../../std/errors/thrown.ts'
-import { Permits } from '../../std/async/semaphore.ts'
-import { linked } from '../combine-signals.ts'
-import { Census } from './run-counts.ts'
-import { Claims } from './run-claims.ts'
+import { Semaphore } from '../../std/async/semaphore.ts'
+import { combineSignals } from '../combine-signals.ts'
+import { RunCountPublisher } from './run-counts.ts'
+import { RunClaims } from './run-claims.ts'
 import { checkDefinition, type RunDefinition } from './definition.ts'
 import { redriveRun } from './inspect.ts'
 import { newRun } from './new-run.ts'
@@ -39,12 +39,12 @@ import type { Orchestrator, OrchestratorOptions, RunEnd, RunView, StartedRun, Wa
 import { Ownership } from './ownership.ts'
 import { errorOf, namesOf, viewOf } from './run-view.ts'
 import { ParkRun, type RunError, runError, RunLeft, RunState } from './journal.ts'
-import { OwnedRun, type RunParts } from './run.ts'
+import { OwnedRun, type RunDependencies } from './run.ts'
 import { Waiters } from './waiters.ts'
 
 const listMax = 1_000
 
-const closed = (): HeadraceError => new HeadraceError('stopping', 'The orchestrator is closed.')
+const closedError = (): HeadraceError => new HeadraceError('stopping', 'The orchestrator is closed.')
 
 /** Starts to work at once, unless `work` is false. The log stays open when it closes. Throws 'option-unknown', 'option-invalid'. */
 export function createOrchestrator(options: OrchestratorOptions): Orchestrator {
@@ -53,10 +53,10 @@ export function createOrchestrator(options: OrchestratorOptions): Orchestrator {
 }
 
 /** A run that this process works on, or that waits here for its turn. */
-interface Entry {
+interface RunEntry {
   readonly epoch: number
   run: OwnedRun | null
-  readonly leave: AbortController
+  readonly abortController: AbortController
 }
 
 class LogOrchestrator implements Orchestrator {
@@ -66,18 +66,18 @@ class LogOrchestrator implements Orchestrator {
   readonly #limits: OrchestratorLimits
   readonly #clock: TransactionClock
   readonly #random: () => number
-  readonly #works: boolean
+  readonly #isWorker: boolean
   readonly #ownership: Ownership
   readonly #waiters: Waiters
-  readonly #permits: Permits
-  readonly #census: Census
-  readonly #entries = new Map<string, Entry>()
-  readonly #claims: Claims
+  readonly #slots: Semaphore
+  readonly #runCounts: RunCountPublisher
+  readonly #entries = new Map<string, RunEntry>()
+  readonly #claims: RunClaims
   readonly #wakeup = new Wakeup()
   /** Until `close()`: then no call is begun any more. */
-  readonly #life = new Lifetime(closed)
+  readonly #lifetime = new Lifetime(closedError)
   /** Until the runs are left: so long their ends are waited for. */
-  readonly #lastRuns = new Lifetime(closed)
+  readonly #waitersLifetime = new Lifetime(closedError)
   #starting = 0
 
   constructor(options: OrchestratorOptions, limits: OrchestratorLimits) {
@@ -88,46 +88,56 @@ class LogOrchestrator implements Orchestrator {
     this.#limits = limits
     this.#clock = clock
     this.#random = random
-    this.#works = work
-    const earlier = node === undefined ? null : `${node}:`
-    const owner = earlier === null ? clientName() : `${earlier}${clientName().split(':').at(-1)}`
+    this.#isWorker = work
+    const nodePrefix = node === undefined ? null : `${node}:`
+    const owner = nodePrefix === null ? clientName() : `${nodePrefix}${clientName().split(':').at(-1)}`
     if (!runOwnerPattern.test(owner)) throw new HeadraceError('internal', `'${owner}' is not a valid owner name.`)
-    this.#ownership = new Ownership({ owner, earlier, log, limits, clock, random, onFree: () => this.wake() })
+    this.#ownership = new Ownership({ owner, nodePrefix, log, limits, clock, random, onRunsReleased: () => this.wake() })
     this.#waiters = new Waiters(log)
-    this.#permits = new Permits(limits.runsMax)
+    this.#slots = new Semaphore(limits.runsMax)
     const names = [...this.#definitions.keys()]
-    this.#census = new Census(deployment, names, limits.censusMs)
+    this.#runCounts = new RunCountPublisher(deployment, names, limits.censusMs)
     const onClaimed = (run: StoredRun): void => {
-      this.#tell(run, 'claimed', null)
-      this.#take(run)
+      this.#publishEvent(run, 'claimed', null)
+      this.#acceptRun(run)
     }
-    this.#claims = new Claims({ owner, names, log, limits, clock, random, known: this.#entries, closing: this.#life.signal, onClaimed })
+    this.#claims = new RunClaims({
+      owner,
+      names,
+      log,
+      limits,
+      clock,
+      random,
+      localRuns: this.#entries,
+      closing: this.#lifetime.signal,
+      onClaimed,
+    })
     if (work) this.#ownership.start()
-    detach(this.#life.keep(this.#watch()))
-    if (work) detach(this.#life.keep(this.#pruneNowAndThen()))
+    detach(this.#lifetime.track(this.#pollLoop()))
+    if (work) detach(this.#lifetime.track(this.#pruneLoop()))
   }
 
   get counts(): Orchestrator['counts'] {
-    return { working: this.#permits.taken, waiting: this.#permits.waiting, waiters: this.#waiters.count }
+    return { working: this.#slots.acquired, waiting: this.#slots.waiting, waiters: this.#waiters.count }
   }
 
   async start<Input, Results>(definition: RunDefinition<string, Input, Results>, id: string, input: unknown): Promise<StartedRun<Results>> {
-    this.#life.check()
+    this.#lifetime.throwIfClosed()
     checkDefinition('start()', definition)
     if (!this.#definitions.has(definition.storedName))
       throw new HeadraceError('saga-invalid', `This orchestrator does not run '${definition.storedName}'. Add it to the option 'runs'.`)
     const { runsMax, startsMax, inputBytesMax } = this.#limits
-    if (this.#works && this.#entries.size + this.#starting >= runsMax + startsMax)
+    if (this.#isWorker && this.#entries.size + this.#starting >= runsMax + startsMax)
       throw new HeadraceError(
         'overloaded',
         `${this.#entries.size} runs are running or queued in this process; runsMax is ${runsMax}, startsMax ${startsMax}.`,
       )
     this.#starting += 1
     try {
-      const owner = this.#works ? this.#ownership.owner : ''
-      const wanted = await newRun(definition as RunDefinition, this.#deployment, id, input, owner, inputBytesMax)
-      const { created, run } = await this.#life.call(() => this.#store(wanted))
-      if (run.name !== wanted.name || run.input !== wanted.input)
+      const owner = this.#isWorker ? this.#ownership.owner : ''
+      const requested = await newRun(definition as RunDefinition, this.#deployment, id, input, owner, inputBytesMax)
+      const { created, run } = await this.#lifetime.call(() => this.#persistRun(requested))
+      if (run.name !== requested.name || run.input !== requested.input)
         throw new HeadraceError(
           'id-reused',
           `The id '${id}' is already used by a run of ${run.name}. That run has a different definition or a different input.`,
@@ -145,21 +155,22 @@ class LogOrchestrator implements Orchestrator {
   ): Promise<RunEnd<Results>> {
     checkDefinition('wait()', definition)
     checkNames('wait', options, ['signal'])
-    this.#life.check()
+    this.#lifetime.throwIfClosed()
     if (this.#waiters.count >= this.#limits.waitersMax)
       throw new HeadraceError(
         'overloaded',
         `${this.#waiters.count} callers are waiting for runs; waitersMax is ${this.#limits.waitersMax}.`,
       )
-    const { controller: end, unlink } = linked([options.signal, this.#lastRuns.signal])
-    const unknown = () => new HeadraceError('saga-unknown', `There is no ${definition.kind} '${definition.name}' with the id '${id}'.`)
+    const { controller: end, unlink } = combineSignals([options.signal, this.#waitersLifetime.signal])
+    const unknownRunError = () =>
+      new HeadraceError('saga-unknown', `There is no ${definition.kind} '${definition.name}' with the id '${id}'.`)
     try {
       const run = await this.#waiters.wait(id, end.signal)
-      if (run === null || run.name !== definition.storedName) throw unknown()
+      if (run === null || run.name !== definition.storedName) throw unknownRunError()
       if (run.status !== 'completed') return { status: run.status as 'undone' | 'parked', error: errorOf(run) }
-      const records = await unless(this.#log.records(id), options.signal, () => Promise.reject<never>(options.signal?.reason))
+      const records = await withAbort(this.#log.records(id), options.signal, () => Promise.reject<never>(options.signal?.reason))
       // It was pruned meanwhile.
-      if (records.length === 0) throw unknown()
+      if (records.length === 0) throw unknownRunError()
       return { status: 'completed', results: definition.results(RunState.of(records)) }
     } finally {
       unlink()
@@ -174,7 +185,7 @@ class LogOrchestrator implements Orchestrator {
   async list(request: Parameters<Orchestrator['list']>[0] = {}): Promise<RunView[]> {
     checkNames('list', request, ['status', 'after', 'limit'])
     const { limit = 100, ...rest } = request
-    checkWhole('limit', limit, 1, listMax)
+    checkInteger('limit', limit, 1, listMax)
     return (await this.#log.list({ ...rest, limit })).map(viewOf)
   }
 
@@ -187,10 +198,10 @@ class LogOrchestrator implements Orchestrator {
   }
 
   async redrive(id: string): Promise<boolean> {
-    if (!(await this.#life.call(() => redriveRun(this.#log, id)))) return false
+    if (!(await this.#lifetime.call(() => redriveRun(this.#log, id)))) return false
     // It is redriven, whether or not its name can be read.
     const [run] = await this.#log.read([id]).catch(() => [])
-    if (run !== undefined) this.#tell(run, 'redriven', null)
+    if (run !== undefined) this.#publishEvent(run, 'redriven', null)
     this.wake()
     return true
   }
@@ -205,12 +216,12 @@ class LogOrchestrator implements Orchestrator {
     for (;;) {
       const count = await this.#log.prune(Date.now() - retentionMs, pruneBatchMax, [...this.#definitions.keys()])
       pruned += count
-      if (count < pruneBatchMax || this.#life.isOver) return pruned
+      if (count < pruneBatchMax || this.#lifetime.isClosed) return pruned
     }
   }
 
   close(): Promise<void> {
-    return this.#life.close(() => this.#close())
+    return this.#lifetime.close(() => this.#close())
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -218,155 +229,155 @@ class LogOrchestrator implements Orchestrator {
   }
 
   async #close(): Promise<void> {
-    const time = new ClosingTime(this.#clock, this.#limits.closeTimeoutMs)
-    for (const entry of this.#entries.values()) if (entry.run === null) entry.leave.abort()
-    await time.wait(this.#life.settled())
-    for (const entry of this.#entries.values()) this.#leaveEntry(entry, new RunLeft('closing'))
-    this.#lastRuns.end()
+    const deadline = new CloseDeadline(this.#clock, this.#limits.closeTimeoutMs)
+    for (const entry of this.#entries.values()) if (entry.run === null) entry.abortController.abort()
+    await deadline.wait(this.#lifetime.settled())
+    for (const entry of this.#entries.values()) this.#abandonEntry(entry, new RunLeft('closing'))
+    this.#waitersLifetime.end()
     // Starts and claims under way may yet give runs to this process, which its last sign must free.
-    await time.waitWithGrace(this.#life.settled())
-    await time.waitWithGrace(this.#ownership.leave())
+    await deadline.waitWithGrace(this.#lifetime.settled())
+    await deadline.waitWithGrace(this.#ownership.leave())
   }
 
-  async #store(wanted: NewRun): ReturnType<SagaLog['start']> {
+  async #persistRun(requested: NewRun): ReturnType<SagaLog['start']> {
     crashPoint('saga.before-start')
-    const { created, run } = await this.#log.start(wanted).catch((error: unknown) => {
-      this.#doubt()
+    const { created, run } = await this.#log.start(requested).catch((error: unknown) => {
+      this.#scheduleSweep()
       throw error
     })
     crashPoint('saga.after-start')
-    if (created) this.#tell(run, 'started', null)
-    if (created && this.#works) this.#take(run)
+    if (created) this.#publishEvent(run, 'started', null)
+    if (created && this.#isWorker) this.#acceptRun(run)
     return { created, run }
   }
 
   /** Looks for runs to work on, and for the ends that callers wait for. */
-  async #watch(): Promise<void> {
+  async #pollLoop(): Promise<void> {
     const { pollMs, logRetryBaseMs, logRetryMaxMs } = this.#limits
-    const { signal } = this.#life
+    const { signal } = this.#lifetime
     const pause = (ms: number, until: AbortSignal): Promise<void> => this.#clock.pause(ms, until)
     for (let failures = 0; !signal.aborted; ) {
       // Side by side: a log that refuses writes may still tell who has ended.
-      const looks = await Promise.allSettled([
-        this.#works && this.#claims.look(),
-        this.#waiters.ask((id) => this.#entries.has(id)),
-        this.#census.tellWhenDue(this.#log, this.#clock.now()),
+      const polls = await Promise.allSettled([
+        this.#isWorker && this.#claims.poll(),
+        this.#waiters.poll((id) => this.#entries.has(id)),
+        this.#runCounts.publishIfDue(this.#log, this.#clock.now()),
       ])
-      failures = looks.some(({ status }) => status === 'rejected') ? failures + 1 : 0
-      const more = looks[0].status === 'fulfilled' && looks[0].value
+      failures = polls.some(({ status }) => status === 'rejected') ? failures + 1 : 0
+      const mayHaveMore = polls[0].status === 'fulfilled' && polls[0].value
       const idleMs = Math.min(pollMs * (0.75 + this.#random() / 2), this.#claims.untilSweepMs)
       if (failures > 0) await pause(backoffMs(failures - 1, logRetryBaseMs, logRetryMaxMs, this.#random), signal)
-      else await this.#wakeup.wait({ signal, ms: more ? 0 : idleMs, pause })
+      else await this.#wakeup.wait({ signal, ms: mayHaveMore ? 0 : idleMs, pause })
     }
   }
 
   /** In a loop of its own: it may take long, and no run must wait for it. */
-  async #pruneNowAndThen(): Promise<void> {
+  async #pruneLoop(): Promise<void> {
     for (;;) {
-      await this.#clock.pause(this.#limits.pruneEveryMs, this.#life.signal)
-      if (this.#life.isOver) return
+      await this.#clock.pause(this.#limits.pruneEveryMs, this.#lifetime.signal)
+      if (this.#lifetime.isClosed) return
       // What is left goes with the next round.
       await this.prune().catch(() => undefined)
     }
   }
 
-  #doubt(): void {
-    if (!this.#works) return
-    this.#claims.doubt()
+  #scheduleSweep(): void {
+    if (!this.#isWorker) return
+    this.#claims.scheduleSweep()
     this.wake()
   }
 
-  #take(stored: StoredRun): void {
+  #acceptRun(stored: StoredRun): void {
     // The last sign of this process frees it.
-    if (this.#life.isOver) return
-    const known = this.#entries.get(stored.id)
-    if (known !== undefined) {
-      if (known.epoch >= stored.epoch) return
-      this.#leaveEntry(known, new RunLeft('taken'))
+    if (this.#lifetime.isClosed) return
+    const existing = this.#entries.get(stored.id)
+    if (existing !== undefined) {
+      if (existing.epoch >= stored.epoch) return
+      this.#abandonEntry(existing, new RunLeft('taken'))
     }
-    const entry: Entry = { epoch: stored.epoch, run: null, leave: new AbortController() }
+    const entry: RunEntry = { epoch: stored.epoch, run: null, abortController: new AbortController() }
     this.#entries.set(stored.id, entry)
-    detach(this.#life.keep(this.#work(stored, entry)))
+    detach(this.#lifetime.track(this.#executeRun(stored, entry)))
   }
 
-  #leaveEntry(entry: Entry, why: RunLeft): void {
-    entry.leave.abort()
-    entry.run?.leave(why)
+  #abandonEntry(entry: RunEntry, reason: RunLeft): void {
+    entry.abortController.abort()
+    entry.run?.leave(reason)
   }
 
   /** Never throws. */
-  async #work(stored: StoredRun, entry: Entry): Promise<void> {
-    const hasTurn = await this.#permits.take(entry.leave.signal)
+  async #executeRun(stored: StoredRun, entry: RunEntry): Promise<void> {
+    const hasSlot = await this.#slots.acquire(entry.abortController.signal)
     try {
-      if (hasTurn) await this.#drive(stored, entry)
+      if (hasSlot) await this.#drive(stored, entry)
     } catch (error) {
-      const left = error instanceof RunLeft ? error : null
+      const abandoned = error instanceof RunLeft ? error : null
       // Whoever has taken it may be this process, by a claim whose answer was lost.
-      if (left?.why !== 'closing') this.#doubt()
-      if (left?.why === 'log') this.#tell(stored, 'lost', runError(left.cause).code)
-      if (left?.why === 'taken') this.#tell(stored, 'lost', 'saga-taken')
+      if (abandoned?.why !== 'closing') this.#scheduleSweep()
+      if (abandoned?.why === 'log') this.#publishEvent(stored, 'lost', runError(abandoned.cause).code)
+      if (abandoned?.why === 'taken') this.#publishEvent(stored, 'lost', 'saga-taken')
     } finally {
       // In the turn of the doubt: a sweep leaves out the runs that are known here.
       if (this.#entries.get(stored.id) === entry) this.#entries.delete(stored.id)
-      if (hasTurn) this.#permits.give()
-      if (this.#claims.isBehind) this.wake()
+      if (hasSlot) this.#slots.release()
+      if (this.#claims.canClaimMore) this.wake()
     }
   }
 
-  async #drive(stored: StoredRun, entry: Entry): Promise<void> {
+  async #drive(stored: StoredRun, entry: RunEntry): Promise<void> {
     const definition = this.#definitions.get(stored.name)
     if (definition === undefined) return
     // A sweep that finds it would take it away in the middle of its first call.
-    if (this.#claims.sweeping !== null) await unless(this.#claims.sweeping, entry.leave.signal)
+    if (this.#claims.sweeping !== null) await withAbort(this.#claims.sweeping, entry.abortController.signal)
     const records = stored.records === 0 ? [] : await this.#log.records(stored.id)
-    if (entry.leave.signal.aborted) throw new RunLeft('closing')
+    if (entry.abortController.signal.aborted) throw new RunLeft('closing')
     let run: OwnedRun
     try {
-      run = new OwnedRun(stored, records, this.#parts())
+      run = new OwnedRun(stored, records, this.#runDependencies())
     } catch (error) {
-      const why = runError(error)
+      const reason = runError(error)
       await this.#log.append({
         id: stored.id,
         epoch: stored.epoch,
         after: stored.records,
         records: [],
-        end: { status: 'parked', error: JSON.stringify(why) },
+        end: { status: 'parked', error: JSON.stringify(reason) },
       })
-      this.#ended(stored, 'parked', why)
+      this.#onRunEnded(stored, 'parked', reason)
       return
     }
     entry.run = run
     try {
       const { status, error } = await definition.drive(run)
       await run.end(status, error)
-      this.#ended(stored, status, error)
+      this.#onRunEnded(stored, status, error)
     } catch (error) {
       if (isInstance(error, RunLeft)) {
         // What is known already need not be done again by the next owner.
         if (error.why === 'closing' && !run.left.aborted) await run.flush()
         throw error
       }
-      const why = isInstance(error, ParkRun) ? error.error : { ...runError(error), code: 'internal' }
-      await run.end('parked', why)
-      this.#ended(stored, 'parked', why)
+      const reason = isInstance(error, ParkRun) ? error.error : { ...runError(error), code: 'internal' }
+      await run.end('parked', reason)
+      this.#onRunEnded(stored, 'parked', reason)
     }
   }
 
-  #ended(stored: StoredRun, status: 'completed' | 'undone' | 'parked', error: RunError | null): void {
-    this.#claims.ended()
-    this.#waiters.tell({ ...stored, status, owner: '', error: error === null ? null : JSON.stringify(error) })
-    this.#tell(stored, status, error?.code ?? null, Math.max(0, Date.now() - stored.startedAt))
+  #onRunEnded(stored: StoredRun, status: 'completed' | 'undone' | 'parked', error: RunError | null): void {
+    this.#claims.recordRunEnded()
+    this.#waiters.notify({ ...stored, status, owner: '', error: error === null ? null : JSON.stringify(error) })
+    this.#publishEvent(stored, status, error?.code ?? null, Math.max(0, Date.now() - stored.startedAt))
     if (status !== 'parked' || error === null) return
     const { branch, operation, code, message } = error
-    tell('headrace:saga-parked', () => ({ ...namesOf(stored), branch, operation, code, message }))
+    publish('headrace:saga-parked', () => ({ ...namesOf(stored), branch, operation, code, message }))
   }
 
-  #parts(): RunParts {
+  #runDependencies(): RunDependencies {
     const { recordsMax, resultBytesMax } = this.#limits
-    return { log: this.#log, clock: this.#clock, random: this.#random, recordsMax, resultBytesMax, closing: this.#life.signal }
+    return { log: this.#log, clock: this.#clock, random: this.#random, recordsMax, resultBytesMax, closing: this.#lifetime.signal }
   }
 
-  #tell(run: StoredRun, event: DiagnosticEvents['headrace:saga']['event'], code: string | null, ms = 0): void {
-    tell('headrace:saga', () => ({ ...namesOf(run), event, branch: '', operation: '', attempt: 0, code, ms }))
+  #publishEvent(run: StoredRun, event: DiagnosticEvents['headrace:saga']['event'], code: string | null, ms = 0): void {
+    publish('headrace:saga', () => ({ ...namesOf(run), event, branch: '', operation: '', attempt: 0, code, ms }))
   }
 }

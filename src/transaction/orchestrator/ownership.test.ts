@@ -46,16 +46,16 @@ describe('a process that lives', () => {
   it('keeps its runs when the log was away for longer than a lease', async () => {
     const nodes = new Nodes()
     const { clock, saga } = nodes
-    let away = false
-    const all = Array.from({ length: 4 }, () => nodes.open({ fault: () => (away ? 'lost-before' : null) }))
+    let isUnavailable = false
+    const all = Array.from({ length: 4 }, () => nodes.open({ fault: () => (isUnavailable ? 'lost-before' : null) }))
     await clock.run(
       (async () => {
         await clock.pause(500)
         const runs = await Promise.all(all.map((node, index) => node.start(saga, `run${index}`, {})))
         await clock.pause(500)
-        away = true
+        isUnavailable = true
         await clock.pause(1.5 * leaseMs)
-        away = false
+        isUnavailable = false
         for (const run of runs) expect(await run.wait()).toMatchObject({ status: 'completed' })
         await Promise.all(all.map((node) => node.close()))
       })(),
@@ -119,18 +119,18 @@ describe('a process that lives', () => {
     const nodes = new Nodes()
     const { clock, saga } = nodes
     const log = memorySagaLog({ store: nodes.store })
-    const dying = nodes.open({}, { log })
+    const crashing = nodes.open({}, { log })
     const other = nodes.open()
     await clock.run(
       (async () => {
-        await dying.start(saga, 'one', {})
+        await crashing.start(saga, 'one', {})
         await clock.pause(500)
         log.kill()
         const diedAt = clock.now()
         while (nodes.calls === 1) await clock.pause(50)
         expect(clock.now() - diedAt).toBeLessThan(2 * leaseMs)
         expect(await other.wait(saga, 'one')).toMatchObject({ status: 'completed' })
-        await Promise.all([dying.close(), other.close()])
+        await Promise.all([crashing.close(), other.close()])
       })(),
     )
   })

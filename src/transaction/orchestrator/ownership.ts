@@ -12,98 +12,98 @@
 import { backoffMs } from '../../std/async/backoff.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { Silence } from '../../std/async/heartbeat-age.ts'
+import { HeartbeatAge } from '../../std/async/heartbeat-age.ts'
 import type { TransactionClock } from '../clock.ts'
-import type { OwnerBeat, SagaLog } from './log-contract.ts'
+import type { OwnerHeartbeat, SagaLog } from './log-contract.ts'
 import type { OrchestratorLimits } from './options.ts'
 
 export interface OwnershipOptions {
   readonly owner: string
   /** The names of our own earlier lives, up to their last colon. */
-  readonly earlier: string | null
+  readonly nodePrefix: string | null
   readonly log: SagaLog
   readonly limits: OrchestratorLimits
   readonly clock: TransactionClock
   readonly random: () => number
   /** Runs of a dead process are free. */
-  readonly onFree: () => void
+  readonly onRunsReleased: () => void
 }
 
 export class Ownership {
   readonly owner: string
-  readonly #its: OwnershipOptions
-  readonly #life = new Lifetime()
+  readonly #options: OwnershipOptions
+  readonly #lifetime = new Lifetime()
   #hasStarted = false
-  #frees = false
-  #seen = new Map<string, Silence<number>>()
+  #isReleasing = false
+  #heartbeatAges = new Map<string, HeartbeatAge<number>>()
 
   constructor(options: OwnershipOptions) {
-    this.#its = options
+    this.#options = options
     this.owner = options.owner
   }
 
   /** Gives signs of life from now on, and frees the runs of those who give none. */
   start(): void {
     this.#hasStarted = true
-    detach(this.#life.keep(this.#beat()))
+    detach(this.#lifetime.track(this.#heartbeatLoop()))
   }
 
   /** The last sign: others need not wait then. When the log is away, they do. */
   leave(): Promise<void> {
-    return this.#life.close(async () => {
-      await this.#life.settled()
-      if (this.#hasStarted) await this.#its.log.leave(this.owner).catch(() => undefined)
+    return this.#lifetime.close(async () => {
+      await this.#lifetime.settled()
+      if (this.#hasStarted) await this.#options.log.leave(this.owner).catch(() => undefined)
     })
   }
 
-  async #beat(): Promise<void> {
-    const { log, limits, clock, random } = this.#its
+  async #heartbeatLoop(): Promise<void> {
+    const { log, limits, clock, random } = this.#options
     let failures = 0
-    while (!this.#life.isOver) {
+    while (!this.#lifetime.isClosed) {
       try {
-        const dead = this.#dead(await log.beat(this.owner))
-        if (dead.length > 0 && !this.#frees) detach(this.#life.keep(this.#free(dead)))
+        const dead = this.#findDeadOwners(await log.beat(this.owner))
+        if (dead.length > 0 && !this.#isReleasing) detach(this.#lifetime.track(this.#releaseRuns(dead)))
         failures = 0
       } catch {
         failures += 1
       }
       const retryMs = backoffMs(Math.max(0, failures - 1), limits.logRetryBaseMs, limits.logRetryMaxMs, random)
       // Never later than usual: whoever comes back first looks for the others.
-      await clock.pause(failures === 0 ? limits.beatMs : Math.min(limits.beatMs, retryMs), this.#life.signal)
+      await clock.pause(failures === 0 ? limits.beatMs : Math.min(limits.beatMs, retryMs), this.#lifetime.signal)
     }
   }
 
   /** Beside the beats: the session of a dead process may hold its rows for a while. */
-  async #free(dead: readonly string[]): Promise<void> {
-    const { log, onFree } = this.#its
-    this.#frees = true
+  async #releaseRuns(dead: readonly string[]): Promise<void> {
+    const { log, onRunsReleased } = this.#options
+    this.#isReleasing = true
     for (const owner of dead) {
-      if (this.#life.isOver) break
+      if (this.#lifetime.isClosed) break
       try {
         await log.leave(owner)
-        onFree()
+        onRunsReleased()
       } catch {
         // The next beat finds it dead again.
       }
     }
-    this.#frees = false
+    this.#isReleasing = false
   }
 
   /** Owners whose runs may be taken over. */
-  #dead(beats: readonly OwnerBeat[]): string[] {
-    const { earlier, limits, clock } = this.#its
+  #findDeadOwners(heartbeats: readonly OwnerHeartbeat[]): string[] {
+    const { nodePrefix, limits, clock } = this.#options
     const now = clock.now()
-    const before = this.#seen
-    this.#seen = new Map()
+    const previousAges = this.#heartbeatAges
+    this.#heartbeatAges = new Map()
     const dead: string[] = []
-    for (const { owner, beats: count } of beats) {
+    for (const { owner, beats: count } of heartbeats) {
       if (owner === this.owner) continue
-      const silence = before.get(owner) ?? new Silence<number>()
-      const ms = silence.look(count, now, limits.beatMs)
-      this.#seen.set(owner, silence)
+      const age = previousAges.get(owner) ?? new HeartbeatAge<number>()
+      const ageMs = age.observe(count, now, limits.beatMs)
+      this.#heartbeatAges.set(owner, age)
       // A process without a name is host:pid:random, and a node may be named after its host.
-      const wasMe = owner.slice(0, owner.lastIndexOf(':') + 1) === earlier
-      if (wasMe || ms >= limits.leaseMs) dead.push(owner)
+      const isPreviousIncarnation = owner.slice(0, owner.lastIndexOf(':') + 1) === nodePrefix
+      if (isPreviousIncarnation || ageMs >= limits.leaseMs) dead.push(owner)
     }
     return dead
   }

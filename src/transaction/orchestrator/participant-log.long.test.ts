@@ -131,8 +131,8 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       const log = participantSagaLog(participants[0] as Participant)
       const odd = 'trip–1\0'
       const start = log.start({ id: 'beside', name: 'saga/beside', gid: 'test_1', input: '{}', owner: 'me' })
-      const answers = await Promise.all([start, log.redrive(odd, '{}'), log.read([odd]), log.records(odd)])
-      expect(answers).toMatchObject([{ created: true }, false, [], []])
+      const results = await Promise.all([start, log.redrive(odd, '{}'), log.read([odd]), log.records(odd)])
+      expect(results).toMatchObject([{ created: true }, false, [], []])
       await log.close()
     })
 

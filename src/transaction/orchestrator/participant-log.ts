@@ -11,7 +11,7 @@
  * as it is, because earlier releases compare its text. If the database refuses an input, only the start of that run fails.
  */
 import { asciiEncoding, completeEncoding, type ServerEncoding, unescapedJson } from '../../connections/postgres/encoding.ts'
-import { closedSql } from '../../connections/postgres/row-security.ts'
+import { inaccessibleTablesSql } from '../../connections/postgres/row-security.ts'
 import { refuseRowSecurity } from '../../connections/postgres/schema.ts'
 import type { Database } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -21,23 +21,23 @@ import {
   type ListRequest,
   newRunRow,
   type NewRun,
-  type OwnerBeat,
+  type OwnerHeartbeat,
   ownerTable,
   recordTable,
   type RunCensus,
-  runCensus,
+  parseRunCountRow,
   runIdPattern,
   type RunStatus,
   runTable,
   type RunWrite,
   type SagaLog,
   type StoredRun,
-  storedRun,
+  parseRunRow,
 } from './log-contract.ts'
-import { checkNames, checkWhole } from '../../std/options/bounds.ts'
+import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { Rounds } from '../../std/async/coalescer.ts'
-import { Commits } from './log-transactions.ts'
+import { Coalescer } from '../../std/async/coalescer.ts'
+import { LogTransactions } from './log-transactions.ts'
 
 export interface ParticipantSagaLogOptions {
   /** Longest time of one statement, and between two of a transaction (a second at least), in milliseconds. Default: 5000. */
@@ -52,14 +52,14 @@ export interface ParticipantSagaLogOptions {
 const batchMax = 256
 
 /** How long a log that finds no rows trusts that none are hidden from it, in milliseconds. */
-const trustMs = 60_000
-const closed = [closedSql([runTable, recordTable])]
+const rowSecurityCheckMs = 60_000
+const rowSecuritySql = [inaccessibleTablesSql([runTable, recordTable])]
 /** As the tag of a template gets it. */
-const selectClosed = Object.assign([...closed], { raw: closed })
+const rowSecurityTemplate = Object.assign([...rowSecuritySql], { raw: rowSecuritySql })
 
-type Answer = () => void
+type Settle = () => void
 
-interface Write {
+interface PendingWrite {
   readonly id: string
   /** False when it changes no run that is there: then it waits for no session that holds the row. */
   readonly locks: boolean
@@ -84,25 +84,25 @@ export function participantSagaLog(participant: Participant, options: Participan
 class ParticipantLog implements SagaLog {
   readonly engine: string
   readonly #participant: Participant
-  readonly #commits: Commits
+  readonly #transactions: LogTransactions
   readonly #writesMax: number
   readonly #encoding: ServerEncoding
-  readonly #life = new Lifetime(() => new HeadraceError('stopping', 'The saga log is closed.'))
-  #writes: Write[] = []
-  readonly #rounds = new Rounds(() => this.#writeBatch())
-  #claims = 0
+  readonly #lifetime = new Lifetime(() => new HeadraceError('stopping', 'The saga log is closed.'))
+  #writes: PendingWrite[] = []
+  readonly #coalescer = new Coalescer(() => this.#writeBatch())
+  #claimCount = 0
   /** By `performance.now()`. */
-  #trustedUntil = 0
+  #nextRowSecurityCheckAt = 0
 
   constructor(participant: Participant, options: ParticipantSagaLogOptions) {
     checkNames('participantSagaLog', options, ['statementTimeoutMs', 'settleWaitMs', 'writesMax'])
     const { statementTimeoutMs = 5_000, settleWaitMs = 5_000, writesMax = 10_000 } = options
-    checkWhole('statementTimeoutMs', statementTimeoutMs, 1, 3_600_000)
-    checkWhole('settleWaitMs', settleWaitMs, 0, 3_600_000)
-    checkWhole('writesMax', writesMax, 1, 1_000_000)
+    checkInteger('statementTimeoutMs', statementTimeoutMs, 1, 3_600_000)
+    checkInteger('settleWaitMs', settleWaitMs, 0, 3_600_000)
+    checkInteger('writesMax', writesMax, 1, 1_000_000)
     this.engine = participant.engine
     this.#participant = participant
-    this.#commits = new Commits(participant, statementTimeoutMs, settleWaitMs)
+    this.#transactions = new LogTransactions(participant, statementTimeoutMs, settleWaitMs)
     this.#writesMax = writesMax
     this.#encoding = participant.engine === 'postgres' ? asciiEncoding : completeEncoding
   }
@@ -110,7 +110,7 @@ class ParticipantLog implements SagaLog {
   start(run: NewRun): Promise<{ readonly created: boolean; readonly run: StoredRun }> {
     return this.#write(run.id, { locks: false }, (known) => {
       if (known !== null) return { value: { created: false, run: known } }
-      return { insert: run, value: { created: true, run: storedRun(newRunRow(run, Date.now())) } }
+      return { insert: run, value: { created: true, run: parseRunRow(newRunRow(run, Date.now())) } }
     })
   }
 
@@ -123,7 +123,7 @@ class ParticipantLog implements SagaLog {
   }
 
   redrive(id: string, record: string): Promise<boolean> {
-    if (!canBeRun(id)) return Promise.resolve(false)
+    if (!isValidRunId(id)) return Promise.resolve(false)
     return this.#write(id, { locks: true }, (run) => {
       if (run?.status !== 'parked') return { value: false }
       const next = { ...run, status: 'running' as const, owner: '', epoch: run.epoch + 1, records: run.records + 1, error: null }
@@ -135,7 +135,7 @@ class ParticipantLog implements SagaLog {
     const known = new Set(except)
     const ids: string[] = []
     // Each name has its turn at being first, or many runs of one would keep those of the others waiting.
-    const first = this.#claims++ % Math.max(1, names.length)
+    const first = this.#claimCount++ % Math.max(1, names.length)
     for (const other of from) {
       for (const name of [...names.slice(first), ...names.slice(0, first)]) {
         const wanted = limit - ids.length
@@ -152,7 +152,7 @@ class ParticipantLog implements SagaLog {
     }
     if (ids.length === 0) return []
     return this.#transaction(async (database) => {
-      const runs = await lockedRuns(database, ids)
+      const runs = await lockRuns(database, ids)
       const now = Date.now()
       const claimed = runs
         .filter((run) => run.status === 'running' && from.includes(run.owner) && names.includes(run.name))
@@ -169,16 +169,16 @@ class ParticipantLog implements SagaLog {
   }
 
   async read(ids: readonly string[]): Promise<StoredRun[]> {
-    const rows = await this.#participant.reader.selectIn(runTable, 'id', ids.filter(canBeRun))
-    if (rows.length === 0 && ids.length > 0) await this.#refuseHidden()
+    const rows = await this.#participant.reader.selectIn(runTable, 'id', ids.filter(isValidRunId))
+    if (rows.length === 0 && ids.length > 0) await this.#checkRowSecurity()
     return rows.map(runOf)
   }
 
   async records(id: string): Promise<string[]> {
-    if (!canBeRun(id)) return []
+    if (!isValidRunId(id)) return []
     const rows = await this.#participant.reader.sql<{ body: string }>`select body from saga_record where id = ${id} order by seq`
-    if (rows.length === 0) await this.#refuseHidden()
-    return rows.map(({ body }) => this.#encoding.jsonIn(body))
+    if (rows.length === 0) await this.#checkRowSecurity()
+    return rows.map(({ body }) => this.#encoding.decodeJson(body))
   }
 
   async list({ status, names, after = '', limit }: ListRequest): Promise<StoredRun[]> {
@@ -191,7 +191,7 @@ class ParticipantLog implements SagaLog {
         status === undefined
           ? await reader.sql`select * from saga_run where id > ${from} order by id limit ${limit}`
           : await reader.sql`select * from saga_run where id > ${from} and status = ${status} order by id limit ${limit}`
-      if (rows.length === 0) await this.#refuseHidden()
+      if (rows.length === 0) await this.#checkRowSecurity()
       const page = rows.map(runOf)
       found.push(...page.filter(({ name }) => names?.includes(name) ?? true))
       if (found.length >= limit || page.length < limit) return found.slice(0, limit)
@@ -202,25 +202,25 @@ class ParticipantLog implements SagaLog {
   async census(names?: readonly string[]): Promise<RunCensus[]> {
     const rows = await this.#participant.reader.sql`select name, status, count(*) as count, min(started_at) as oldest
       from saga_run where status in ('running', 'parked') group by name, status`
-    if (rows.length === 0) await this.#refuseHidden()
+    if (rows.length === 0) await this.#checkRowSecurity()
     // Names are few: those that were not asked for are left out here.
-    return rows.map(runCensus).filter(({ name }) => names?.includes(name) ?? true)
+    return rows.map(parseRunCountRow).filter(({ name }) => names?.includes(name) ?? true)
   }
 
   /** Throws 'engine-refused' when row-level security is the reason why no rows are found. */
-  async #refuseHidden(): Promise<void> {
+  async #checkRowSecurity(): Promise<void> {
     const { engine, name, reader } = this.#participant
-    if (engine !== 'postgres' || performance.now() < this.#trustedUntil) return
-    refuseRowSecurity(`PostgreSQL '${name}'`, (await reader.sql(selectClosed))[0]?.['hidden'])
-    this.#trustedUntil = performance.now() + trustMs
+    if (engine !== 'postgres' || performance.now() < this.#nextRowSecurityCheckAt) return
+    refuseRowSecurity(`PostgreSQL '${name}'`, (await reader.sql(rowSecurityTemplate))[0]?.['hidden'])
+    this.#nextRowSecurityCheckAt = performance.now() + rowSecurityCheckMs
   }
 
-  beat(owner: string): Promise<OwnerBeat[]> {
+  beat(owner: string): Promise<OwnerHeartbeat[]> {
     return this.#transaction(async (database) => {
       await database.upsertMany(ownerTable, 'owner', [{ owner, beats: 1 }], { add: ['beats'] })
-      const told = await database.sql<{ owner: string; beats: number }>`select owner, beats from saga_owner`
+      const ownerRows = await database.sql<{ owner: string; beats: number }>`select owner, beats from saga_owner`
       const working = await database.sql<{ owner: string }>`select distinct owner from saga_run where status = 'running' and owner <> ''`
-      const known = told.map((row) => ({ owner: row.owner, beats: Number(row.beats) }))
+      const known = ownerRows.map((row) => ({ owner: row.owner, beats: Number(row.beats) }))
       const silent = working.filter((row) => known.every((each) => each.owner !== row.owner))
       return [...known, ...silent.map((row) => ({ owner: row.owner, beats: 0 }))]
     })
@@ -235,49 +235,49 @@ class ParticipantLog implements SagaLog {
 
   async prune(before: number, limit: number, names?: readonly string[]): Promise<number> {
     const ended: RunStatus[] = ['completed', 'undone']
-    const old: string[] = []
+    const expiredIds: string[] = []
     for (const name of names ?? ['']) {
       for (const status of ended) {
-        if (old.length >= limit) break
+        if (expiredIds.length >= limit) break
         const rows = await this.#participant.reader.sql<{ id: string }>`select id from saga_run
           where status = ${status} and owner = '' and changed_at < ${before} and (name = ${name} or ${name} = '')
-          order by changed_at limit ${limit - old.length}`
-        old.push(...rows.map(({ id }) => id))
+          order by changed_at limit ${limit - expiredIds.length}`
+        expiredIds.push(...rows.map(({ id }) => id))
       }
     }
-    if (old.length === 0) return 0
+    if (expiredIds.length === 0) return 0
     return this.#transaction(async (database) => {
       // Another process may have pruned them since, and somebody begun a new run under the same id.
-      const still = (await lockedRuns(database, old))
+      const stillExpired = (await lockRuns(database, expiredIds))
         .filter(({ name, status, changedAt }) => ended.includes(status) && changedAt < before && (names?.includes(name) ?? true))
         .map(({ id }) => id)
-      if (still.length === 0) return 0
-      await database.deleteIn(recordTable, 'id', still)
-      return database.deleteIn(runTable, 'id', still)
+      if (stillExpired.length === 0) return 0
+      await database.deleteIn(recordTable, 'id', stillExpired)
+      return database.deleteIn(runTable, 'id', stillExpired)
     })
   }
 
   close(): Promise<void> {
-    return this.#life.close(async () => {
-      await Promise.all([this.#life.settled(), this.#rounds.settled()])
-      await this.#commits.forget()
+    return this.#lifetime.close(async () => {
+      await Promise.all([this.#lifetime.settled(), this.#coalescer.settled()])
+      await this.#transactions.deleteMarkers()
     })
   }
 
   #transaction<T>(run: (database: Database) => Promise<T>): Promise<T> {
-    return this.#life.call(() => this.#commits.run(run))
+    return this.#lifetime.call(() => this.#transactions.run(run))
   }
 
-  #write<T>(id: string, { locks }: Pick<Write, 'locks'>, apply: (run: StoredRun | null) => Change): Promise<T> {
+  #write<T>(id: string, { locks }: Pick<PendingWrite, 'locks'>, apply: (run: StoredRun | null) => Change): Promise<T> {
     return new Promise((resolve, reject) => {
-      this.#life.check()
+      this.#lifetime.throwIfClosed()
       if (this.#writes.length >= this.#writesMax)
         throw new HeadraceError(
           'overloaded',
           `${this.#writes.length} writes are waiting for the saga log; writesMax is ${this.#writesMax}.`,
         )
       this.#writes.push({ id, locks, apply, resolve: resolve as (value: unknown) => void, reject })
-      this.#rounds.ask()
+      this.#coalescer.trigger()
     })
   }
 
@@ -285,53 +285,53 @@ class ParticipantLog implements SagaLog {
     const batch = this.#nextBatch()
     if (batch.length === 0) return
     await this.#commit(batch)
-    if (this.#writes.length > 0) this.#rounds.ask()
+    if (this.#writes.length > 0) this.#coalescer.trigger()
   }
 
-  async #commit(batch: readonly Write[]): Promise<void> {
+  async #commit(batch: readonly PendingWrite[]): Promise<void> {
     try {
-      const answers = await this.#commits.run((database) => this.#applyAll(database, batch))
-      for (const answer of answers) answer()
+      const settlers = await this.#transactions.run((database) => this.#applyAll(database, batch))
+      for (const settle of settlers) settle()
     } catch (error) {
-      if (batch.length > 1 && lacksCharacter(error)) {
+      if (batch.length > 1 && isUntranslatableCharacter(error)) {
         const half = batch.length >> 1
         await this.#commit(batch.slice(0, half))
         return this.#commit(batch.slice(half))
       }
       for (const { reject } of batch) reject(error)
       // close() does not wait for one failure after the other.
-      if (this.#life.isOver) for (const { reject } of this.#writes.splice(0)) reject(error)
+      if (this.#lifetime.isClosed) for (const { reject } of this.#writes.splice(0)) reject(error)
     }
   }
 
   /** Of each run one write: the next one must see what it did. */
-  #nextBatch(): Write[] {
+  #nextBatch(): PendingWrite[] {
     const ids = new Set<string>()
-    const batch: Write[] = []
-    const later: Write[] = []
+    const batch: PendingWrite[] = []
+    const deferredWrites: PendingWrite[] = []
     for (const write of this.#writes) {
-      if (batch.length >= batchMax || ids.has(write.id)) later.push(write)
+      if (batch.length >= batchMax || ids.has(write.id)) deferredWrites.push(write)
       else batch.push(write)
       ids.add(write.id)
     }
-    this.#writes = later
+    this.#writes = deferredWrites
     return batch
   }
 
-  async #applyAll(database: Database, batch: readonly Write[]): Promise<Answer[]> {
+  async #applyAll(database: Database, batch: readonly PendingWrite[]): Promise<Settle[]> {
     const now = Date.now()
-    const runs = await runsOf(database, batch)
+    const runs = await loadRuns(database, batch)
     const inserts: NewRun[] = []
     const updates: StoredRun[] = []
     const records: { id: string; seq: number; body: string }[] = []
-    const answers = batch.map(({ id, apply, resolve, reject }): Answer => {
+    const settlers = batch.map(({ id, apply, resolve, reject }): Settle => {
       try {
         const { run, insert, records: added = [], value } = apply(runs.get(id) ?? null)
         if (insert !== undefined) inserts.push(insert)
         if (run !== undefined) {
           updates.push(run)
           for (const [index, body] of added.entries())
-            records.push({ id, seq: run.records - added.length + 1 + index, body: this.#encoding.json(body) })
+            records.push({ id, seq: run.records - added.length + 1 + index, body: this.#encoding.encodeJson(body) })
         }
         return () => resolve(value)
       } catch (error) {
@@ -357,39 +357,39 @@ class ParticipantLog implements SagaLog {
           owner,
           epoch,
           records: count,
-          error: error === null ? null : this.#encoding.json(error),
+          error: error === null ? null : this.#encoding.encodeJson(error),
           changed_at: now,
         })),
       )
     }
     if (records.length > 0) await database.insertMany(recordTable, records)
-    return answers
+    return settlers
   }
 }
 
 function runOf(row: Readonly<Record<string, unknown>>): StoredRun {
-  const run = storedRun(row)
+  const run = parseRunRow(row)
   return run.error === null ? run : { ...run, error: unescapedJson(run.error) }
 }
 
 /** SQLSTATE untranslatable_character. */
-const lacksCharacter = (error: unknown): boolean => HeadraceError.is(error) && error.details?.['sqlState'] === '22P05'
+const isUntranslatableCharacter = (error: unknown): boolean => HeadraceError.is(error) && error.details?.['sqlState'] === '22P05'
 
 /** A server may refuse to compare any other text with the ids, and so fail a statement that others share. */
-const canBeRun = (id: string): boolean => runIdPattern.test(id)
+const isValidRunId = (id: string): boolean => runIdPattern.test(id)
 
 /** The runs of these writes that are there, by id. Rows that are missing are not locked: their insert is what collides. */
-async function runsOf(database: Database, writes: readonly Write[]): Promise<Map<string, StoredRun>> {
+async function loadRuns(database: Database, writes: readonly PendingWrite[]): Promise<Map<string, StoredRun>> {
   const ids = writes.map(({ id }) => id)
   const rows = await database.selectIn<{ id: string }>(runTable, 'id', ids, { columns: ['id'], lock: false })
   const present = new Set(rows.map(({ id }) => id))
   const idsOf = (locks: boolean): string[] => writes.filter((each) => each.locks === locks && present.has(each.id)).map(({ id }) => id)
   const read = (await database.selectIn(runTable, 'id', idsOf(false), { lock: false })).map(runOf)
-  return new Map([...read, ...(await lockedRuns(database, idsOf(true)))].map((run) => [run.id, run]))
+  return new Map([...read, ...(await lockRuns(database, idsOf(true)))].map((run) => [run.id, run]))
 }
 
 /** In the order of their ids, so that two who take the same rows do not wait for each other in a circle. */
-async function lockedRuns(database: Database, ids: readonly string[]): Promise<StoredRun[]> {
+async function lockRuns(database: Database, ids: readonly string[]): Promise<StoredRun[]> {
   if (ids.length === 0) return []
   const rows = await database.selectIn(runTable, 'id', [...ids].sort(), { lock: true })
   return rows.map(runOf)

@@ -55,10 +55,10 @@ class World {
   }
 }
 
-function history(name: string, play: (world: World) => Promise<void>): void {
+function history(name: string, scenario: (world: World) => Promise<void>): void {
   it(name, () => {
     const world = new World()
-    return world.clock.run(play(world))
+    return world.clock.run(scenario(world))
   })
 }
 
@@ -219,7 +219,7 @@ describe('two that are called side by side', () => {
 describe('a caller', () => {
   history('is not told what the log answered before its run was started', async (world) => {
     const slow: SagaLog = memorySagaLog({ store: world.log.store })
-    const asking = world.open({ work: false, log: slow })
+    const observer = world.open({ work: false, log: slow })
     let delayMs = 0
     slow.read = async (ids) => {
       const runs = await world.direct.read(ids)
@@ -228,12 +228,12 @@ describe('a caller', () => {
     }
     await world.clock.pause(1)
     delayMs = 100
-    const early = asking.wait(world.saga, 'one').catch(() => undefined)
+    const early = observer.wait(world.saga, 'one').catch(() => undefined)
     await world.clock.pause(10)
-    asking.wake()
+    observer.wake()
     await world.clock.pause(10)
     await world.open().start(world.saga, 'one', 300)
-    expect(await asking.wait(world.saga, 'one')).toMatchObject({ status: 'completed' })
+    expect(await observer.wait(world.saga, 'one')).toMatchObject({ status: 'completed' })
     await early
   })
 

@@ -13,7 +13,7 @@ import type { TransactionClock } from '../clock.ts'
 import type { SagaLog, StoredRun } from './log-contract.ts'
 import type { OrchestratorLimits } from './options.ts'
 
-export interface ClaimsParts {
+export interface RunClaimsDependencies {
   readonly owner: string
   readonly names: readonly string[]
   readonly log: SagaLog
@@ -21,34 +21,34 @@ export interface ClaimsParts {
   readonly clock: TransactionClock
   readonly random: () => number
   /** The runs that this process works on, or that wait here for their turn. */
-  readonly known: ReadonlyMap<string, unknown>
+  readonly localRuns: ReadonlyMap<string, unknown>
   /** Aborts when nothing is claimed any more. */
   readonly closing: AbortSignal
   readonly onClaimed: (run: StoredRun) => void
 }
 
-export class Claims {
-  readonly #parts: ClaimsParts
+export class RunClaims {
+  readonly #dependencies: RunClaimsDependencies
   #sweepAt = Number.POSITIVE_INFINITY
   #sweeping: Promise<unknown> | null = null
-  #doubts = 0
+  #sweepAttempts = 0
   /** Runs that have ended here since the last question for those that nobody owns. */
-  #ended = 0
+  #endedCount = 0
   /** The last answer to that question was as long as it could be. */
   #mayBeMore = false
 
-  constructor(parts: ClaimsParts) {
-    this.#parts = parts
+  constructor(dependencies: RunClaimsDependencies) {
+    this.#dependencies = dependencies
   }
 
   get untilSweepMs(): number {
-    return Math.max(1, this.#sweepAt - this.#parts.clock.now())
+    return Math.max(1, this.#sweepAt - this.#dependencies.clock.now())
   }
 
   /** A place is free, and runs that nobody owns seem to wait for it. */
-  get isBehind(): boolean {
-    const { known, limits } = this.#parts
-    return this.#mayBeMore && known.size < limits.runsMax
+  get canClaimMore(): boolean {
+    const { localRuns, limits } = this.#dependencies
+    return this.#mayBeMore && localRuns.size < limits.runsMax
   }
 
   /** The sweep that is under way; never rejects. It may bring a run that was started meanwhile, under a higher epoch. */
@@ -57,34 +57,34 @@ export class Claims {
   }
 
   /** The log may have given this process runs that it does not know of: it sweeps, later and later while the log fails. */
-  doubt(): void {
-    const { limits, random } = this.#parts
-    this.#sweepIn(backoffMs(this.#doubts, limits.logRetryBaseMs, limits.logRetryMaxMs, random))
-    this.#doubts += 1
+  scheduleSweep(): void {
+    const { limits, random } = this.#dependencies
+    this.#sweepIn(backoffMs(this.#sweepAttempts, limits.logRetryBaseMs, limits.logRetryMaxMs, random))
+    this.#sweepAttempts += 1
   }
 
   /** A run has ended here, so the log works. */
-  ended(): void {
-    this.#doubts = 0
-    this.#ended += 1
+  recordRunEnded(): void {
+    this.#sweepAttempts = 0
+    this.#endedCount += 1
   }
 
   /** Asks what is due. True when there may be more to take at once. Throws what the log throws. */
-  async look(): Promise<boolean> {
-    const { limits, clock, known } = this.#parts
+  async poll(): Promise<boolean> {
+    const { limits, clock, localRuns } = this.#dependencies
     if (clock.now() >= this.#sweepAt) await this.#sweep()
     // While started runs fill the line, every second place that becomes free is for the others.
-    const share = Math.min(Math.ceil(this.#ended / 2), this.#roomInLine())
-    this.#ended = 0
-    return this.#claim('', Math.max(limits.runsMax - known.size, share))
+    const share = Math.min(Math.ceil(this.#endedCount / 2), this.#queueCapacity())
+    this.#endedCount = 0
+    return this.#claim('', Math.max(limits.runsMax - localRuns.size, share))
   }
 
   async #sweep(): Promise<void> {
-    const { owner, limits, clock } = this.#parts
-    const room = this.#roomInLine()
+    const { owner, limits, clock } = this.#dependencies
+    const capacity = this.#queueCapacity()
     // A write that was given up may take effect at any time, so a log that has failed once is asked now and then.
-    this.#sweepAt = clock.now() + (room > 0 ? limits.leaseMs : limits.pollMs)
-    const sweep = this.#claim(owner, room)
+    this.#sweepAt = clock.now() + (capacity > 0 ? limits.leaseMs : limits.pollMs)
+    const sweep = this.#claim(owner, capacity)
     this.#sweeping = sweep.catch(() => undefined)
     try {
       if (await sweep) this.#sweepIn(0)
@@ -94,25 +94,25 @@ export class Claims {
   }
 
   #sweepIn(ms: number): void {
-    this.#sweepAt = Math.min(this.#sweepAt, this.#parts.clock.now() + ms)
+    this.#sweepAt = Math.min(this.#sweepAt, this.#dependencies.clock.now() + ms)
   }
 
   /** One claim more than starts may fill, so that they cannot take all of it. */
-  #roomInLine(): number {
-    const { limits, known } = this.#parts
-    return limits.runsMax + limits.startsMax + limits.claimBatchMax - known.size
+  #queueCapacity(): number {
+    const { limits, localRuns } = this.#dependencies
+    return limits.runsMax + limits.startsMax + limits.claimBatchMax - localRuns.size
   }
 
   /** Takes runs of an owner. True when there may be more. */
-  async #claim(from: string, room: number): Promise<boolean> {
-    const { owner, names, log, limits, known, closing, onClaimed } = this.#parts
-    const limit = Math.min(limits.claimBatchMax, room)
+  async #claim(from: string, capacity: number): Promise<boolean> {
+    const { owner, names, log, limits, localRuns, closing, onClaimed } = this.#dependencies
+    const limit = Math.min(limits.claimBatchMax, capacity)
     if (limit <= 0 || closing.aborted) return false
     let claimed: StoredRun[]
     try {
-      claimed = await log.claim({ owner, from: [from], names, limit, except: from === '' ? [] : [...known.keys()] })
+      claimed = await log.claim({ owner, from: [from], names, limit, except: from === '' ? [] : [...localRuns.keys()] })
     } catch (error) {
-      this.doubt()
+      this.scheduleSweep()
       throw error
     }
     if (from === '') this.#mayBeMore = claimed.length === limit

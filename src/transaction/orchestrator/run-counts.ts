@@ -1,13 +1,13 @@
 /** Tells now and then how many runs of each definition are in the log; it asks for them only while somebody listens. */
-import { type DiagnosticEvents, heard, tell } from '../../std/diagnostics.ts'
+import { type DiagnosticEvents, hasSubscribers, publish } from '../../std/diagnostics.ts'
 import type { RunCensus, SagaLog } from './log-contract.ts'
 import { namesOf } from './run-view.ts'
 
-export class Census {
+export class RunCountPublisher {
   readonly #deployment: string
   readonly #names: readonly string[]
   readonly #everyMs: number
-  #at = -Infinity
+  #publishedAt = -Infinity
 
   constructor(deployment: string, names: readonly string[], everyMs: number) {
     this.#deployment = deployment
@@ -15,15 +15,15 @@ export class Census {
     this.#everyMs = everyMs
   }
 
-  async tellWhenDue(log: SagaLog, now: number): Promise<void> {
-    if (now - this.#at < this.#everyMs || !heard('headrace:saga-census')) return
-    this.#at = now
+  async publishIfDue(log: SagaLog, now: number): Promise<void> {
+    if (now - this.#publishedAt < this.#everyMs || !hasSubscribers('headrace:saga-census')) return
+    this.#publishedAt = now
     const found = await log.census(this.#names)
-    tell('headrace:saga-census', () => ({ deployment: this.#deployment, runs: this.#lines(found) }))
+    publish('headrace:saga-census', () => ({ deployment: this.#deployment, runs: this.#countsByNameAndStatus(found) }))
   }
 
   /** A line for each name and status, those without a run included: what is gone is then told as 0. */
-  #lines(found: readonly RunCensus[]): DiagnosticEvents['headrace:saga-census']['runs'] {
+  #countsByNameAndStatus(found: readonly RunCensus[]): DiagnosticEvents['headrace:saga-census']['runs'] {
     const now = Date.now()
     return this.#names.flatMap((stored) =>
       (['running', 'parked'] as const).map((status) => {

@@ -12,13 +12,13 @@
 import { setMaxListeners } from 'node:events'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { RunWrite, SagaLog, StoredRun } from './log-contract.ts'
-import { tell } from '../../std/diagnostics.ts'
+import { publish } from '../../std/diagnostics.ts'
 import { backoffMs } from '../../std/async/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
-import { insist, isPassing } from '../../std/async/retry.ts'
-import { unless } from '../../std/async/timeout.ts'
-import { inTime, limitOn, type TransactionClock } from '../clock.ts'
-import { linked, pauseUnless } from '../combine-signals.ts'
+import { retry, isRetryable } from '../../std/async/retry.ts'
+import { withAbort } from '../../std/async/timeout.ts'
+import { withClockTimeout, startTimeout, type TransactionClock } from '../clock.ts'
+import { combineSignals, pauseUnlessAborted } from '../combine-signals.ts'
 import type { CallLimits } from './call-limits.ts'
 import { ParkRun, type RunError, runError, RunLeft, type RunRecord, RunState, StepRefused } from './journal.ts'
 
@@ -48,11 +48,11 @@ export interface CallSpec {
   readonly signal?: AbortSignal
 }
 
-export type CallEnd =
+export type CallResult =
   | { readonly kind: 'done'; readonly result: unknown }
   | { readonly kind: 'failed'; readonly error: RunError; readonly certain: boolean }
 
-export interface RunParts {
+export interface RunDependencies {
   readonly log: SagaLog
   readonly clock: TransactionClock
   readonly random: () => number
@@ -74,15 +74,15 @@ export class OwnedRun {
   /** Milliseconds since 1970. */
   readonly startedAt: number
   readonly state: RunState
-  readonly #parts: RunParts
+  readonly #dependencies: RunDependencies
   readonly #epoch: number
-  readonly #left = new AbortController()
-  #records: number
+  readonly #abandonController = new AbortController()
+  #recordCount: number
   #pending: string[] = []
-  #flight: Promise<void> | null = null
+  #appendInFlight: Promise<void> | null = null
 
   /** Throws 'data-corrupt' when the journal cannot be read. */
-  constructor(run: StoredRun, records: readonly string[], parts: RunParts) {
+  constructor(run: StoredRun, records: readonly string[], dependencies: RunDependencies) {
     const [kind = '', name = ''] = run.name.split('/')
     this.id = run.id
     this.gid = run.gid
@@ -91,26 +91,26 @@ export class OwnedRun {
     this.input = JSON.parse(run.input)
     this.startedAt = run.startedAt
     // Each call of a group listens.
-    setMaxListeners(0, this.#left.signal)
+    setMaxListeners(0, this.#abandonController.signal)
     this.state = RunState.of(records)
-    this.#parts = parts
+    this.#dependencies = dependencies
     this.#epoch = run.epoch
-    this.#records = records.length
+    this.#recordCount = records.length
   }
 
   /** Aborts when this process does not own the run any more. */
   get left(): AbortSignal {
-    return this.#left.signal
+    return this.#abandonController.signal
   }
 
   /** Gives the run up: its calls are aborted, and nothing is written any more. */
   leave(why: RunLeft): void {
-    this.#left.abort(why)
+    this.#abandonController.abort(why)
   }
 
   /** Calls back after `ms`, unless it is cancelled; at once when there is no time to wait. */
   after(ms: number, callback: () => void): { cancel(): void } {
-    if (ms > 0) return { cancel: limitOn(this.#parts.clock, ms, callback) }
+    if (ms > 0) return { cancel: startTimeout(this.#dependencies.clock, ms, callback) }
     callback()
     return { cancel: () => undefined }
   }
@@ -121,26 +121,26 @@ export class OwnedRun {
     this.#pending.push(JSON.stringify(record))
     if (record.kind !== 'decided' || record.decision !== 'back') return
     const { branch, operation, code } = record.error ?? { branch: '', operation: '', code: null }
-    this.#tell('turned', { branch, operation }, 0, code, 0)
+    this.#publishEvent('turned', { branch, operation }, 0, code, 0)
   }
 
   /** Resolves when everything noted is in the log. Throws RunLeft. */
   async flush(): Promise<void> {
     // Those who note in the same turn go together.
     await Promise.resolve()
-    while (this.#pending.length > 0 || this.#flight !== null) {
+    while (this.#pending.length > 0 || this.#appendInFlight !== null) {
       this.left.throwIfAborted()
-      this.#flight ??= this.#append().finally(() => {
-        this.#flight = null
+      this.#appendInFlight ??= this.#append().finally(() => {
+        this.#appendInFlight = null
       })
-      await this.#flight
+      await this.#appendInFlight
     }
     this.left.throwIfAborted()
   }
 
   /** Writes what is in line, and the end. */
   async end(status: 'completed' | 'undone' | 'parked', error: RunError | null): Promise<void> {
-    if (this.#flight !== null) await this.#flight
+    if (this.#appendInFlight !== null) await this.#appendInFlight
     this.left.throwIfAborted()
     if (status === 'parked' && error !== null) this.note({ kind: 'parked', error })
     crashPoint('saga.before-end')
@@ -149,93 +149,100 @@ export class OwnedRun {
   }
 
   /** Calls until it is done, refused, or out of bounds. What the log already knows is not called again. */
-  async call(spec: CallSpec): Promise<CallEnd> {
+  async call(spec: CallSpec): Promise<CallResult> {
     const { branch, operation, limits } = spec
-    let last: unknown = new HeadraceError('saga-failed', `The process died in each of the attempts to call ${operation} of '${branch}'.`)
+    let lastError: unknown = new HeadraceError(
+      'saga-failed',
+      `The process died in each of the attempts to call ${operation} of '${branch}'.`,
+    )
     for (;;) {
-      const { attempts, tries, done, result, failed } = this.state.call(branch, operation)
+      const { attempts, tries: attemptsSinceRedrive, done, result, failed } = this.state.call(branch, operation)
       if (done) return { kind: 'done', result }
       if (failed !== null) return { kind: 'failed', ...failed }
-      if (isOver(spec)) return this.#failed(spec, spec.signal?.reason ?? last, false)
-      if (tries > limits.retriesMax) return this.#failed(spec, last, false)
+      if (isAborted(spec)) return this.#failedResult(spec, spec.signal?.reason ?? lastError, false)
+      if (attemptsSinceRedrive > limits.retriesMax) return this.#failedResult(spec, lastError, false)
       this.left.throwIfAborted()
-      if (this.#parts.closing.aborted) throw new RunLeft('closing')
+      if (this.#dependencies.closing.aborted) throw new RunLeft('closing')
       const attempt = attempts + 1
-      this.#mayNote(branch, operation)
+      this.#checkJournalCapacity(branch, operation)
       this.note({ kind: 'call', branch, operation, attempt })
       await this.flush()
-      this.#tell('call', spec, attempt, null, 0)
+      this.#publishEvent('call', spec, attempt, null, 0)
       crashPoint('saga.before-call')
-      const begunAt = this.#parts.clock.now()
+      const begunAt = this.#dependencies.clock.now()
       const end = await this.#attempt(spec, attempt)
-      const ms = this.#parts.clock.now() - begunAt
+      const ms = this.#dependencies.clock.now() - begunAt
       crashPoint('saga.after-call')
       if ('value' in end) {
         this.note({ kind: 'done', branch, operation, ...(end.value === undefined ? {} : { result: end.value }) })
-        this.#tell('called', spec, attempt, null, ms)
+        this.#publishEvent('called', spec, attempt, null, ms)
         return { kind: 'done', result: end.value }
       }
-      last = end.error
-      const refused = StepRefused.is(last)
-      const over = refused || (HeadraceError.is(last) && !last.retryable) || tries >= limits.retriesMax || isOver(spec)
-      this.#tell(over ? 'failed' : 'retry', spec, attempt, runError(last).code, ms)
+      lastError = end.error
+      const refused = StepRefused.is(lastError)
+      const isFinal =
+        refused || (HeadraceError.is(lastError) && !lastError.retryable) || attemptsSinceRedrive >= limits.retriesMax || isAborted(spec)
+      this.#publishEvent(isFinal ? 'failed' : 'retry', spec, attempt, runError(lastError).code, ms)
       // A refusal proves that nothing was done only if no earlier attempt may have done it.
-      if (over) return this.#failed(spec, last, refused && attempt === 1)
-      await this.#pause(spec, tries, last)
+      if (isFinal) return this.#failedResult(spec, lastError, refused && attempt === 1)
+      await this.#pause(spec, attemptsSinceRedrive, lastError)
     }
   }
 
   async #attempt(spec: CallSpec, attempt: number): Promise<{ readonly value: unknown } | { readonly error: unknown }> {
     const { branch, operation, limits } = spec
     this.left.throwIfAborted()
-    const over = linked([this.left, spec.signal])
+    const combined = combineSignals([this.left, spec.signal])
     try {
       const idempotencyKey = `${this.gid}:${branch}:${operation}`
       const work = (async () =>
-        spec.run({ id: this.id, gid: this.gid, branch, operation, attempt, idempotencyKey, signal: over.controller.signal }))().then(
-        (value) => this.#checked(value, branch),
+        spec.run({ id: this.id, gid: this.gid, branch, operation, attempt, idempotencyKey, signal: combined.controller.signal }))().then(
+        (value) => this.#checkResult(value, branch),
         (error: unknown) => ({ error: error ?? new Error('nothing was thrown') }),
       )
-      const owned = unless(work, this.left, () => Promise.reject<never>(this.left.reason))
-      const end = await inTime(this.#parts.clock, owned, limits.timeoutMs, null)
+      const owned = withAbort(work, this.left, () => Promise.reject<never>(this.left.reason))
+      const end = await withClockTimeout(this.#dependencies.clock, owned, limits.timeoutMs, null)
       if (end !== null) return end
       const error = new HeadraceError('saga-step-timeout', `${operation} of '${branch}' did not finish within ${limits.timeoutMs} ms.`)
-      over.controller.abort(error)
+      combined.controller.abort(error)
       return { error }
     } finally {
-      over.unlink()
+      combined.unlink()
     }
   }
 
   /** A result as it will be read from the log. */
-  #checked(value: unknown, branch: string): { readonly value: unknown } | { readonly error: unknown } {
+  #checkResult(value: unknown, branch: string): { readonly value: unknown } | { readonly error: unknown } {
     if (value === undefined) return { value }
     try {
       const text = JSON.stringify(value) as string | undefined
-      if (text !== undefined && Buffer.byteLength(text) <= this.#parts.resultBytesMax) return { value: JSON.parse(text) as unknown }
+      if (text !== undefined && Buffer.byteLength(text) <= this.#dependencies.resultBytesMax) return { value: JSON.parse(text) as unknown }
     } catch (error) {
       return { error: new HeadraceError('result-invalid', `The result of '${branch}' cannot be stored as JSON.`, { cause: error }) }
     }
-    const limit = this.#parts.resultBytesMax
+    const limit = this.#dependencies.resultBytesMax
     return {
       error: new HeadraceError('result-invalid', `The result of '${branch}' must be JSON of at most ${limit} bytes (resultBytesMax).`),
     }
   }
 
-  async #pause(spec: CallSpec, tries: number, error: unknown): Promise<void> {
+  async #pause(spec: CallSpec, attemptsSinceRedrive: number, error: unknown): Promise<void> {
     const { retryBaseMs, retryMaxMs } = spec.limits
-    const asked = HeadraceError.is(error) ? (error.retryAfterMs ?? 0) : 0
-    const ms = Math.max(backoffMs(tries, retryBaseMs, retryMaxMs, this.#parts.random), Math.min(asked, retryMaxMs))
-    await pauseUnless(this.#parts.clock, ms, [this.left, this.#parts.closing, spec.signal])
+    const retryAfterMs = HeadraceError.is(error) ? (error.retryAfterMs ?? 0) : 0
+    const ms = Math.max(
+      backoffMs(attemptsSinceRedrive, retryBaseMs, retryMaxMs, this.#dependencies.random),
+      Math.min(retryAfterMs, retryMaxMs),
+    )
+    await pauseUnlessAborted(this.#dependencies.clock, ms, [this.left, this.#dependencies.closing, spec.signal])
   }
 
-  #failed({ branch, operation }: CallSpec, error: unknown, certain: boolean): CallEnd {
+  #failedResult({ branch, operation }: CallSpec, error: unknown, certain: boolean): CallResult {
     return { kind: 'failed', error: runError(error, branch, operation), certain }
   }
 
-  #mayNote(branch: string, operation: string): void {
-    const { recordsMax } = this.#parts
-    if (this.#records + this.#pending.length < recordsMax) return
+  #checkJournalCapacity(branch: string, operation: string): void {
+    const { recordsMax } = this.#dependencies
+    if (this.#recordCount + this.#pending.length < recordsMax) return
     const full = new HeadraceError('saga-journal-full', `The run '${this.id}' has ${recordsMax} records (recordsMax).`)
     throw new ParkRun(runError(full, branch, operation))
   }
@@ -247,32 +254,32 @@ export class OwnedRun {
       await this.#write({
         id: this.id,
         epoch: this.#epoch,
-        after: this.#records,
+        after: this.#recordCount,
         records,
         ...(end === undefined ? {} : { end }),
       })
     } catch (error) {
-      const left = new RunLeft(isTaken(error) ? 'taken' : 'log', error)
+      const left = new RunLeft(isTakenOver(error) ? 'taken' : 'log', error)
       this.leave(left)
       throw left
     }
-    this.#records += records.length
+    this.#recordCount += records.length
     crashPoint('saga.after-append')
   }
 
   /** Safe to repeat: the log refuses a write whose first try has arrived, since the run has more records then. */
   async #write(write: RunWrite): Promise<void> {
-    const { log, clock, random } = this.#parts
+    const { log, clock, random } = this.#dependencies
     const { max, baseMs, maxMs } = appendRetries
     let mayHaveArrived = false
-    const passes = (error: unknown, tries: number): boolean => {
-      if (isTaken(error) || !isPassing(error)) return false
+    const shouldRetry = (error: unknown, attempt: number): boolean => {
+      if (isTakenOver(error) || !isRetryable(error)) return false
       mayHaveArrived = true
-      return tries <= max
+      return attempt <= max
     }
     try {
-      await insist(() => log.append(write), {
-        passes,
+      await retry(() => log.append(write), {
+        shouldRetry,
         signal: this.left,
         baseMs,
         maxMs,
@@ -280,7 +287,7 @@ export class OwnedRun {
         pause: (ms, signal) => clock.pause(ms, signal),
       })
     } catch (error) {
-      if (!mayHaveArrived || !isTaken(error)) throw error
+      if (!mayHaveArrived || !isTakenOver(error)) throw error
       // Under this epoch nobody else writes.
       const [run] = await log.read([write.id])
       const { epoch, after, records, end } = write
@@ -288,24 +295,24 @@ export class OwnedRun {
     }
   }
 
-  #tell(
+  #publishEvent(
     event: 'call' | 'called' | 'retry' | 'failed' | 'turned',
     { branch, operation }: Pick<CallSpec, 'branch' | 'operation'>,
     attempt: number,
     code: string | null,
     ms: number,
   ): void {
-    tell('headrace:saga', () => ({ kind: this.kind, name: this.name, id: this.id, event, branch, operation, attempt, code, ms }))
+    publish('headrace:saga', () => ({ kind: this.kind, name: this.name, id: this.id, event, branch, operation, attempt, code, ms }))
   }
 }
 
-const isTaken = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'saga-taken'
+const isTakenOver = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'saga-taken'
 
-const isOver = ({ signal }: CallSpec): boolean => signal?.aborted === true
+const isAborted = ({ signal }: CallSpec): boolean => signal?.aborted === true
 
 /** Waits for all, then throws what the first one threw: nobody is left calling behind the back of the others. */
-export async function allSettled<T>(works: readonly Promise<T>[]): Promise<T[]> {
-  const ends = await Promise.allSettled(works)
+export async function settleAllOrThrow<T>(promises: readonly Promise<T>[]): Promise<T[]> {
+  const ends = await Promise.allSettled(promises)
   return ends.map((end) => {
     if (end.status === 'rejected') throw end.reason
     return end.value
@@ -313,7 +320,7 @@ export async function allSettled<T>(works: readonly Promise<T>[]): Promise<T[]> 
 }
 
 /** Notes that a call is not made again, unless that is known. */
-export function noteFailure(run: OwnedRun, { error, certain }: CallEnd & { readonly kind: 'failed' }): void {
+export function recordFailure(run: OwnedRun, { error, certain }: CallResult & { readonly kind: 'failed' }): void {
   const { branch, operation } = error
   if (run.state.call(branch, operation).failed === null) run.note({ kind: 'failed', branch, operation, error, certain })
 }

@@ -39,7 +39,7 @@ class History {
   readonly #held = new Set<string>()
   readonly #places = new Map<string, string>()
   readonly #alarm: Error[] = []
-  #troubled = true
+  #injectsFaults = true
 
   constructor(seed: number) {
     this.#random = createRandom(seed)
@@ -90,7 +90,8 @@ class History {
     const random = this.#random
     const { operation, gid, branch } = context
     await this.#clock.pause(random.int(10))
-    const fault = this.#troubled && random.chance(this.#faulty) ? random.pick(['no', 'before', 'after', 'hang', 'late'] as const) : null
+    const fault =
+      this.#injectsFaults && random.chance(this.#faulty) ? random.pick(['no', 'before', 'after', 'hang', 'late'] as const) : null
     const forward = operation === 'do' || operation === 'try' || operation === 'can-commit'
     if (fault === 'no' && forward) throw new StepRefused('no')
     if (fault === 'before') throw new Error('lost before')
@@ -124,9 +125,9 @@ class History {
   /** What is called stands in the journal, and what must come before it too. */
   #mustBeWritten({ id, branch, operation, attempt }: CallContext): void {
     const state = RunState.of(this.#store.journals.get(id) ?? [])
-    const told = `${id}: ${operation} of ${branch}, attempt ${attempt}`
+    const context = `${id}: ${operation} of ${branch}, attempt ${attempt}`
     const must = (holds: boolean, what: string): void => {
-      if (!holds) this.#alarm.push(new Error(`${told}: ${what}`))
+      if (!holds) this.#alarm.push(new Error(`${context}: ${what}`))
     }
     must(state.call(branch, operation).attempts >= attempt, 'is not in the journal')
     if (['confirm', 'pre-commit', 'do-commit'].includes(operation)) must(state.decision === 'forward', 'comes without a decision')
@@ -146,8 +147,8 @@ class History {
     for (let number = 0; number < runs; number += 1) {
       const definition = random.pick(this.#definitions)
       const starter = this.#orchestrator(`start${number}`)
-      for (let tries = 0; !this.#store.runs.has(`r${number}`); tries += 1) {
-        if (tries > 1_000) throw new Error('it cannot be started')
+      for (let attempts = 0; !this.#store.runs.has(`r${number}`); attempts += 1) {
+        if (attempts > 1_000) throw new Error('it cannot be started')
         await starter.orchestrator.start(definition, `r${number}`, { number }).catch(() => undefined)
       }
       if (random.chance(0.5)) {
@@ -158,10 +159,10 @@ class History {
     }
     // Two at a time, and each may die.
     for (let generation = 0; generation < random.between(1, 3); generation += 1) {
-      await Promise.all([0, 1].map((each) => this.#life(`life${generation}.${each}`)))
+      await Promise.all([0, 1].map((each) => this.#runProcess(`life${generation}.${each}`)))
     }
     // Then peace.
-    this.#troubled = false
+    this.#injectsFaults = false
     const last = this.#orchestrator('last', true)
     for (;;) {
       await this.#clock.pause(200)
@@ -175,7 +176,7 @@ class History {
     await last.orchestrator.close()
   }
 
-  async #life(name: string): Promise<void> {
+  async #runProcess(name: string): Promise<void> {
     const { orchestrator, log } = this.#orchestrator(name)
     await this.#clock.pause(this.#random.int(800))
     if (this.#random.chance(0.6)) log.kill()

@@ -2,7 +2,7 @@
 import type { SagaLog, StoredRun } from './log-contract.ts'
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 
-const askedMax = 500
+const idsPerReadMax = 500
 
 export class Waiters {
   readonly #log: SagaLog
@@ -20,43 +20,43 @@ export class Waiters {
   /** The run when it goes on no longer; null when there is none. */
   async wait(id: string, signal: AbortSignal): Promise<StoredRun | null> {
     const waiter = deferred<StoredRun | null>()
-    const leave = (): void => waiter.reject(signal.reason)
+    const onAbort = (): void => waiter.reject(signal.reason)
     const waiting = this.#byId.get(id) ?? new Set()
     waiting.add(waiter)
     this.#byId.set(id, waiting)
     this.#count += 1
     try {
-      if (signal.aborted) leave()
-      signal.addEventListener('abort', leave, { once: true })
+      if (signal.aborted) onAbort()
+      signal.addEventListener('abort', onAbort, { once: true })
       // It may have ended before anybody listened.
-      this.#log.read([id]).then(([run]) => answer([waiter], run), waiter.reject)
+      this.#log.read([id]).then(([run]) => resolveIfEnded([waiter], run), waiter.reject)
       return await waiter.promise
     } finally {
-      signal.removeEventListener('abort', leave)
+      signal.removeEventListener('abort', onAbort)
       waiting.delete(waiter)
       if (waiting.size === 0 && this.#byId.get(id) === waiting) this.#byId.delete(id)
       this.#count -= 1
     }
   }
 
-  tell(run: StoredRun): void {
-    answer(this.#byId.get(run.id) ?? [], run)
+  notify(run: StoredRun): void {
+    resolveIfEnded(this.#byId.get(run.id) ?? [], run)
   }
 
   /** Asks the log for all that are waited for. */
-  async ask(isOwn: (id: string) => boolean): Promise<void> {
+  async poll(isOwn: (id: string) => boolean): Promise<void> {
     const ids = [...this.#byId.keys()].filter((id) => !isOwn(id))
-    for (let from = 0; from < ids.length; from += askedMax) {
-      const asked = ids.slice(from, from + askedMax)
+    for (let from = 0; from < ids.length; from += idsPerReadMax) {
+      const batch = ids.slice(from, from + idsPerReadMax)
       // Whoever comes later may wait for a run that was started or redriven after the log was read.
-      const askers = asked.map((id) => [id, [...(this.#byId.get(id) ?? [])]] as const)
-      const found = new Map((await this.#log.read(asked)).map((run) => [run.id, run]))
-      for (const [id, waiters] of askers) answer(waiters, found.get(id))
+      const waitersById = batch.map((id) => [id, [...(this.#byId.get(id) ?? [])]] as const)
+      const found = new Map((await this.#log.read(batch)).map((run) => [run.id, run]))
+      for (const [id, waiters] of waitersById) resolveIfEnded(waiters, found.get(id))
     }
   }
 }
 
-function answer(waiters: Iterable<Deferred<StoredRun | null>>, run: StoredRun | undefined): void {
+function resolveIfEnded(waiters: Iterable<Deferred<StoredRun | null>>, run: StoredRun | undefined): void {
   if (run?.status === 'running') return
   for (const waiter of waiters) waiter.resolve(run ?? null)
 }

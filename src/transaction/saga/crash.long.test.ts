@@ -19,7 +19,7 @@ import { type SagaCrashPointName, sagaCrashPointNames } from '../../std/crash-po
 import { createRandom } from '../../std/random.ts'
 import { testSeed as seed } from '../../testing/seed.ts'
 
-interface Said {
+interface WorkerOutput {
   readonly started: string[]
   readonly ended: string[]
   readonly killed: boolean
@@ -75,18 +75,18 @@ describe('an orchestrator that is killed', { timeout }, () => {
     const random = createRandom(seed)
     const place = { file: join(folder, 'two.sqlite'), world: join(folder, 'two-world.sqlite') }
     for (let round = 0; round < 4; round += 1) {
-      const told = `HEADRACE_SEED=${seed}, round ${round}`
+      const context = `HEADRACE_SEED=${seed}, round ${round}`
       const ids = Array.from({ length: 12 }, (_, number) => `${number % 3 === 0 ? 'bad' : 'good'}-${round}-${number}`)
       const killed = run({ ...place, mode: 'work', kind: 'saga', ids: ids.slice(0, 6) }, undefined, random.between(150, 500))
       const other = run({ ...place, mode: 'work', kind: 'saga', ids: ids.slice(6) })
       const [first, second] = await Promise.all([killed, other])
       await run({ ...place, mode: 'end' })
-      expect(second.ended, told).toEqual(ids.slice(6))
+      expect(second.ended, context).toEqual(ids.slice(6))
       await check(
         'saga',
         place,
         { started: [...first.started, ...second.started], ended: [...first.ended, ...second.ended], killed: true },
-        told,
+        context,
       )
     }
   })
@@ -95,7 +95,7 @@ describe('an orchestrator that is killed', { timeout }, () => {
 async function check(
   kind: Kind,
   place: { readonly file: string; readonly world: string },
-  { started, ended }: Said,
+  { started, ended }: WorkerOutput,
   where: string,
 ): Promise<void> {
   const log = sqliteSagaLog({ file: place.file })
@@ -103,14 +103,14 @@ async function check(
   try {
     expect(await log.list({ status: 'running', limit: 10 }), `${where}: left over`).toEqual([])
     expect(await log.list({ status: 'parked', limit: 10 }), `${where}: parked`).toEqual([])
-    const kept = await log.list({ limit: 1_000 })
+    const storedRuns = await log.list({ limit: 1_000 })
     // What was answered is durable.
     for (const id of started)
       expect(
-        kept.map((run) => run.id),
+        storedRuns.map((run) => run.id),
         `${where}: ${id} was lost`,
       ).toContain(id)
-    for (const { id, status } of kept) {
+    for (const { id, status } of storedRuns) {
       if (ended.includes(id) || started.includes(id)) expect(status, `${where}: ${id}`).toBe(id.includes('bad') ? 'undone' : 'completed')
       const held = world.prepare('select branch from held where run = ? order by branch').all(id) as { branch: string }[]
       expect(
@@ -140,7 +140,7 @@ function orderOf(called: readonly Called[]): boolean {
   return undone.every((each, index) => index === 0 || each <= (undone[index - 1] as number))
 }
 
-async function run(spec: Readonly<Record<string, unknown>>, crashAt?: string, killAfterMs?: number): Promise<Said> {
+async function run(spec: Readonly<Record<string, unknown>>, crashAt?: string, killAfterMs?: number): Promise<WorkerOutput> {
   const child = spawn(process.execPath, [fileURLToPath(new URL('./test-support/worker.mjs', import.meta.url)), JSON.stringify(spec)], {
     stdio: ['ignore', 'pipe', 'inherit'],
     env: { ...process.env, ...(crashAt === undefined ? {} : { HEADRACE_CRASH_POINT: crashAt }) },

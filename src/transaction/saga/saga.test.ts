@@ -27,11 +27,11 @@ function open(options: Partial<OrchestratorOptions> & Pick<OrchestratorOptions, 
 }
 
 /** A trip that writes down what is called. */
-function trip(said: string[], faults: Readonly<Record<string, (attempt: number) => unknown>> = {}) {
-  const act = (name: string, answer: string) => async (context: { readonly attempt: number }) => {
-    said.push(`${name} ${context.attempt}`)
+function trip(callLog: string[], faults: Readonly<Record<string, (attempt: number) => unknown>> = {}) {
+  const act = (name: string, result: string) => async (context: { readonly attempt: number }) => {
+    callLog.push(`${name} ${context.attempt}`)
     await faults[name]?.(context.attempt)
-    return answer
+    return result
   }
   return defineSaga('trip', {
     input,
@@ -57,8 +57,8 @@ const down = (): Error => new Error('down')
 
 describe('a saga', () => {
   it('does its steps in order, groups side by side, and tells their results', async () => {
-    const said: string[] = []
-    const saga = trip(said)
+    const callLog: string[] = []
+    const saga = trip(callLog)
     const orchestrator = open({ runs: [saga] })
     const started = await orchestrator.start(saga, 'one', { person: 'ann' })
     expect(started.created).toBe(true)
@@ -66,7 +66,7 @@ describe('a saga', () => {
       status: 'completed',
       results: { flight: 'f1', hotel: 'h1', car: 'c1', ticket: 't1' },
     })
-    expect(said).toEqual(['do flight 1', 'do hotel 1', 'do car 1', 'do ticket 1'])
+    expect(callLog).toEqual(['do flight 1', 'do hotel 1', 'do car 1', 'do ticket 1'])
   })
 
   it('gives a step its input, the results before it, its attempt, and a key that stays the same', async () => {
@@ -74,7 +74,7 @@ describe('a saga', () => {
     const saga = defineSaga('keys', {
       input,
       steps: (steps) =>
-        steps.step('one', { do: ({ input: given }) => ({ for: given.person }), undo: () => undefined }).step('two', {
+        steps.step('one', { do: ({ input: runInput }) => ({ for: runInput.person }), undo: () => undefined }).step('two', {
           ...quick,
           do({ results, attempt, idempotencyKey, gid, id, branch, operation }) {
             seen.push({ results, attempt, idempotencyKey, gid, id, branch, operation })
@@ -93,34 +93,37 @@ describe('a saga', () => {
   })
 
   it('goes back in reverse when a step says no, and leaves that step alone', async () => {
-    const said: string[] = []
-    const saga = trip(said, { 'do ticket': throwing(no) })
+    const callLog: string[] = []
+    const saga = trip(callLog, { 'do ticket': throwing(no) })
     const orchestrator = open({ runs: [saga] })
     const end = await (await orchestrator.start(saga, 'one', { person: 'ann' })).wait()
     expect(end).toEqual({ status: 'undone', error: { branch: 'ticket', operation: 'do', code: 'sold-out', message: 'No seat left.' } })
-    expect(said).toEqual([...['do flight 1', 'do hotel 1', 'do car 1', 'do ticket 1'], ...['undo hotel 1', 'undo car 1', 'undo flight 1']])
+    expect(callLog).toEqual([
+      ...['do flight 1', 'do hotel 1', 'do car 1', 'do ticket 1'],
+      ...['undo hotel 1', 'undo car 1', 'undo flight 1'],
+    ])
   })
 
   it('undoes a step whose answer is not known, but for what it knows was not done', async () => {
-    const said: string[] = []
-    const saga = trip(said, { 'do flight': throwing(down) })
+    const callLog: string[] = []
+    const saga = trip(callLog, { 'do flight': throwing(down) })
     const orchestrator = open({ runs: [saga] })
     expect(await (await orchestrator.start(saga, 'one', { person: 'ann' })).wait()).toMatchObject({ status: 'undone' })
-    expect(said).toEqual([...[1, 2, 3, 4, 5, 6].map((attempt) => `do flight ${attempt}`), 'undo flight 1'])
+    expect(callLog).toEqual([...[1, 2, 3, 4, 5, 6].map((attempt) => `do flight ${attempt}`), 'undo flight 1'])
 
     // A no after a lost answer proves nothing about the first attempt.
-    said.length = 0
-    const other = trip(said, { 'do flight': (attempt) => throwing(attempt === 1 ? down : no)(attempt) })
+    callLog.length = 0
+    const other = trip(callLog, { 'do flight': (attempt) => throwing(attempt === 1 ? down : no)(attempt) })
     const second = open({ runs: [other] })
     expect(await (await second.start(other, 'two', { person: 'ann' })).wait()).toMatchObject({
       status: 'undone',
       error: { code: 'sold-out' },
     })
-    expect(said).toEqual(['do flight 1', 'do flight 2', 'undo flight 1'])
+    expect(callLog).toEqual(['do flight 1', 'do flight 2', 'undo flight 1'])
   })
 
   it('waits for the others of a group before it goes back, and tells them that they are not needed', async () => {
-    const said: string[] = []
+    const callLog: string[] = []
     const aborted = deferred<void>()
     const saga = defineSaga('group', {
       input,
@@ -131,21 +134,21 @@ describe('a saga', () => {
               do() {
                 throw no()
               },
-              undo: () => said.push('undo bad'),
+              undo: () => callLog.push('undo bad'),
             })
             .step('slow', {
               async do({ signal }) {
                 signal.addEventListener('abort', () => aborted.resolve())
                 await aborted.promise
-                said.push('slow ended')
+                callLog.push('slow ended')
               },
-              undo: () => said.push('undo slow'),
+              undo: () => callLog.push('undo slow'),
             }),
         ),
     })
     const orchestrator = open({ runs: [saga] })
     expect(await (await orchestrator.start(saga, 'g', { person: 'ann' })).wait()).toMatchObject({ status: 'undone' })
-    expect(said).toEqual(['slow ended', 'undo slow'])
+    expect(callLog).toEqual(['slow ended', 'undo slow'])
   })
 
   it('ends an attempt that takes too long, and tells its signal', async () => {
@@ -170,9 +173,9 @@ describe('a saga', () => {
   })
 
   it('parks with an alarm what cannot be undone, and goes on after redrive', async () => {
-    const said: string[] = []
+    const callLog: string[] = []
     let broken = true
-    const saga = trip(said, {
+    const saga = trip(callLog, {
       'do ticket': throwing(no),
       'undo flight': () => {
         if (broken) throw down()
@@ -190,29 +193,29 @@ describe('a saga', () => {
     expect(await orchestrator.parked()).toMatchObject([
       { id: 'one', status: 'parked', error: { message: 'down' }, input: { person: 'ann' } },
     ])
-    expect(said.filter((each) => each.startsWith('undo flight'))).toHaveLength(4)
+    expect(callLog.filter((each) => each.startsWith('undo flight'))).toHaveLength(4)
     broken = false
     expect(await orchestrator.redrive('one')).toBe(true)
     expect(await started.wait()).toMatchObject({ status: 'undone', error: { code: 'sold-out' } })
-    expect(said.at(-1)).toBe('undo flight 5')
-    expect(said.filter((each) => each.startsWith('undo hotel'))).toHaveLength(1)
+    expect(callLog.at(-1)).toBe('undo flight 5')
+    expect(callLog.filter((each) => each.startsWith('undo hotel'))).toHaveLength(1)
     expect(await orchestrator.redrive('one')).toBe(false)
     expect(await orchestrator.parked()).toEqual([])
   })
 
   it('tells of each try of a step, of the turn back, and of how it ended, with the time of it', async () => {
     const saga = trip([], { 'do flight': throwing(down, 1), 'do hotel': throwing(no) })
-    const told: string[] = []
+    const events: string[] = []
     let endMs = -1
     const stop = listen('headrace:saga', ({ event, branch, operation, attempt, code, ms }) => {
       if (branch === 'car') return
-      told.push([event, operation, branch, attempt || '', code ?? ''].filter((word) => word !== '').join(' '))
+      events.push([event, operation, branch, attempt || '', code ?? ''].filter((word) => word !== '').join(' '))
       if (event === 'undone') endMs = ms
     })
     const orchestrator = open({ runs: [saga] })
     await (await orchestrator.start(saga, 'one', { person: 'ann' })).wait()
     stop()
-    expect(told).toEqual([
+    expect(events).toEqual([
       'started',
       'call do flight 1',
       'retry do flight 1 saga-failed',
@@ -291,45 +294,45 @@ describe('a saga', () => {
   })
 
   it('parks at once when an undo says that it cannot', async () => {
-    const said: string[] = []
-    const saga = trip(said, { 'do hotel': throwing(no), 'undo flight': throwing(no) })
+    const callLog: string[] = []
+    const saga = trip(callLog, { 'do hotel': throwing(no), 'undo flight': throwing(no) })
     const orchestrator = open({ runs: [saga] })
     expect(await (await orchestrator.start(saga, 'one', { person: 'ann' })).wait()).toMatchObject({ status: 'parked' })
-    expect(said.filter((each) => each.startsWith('undo flight'))).toEqual(['undo flight 1'])
+    expect(callLog.filter((each) => each.startsWith('undo flight'))).toEqual(['undo flight 1'])
   })
 
   it('never goes back over a final step that may have happened: it parks, and goes forward after redrive', async () => {
-    const said: string[] = []
-    const saga = trip(said, { 'do ticket': throwing(down, 2) })
+    const callLog: string[] = []
+    const saga = trip(callLog, { 'do ticket': throwing(down, 2) })
     const orchestrator = open({ runs: [saga] })
     const started = await orchestrator.start(saga, 'one', { person: 'ann' })
     expect(await started.wait()).toMatchObject({ status: 'parked', error: { branch: 'ticket' } })
-    expect(said.some((each) => each.startsWith('undo'))).toBe(false)
+    expect(callLog.some((each) => each.startsWith('undo'))).toBe(false)
     await orchestrator.redrive('one')
     expect(await started.wait()).toMatchObject({ status: 'completed' })
-    expect(said.at(-1)).toBe('do ticket 3')
+    expect(callLog.at(-1)).toBe('do ticket 3')
   })
 
   it('takes a result that cannot be kept for a failure, and undoes the step', async () => {
-    const said: unknown[] = []
+    const callLog: unknown[] = []
     const saga = defineSaga('big', {
       input,
-      steps: (steps) => steps.step('big', { do: () => 'x'.repeat(100), undo: ({ result }) => said.push(result) }),
+      steps: (steps) => steps.step('big', { do: () => 'x'.repeat(100), undo: ({ result }) => callLog.push(result) }),
     })
     const orchestrator = open({ runs: [saga], resultBytesMax: 50 })
     expect(await (await orchestrator.start(saga, 'b', { person: 'ann' })).wait()).toMatchObject({ error: { code: 'result-invalid' } })
-    expect(said).toEqual([undefined])
+    expect(callLog).toEqual([undefined])
   })
 
   it('is one run however often it is started under an id, and refuses the id for another input', async () => {
-    const said: string[] = []
-    const saga = trip(said)
+    const callLog: string[] = []
+    const saga = trip(callLog)
     const orchestrator = open({ runs: [saga] })
     const starts = await Promise.all([1, 2, 3].map(() => orchestrator.start(saga, 'one', { person: 'ann' })))
     expect(starts.filter(({ created }) => created)).toHaveLength(1)
     await Promise.all(starts.map((each) => each.wait()))
     expect((await orchestrator.start(saga, 'one', { person: 'ann' })).created).toBe(false)
-    expect(said).toHaveLength(4)
+    expect(callLog).toHaveLength(4)
     await expect(orchestrator.start(saga, 'one', { person: 'bob' })).rejects.toMatchObject({ code: 'id-reused' })
   })
 
@@ -366,39 +369,39 @@ describe('a saga', () => {
 describe('an orchestrator', () => {
   it('takes over the runs of one that died, without doing again what the journal knows', async () => {
     const store = new MemorySagaStore()
-    const said: string[] = []
+    const callLog: string[] = []
     const hang = deferred<void>()
-    const stuck = trip(said, { 'do hotel': () => hang.promise })
+    const stuck = trip(callLog, { 'do hotel': () => hang.promise })
     const log = memorySagaLog({ store })
     const first = open({ runs: [stuck], log })
     await first.start(stuck, 'one', { person: 'ann' })
-    await until(() => said.includes('do hotel 1') && (store.journals.get('one')?.length ?? 0) >= 4)
+    await until(() => callLog.includes('do hotel 1') && (store.journals.get('one')?.length ?? 0) >= 4)
     log.kill()
-    const healthy = trip(said)
+    const healthy = trip(callLog)
     const second = open({ runs: [healthy] }, store)
     expect(await second.wait(healthy, 'one')).toMatchObject({ status: 'completed' })
-    expect(said.filter((each) => each.startsWith('do flight'))).toEqual(['do flight 1'])
-    expect(said.filter((each) => each.startsWith('do hotel'))).toEqual(['do hotel 1', 'do hotel 2'])
+    expect(callLog.filter((each) => each.startsWith('do flight'))).toEqual(['do flight 1'])
+    expect(callLog.filter((each) => each.startsWith('do hotel'))).toEqual(['do hotel 1', 'do hotel 2'])
     hang.resolve()
   })
 
   it('takes over at once what its own last life left, under the same node name', async () => {
     const store = new MemorySagaStore()
-    const said: string[] = []
-    const stuck = trip(said, { 'do hotel': () => new Promise(() => undefined) })
+    const callLog: string[] = []
+    const stuck = trip(callLog, { 'do hotel': () => new Promise(() => undefined) })
     const log = memorySagaLog({ store })
     const first = open({ runs: [stuck], log, node: 'n1', leaseMs: 60_000 })
     await first.start(stuck, 'one', { person: 'ann' })
-    await until(() => said.includes('do hotel 1'))
+    await until(() => callLog.includes('do hotel 1'))
     log.kill()
-    const healthy = trip(said)
+    const healthy = trip(callLog)
     const second = open({ runs: [healthy], node: 'n1', leaseMs: 60_000 }, store)
     expect(await second.wait(healthy, 'one')).toMatchObject({ status: 'completed' })
   })
 
   it('leaves a run at once when another process has taken it, and never writes to it again', async () => {
     const store = new MemorySagaStore()
-    const said: string[] = []
+    const callLog: string[] = []
     const gate = deferred<void>()
     let signal: AbortSignal | undefined
     const slow = defineSaga('two', {
@@ -410,9 +413,9 @@ describe('an orchestrator', () => {
               signal = context.signal
               await gate.promise
             },
-            undo: () => said.push('undo a'),
+            undo: () => callLog.push('undo a'),
           })
-          .step('b', { do: () => said.push('b of the first'), undo: () => undefined }),
+          .step('b', { do: () => callLog.push('b of the first'), undo: () => undefined }),
     })
     const first = open({ runs: [slow] }, store)
     await first.start(slow, 'one', { person: 'ann' })
@@ -424,14 +427,14 @@ describe('an orchestrator', () => {
     expect(claimed?.epoch).toBe(2)
     gate.resolve()
     await until(() => first.counts.working === 0)
-    expect(said).toEqual([])
+    expect(callLog).toEqual([])
     expect(store.journals.get('one')).toHaveLength(1)
   })
 
   it('goes on after failures of the log, before and after they took effect, calling nothing that is not written down', async () => {
     const store = new MemorySagaStore()
-    const said: string[] = []
-    const saga = trip(said)
+    const callLog: string[] = []
+    const saga = trip(callLog)
     const random = createRandom(7)
     const options: MemorySagaLogOptions = {
       store,
@@ -439,12 +442,12 @@ describe('an orchestrator', () => {
     }
     const orchestrator = open({ runs: [saga], log: memorySagaLog(options), logRetryBaseMs: 1, logRetryMaxMs: 2 })
     for (const id of ['a', 'b', 'c']) {
-      said.length = 0
+      callLog.length = 0
       while (!store.runs.has(id)) await orchestrator.start(saga, id, { person: 'ann' }).catch(() => undefined)
       // An attempt that was written down and never made counts, so a run may also go back, or be parked.
       await until(() => store.runs.get(id)?.status !== 'running')
       const state = RunState.of(store.journals.get(id) ?? [])
-      for (const line of said) {
+      for (const line of callLog) {
         const [operation = '', branch = '', attempt] = line.split(' ')
         expect(state.call(branch, operation).attempts, `${id}: ${line}`).toBeGreaterThanOrEqual(Number(attempt))
       }
@@ -510,18 +513,18 @@ describe('an orchestrator', () => {
 
   it('closes within its bound, and leaves its runs to others at once', async () => {
     const store = new MemorySagaStore()
-    const said: string[] = []
-    const stuck = trip(said, { 'do hotel': () => new Promise(() => undefined) })
+    const callLog: string[] = []
+    const stuck = trip(callLog, { 'do hotel': () => new Promise(() => undefined) })
     const first = open({ runs: [stuck], closeTimeoutMs: 20 }, store)
     const started = await first.start(stuck, 'one', { person: 'ann' })
     const waiting = started.wait()
     waiting.catch(() => undefined)
-    await until(() => said.includes('do hotel 1'))
+    await until(() => callLog.includes('do hotel 1'))
     await first.close()
     await expect(waiting).rejects.toMatchObject({ code: 'stopping' })
     await expect(first.start(stuck, 'two', { person: 'ann' })).rejects.toMatchObject({ code: 'stopping' })
     expect(store.runs.get('one')?.owner).toBe('')
-    const healthy = trip(said)
+    const healthy = trip(callLog)
     expect(await open({ runs: [healthy], leaseMs: 60_000 }, store).wait(healthy, 'one')).toMatchObject({ status: 'completed' })
   })
 

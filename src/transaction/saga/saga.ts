@@ -31,7 +31,7 @@ import type { Optional } from '../../std/options/optional.ts'
 import { type CallLimits, callLimitNames, checkCallLimits, finishLimits, forwardLimits } from '../orchestrator/call-limits.ts'
 import { checkBranch, checkFunction, checkKeys, type RunDefinition, type RunFinish, storedName } from '../orchestrator/definition.ts'
 import { ParkRun, type RunError, runError, type RunState } from '../orchestrator/journal.ts'
-import { allSettled, type CallContext, type CallEnd, noteFailure, type OwnedRun } from '../orchestrator/run.ts'
+import { settleAllOrThrow, type CallContext, type CallResult, recordFailure, type OwnedRun } from '../orchestrator/run.ts'
 
 /** What a step is told. */
 export interface StepContext<Input, Results> extends CallContext {
@@ -101,7 +101,7 @@ type With<Results, Name extends string, Result> = Flat<Results & { readonly [K i
 
 export type Saga<Name extends string = string, Input = unknown, Results = unknown> = RunDefinition<Name, Input, Results>
 
-interface KnownStep {
+interface CheckedStep {
   readonly name: string
   readonly final: boolean
   readonly limits: CallLimits
@@ -110,7 +110,7 @@ interface KnownStep {
   undo?(context: UndoContext<unknown, unknown, unknown>): unknown
 }
 
-type Stage = readonly KnownStep[]
+type Stage = readonly CheckedStep[]
 
 /** Defines a saga. Throws 'saga-invalid', 'option-unknown' and 'option-invalid'. */
 export function defineSaga<const Name extends string, Input, Results>(
@@ -125,10 +125,10 @@ export function defineSaga<const Name extends string, Input, Results>(
   checkKeys(owner, definition, ['input', 'steps'])
   const stored = storedName('saga', name, definition.input)
   checkFunction(owner, 'steps', definition.steps)
-  const given: unknown = definition.steps(new Steps(owner, []) as unknown as SagaSteps<Input, unknown>)
-  if (!(given instanceof Steps) || given.stages.length === 0)
+  const built: unknown = definition.steps(new StepsBuilder(owner, []) as unknown as SagaSteps<Input, unknown>)
+  if (!(built instanceof StepsBuilder) || built.stages.length === 0)
     throw new HeadraceError('saga-invalid', `${owner} has no steps: return saga.step(…).step(…).`)
-  const { stages } = given
+  const { stages } = built
   return Object.freeze({
     kind: 'saga',
     name,
@@ -140,7 +140,7 @@ export function defineSaga<const Name extends string, Input, Results>(
 }
 
 /** All of the interfaces above in one, since their differences are of types only; the order of final steps is checked here as well. */
-class Steps {
+class StepsBuilder {
   readonly stages: readonly Stage[]
   readonly #owner: string
   readonly #inGroup: boolean
@@ -151,21 +151,21 @@ class Steps {
     this.#inGroup = inGroup
   }
 
-  step(name: string, step: Step<unknown, unknown, unknown> | FinalStep<unknown, unknown, unknown>): Steps {
-    return new Steps(this.#owner, [...this.stages, [this.#known(name, step)]], this.#inGroup)
+  step(name: string, step: Step<unknown, unknown, unknown> | FinalStep<unknown, unknown, unknown>): StepsBuilder {
+    return new StepsBuilder(this.#owner, [...this.stages, [this.#checkStep(name, step)]], this.#inGroup)
   }
 
-  group(define: (group: Steps) => unknown): Steps {
+  group(define: (group: StepsBuilder) => unknown): StepsBuilder {
     if (this.#inGroup) throw new HeadraceError('saga-invalid', `A group in ${this.#owner} is nested in another group.`)
     checkFunction(`A group in ${this.#owner}`, '(group) => group.step(…)', define)
     const before = this.stages.length
-    const group = define(new Steps(this.#owner, this.stages, true))
-    const members = group instanceof Steps ? group.stages.slice(before).flat() : []
+    const group = define(new StepsBuilder(this.#owner, this.stages, true))
+    const members = group instanceof StepsBuilder ? group.stages.slice(before).flat() : []
     if (members.length === 0) throw new HeadraceError('saga-invalid', `A group in ${this.#owner} has no steps.`)
-    return new Steps(this.#owner, [...this.stages, members])
+    return new StepsBuilder(this.#owner, [...this.stages, members])
   }
 
-  #known(name: string, step: Step<unknown, unknown, unknown> | FinalStep<unknown, unknown, unknown>): KnownStep {
+  #checkStep(name: string, step: Step<unknown, unknown, unknown> | FinalStep<unknown, unknown, unknown>): CheckedStep {
     const steps = this.stages.flat()
     checkBranch(
       this.#owner,
@@ -196,24 +196,24 @@ class Steps {
 }
 
 async function drive(run: OwnedRun, stages: readonly Stage[]): Promise<RunFinish> {
-  checkKnown(run, stages)
+  checkDefinitionMatchesJournal(run, stages)
   if (run.state.decision !== 'back') {
-    if (await forward(run, stages)) return { status: 'completed', error: null }
+    if (await runForward(run, stages)) return { status: 'completed', error: null }
   }
-  await back(run, stages)
+  await compensate(run, stages)
   return { status: 'undone', error: run.state.error }
 }
 
 /** True when all is done; false when it was decided to go back. */
-async function forward(run: OwnedRun, stages: readonly Stage[]): Promise<boolean> {
+async function runForward(run: OwnedRun, stages: readonly Stage[]): Promise<boolean> {
   const { state } = run
   for (const [index, stage] of stages.entries()) {
     if (stage.every(({ name }) => state.call(name, 'do').done)) continue
     const results = resultsOf(state, stages.slice(0, index))
     const stop = new AbortController()
     setMaxListeners(0, stop.signal)
-    const failures: (CallEnd & { readonly kind: 'failed' })[] = []
-    await allSettled(
+    const failures: (CallResult & { readonly kind: 'failed' })[] = []
+    await settleAllOrThrow(
       stage.map(async (step) => {
         const end = await run.call({
           branch: step.name,
@@ -225,14 +225,14 @@ async function forward(run: OwnedRun, stages: readonly Stage[]): Promise<boolean
         if (end.kind === 'done') return
         failures.push(end)
         // At once: the run may be left before the others have ended.
-        if (end.certain && stage.length > 1) noteFailure(run, end)
+        if (end.certain && stage.length > 1) recordFailure(run, end)
         stop.abort(new HeadraceError('saga-failed', `The step '${step.name}' in the same group failed.`))
       }),
     )
     const [first] = failures
     if (first === undefined) continue
-    if (isStuck(state, stages, failures)) throw new ParkRun(first.error)
-    for (const each of failures) noteFailure(run, each)
+    if (mayHaveRunFinalStep(state, stages, failures)) throw new ParkRun(first.error)
+    for (const each of failures) recordFailure(run, each)
     run.note({ kind: 'decided', decision: 'back', error: first.error })
     return false
   }
@@ -240,17 +240,21 @@ async function forward(run: OwnedRun, stages: readonly Stage[]): Promise<boolean
 }
 
 /** Whether a final step has happened, or may have. */
-function isStuck(state: RunState, stages: readonly Stage[], failures: readonly (CallEnd & { readonly kind: 'failed' })[]): boolean {
-  const harmless = new Set(failures.filter(({ certain }) => certain).map(({ error }) => error.branch))
-  return stages.flat().some(({ name, final }) => final && state.maybe(name, 'do') && !harmless.has(name))
+function mayHaveRunFinalStep(
+  state: RunState,
+  stages: readonly Stage[],
+  failures: readonly (CallResult & { readonly kind: 'failed' })[],
+): boolean {
+  const withoutEffect = new Set(failures.filter(({ certain }) => certain).map(({ error }) => error.branch))
+  return stages.flat().some(({ name, final }) => final && state.maybe(name, 'do') && !withoutEffect.has(name))
 }
 
-async function back(run: OwnedRun, stages: readonly Stage[]): Promise<void> {
+async function compensate(run: OwnedRun, stages: readonly Stage[]): Promise<void> {
   const { state } = run
   for (const [index, stage] of [...stages.entries()].reverse()) {
     const results = resultsOf(state, stages.slice(0, index))
     const failures: RunError[] = []
-    await allSettled(
+    await settleAllOrThrow(
       stage
         .filter(({ name }) => state.maybe(name, 'do'))
         .map(async ({ name, undo, undoLimits }) => {
@@ -280,7 +284,7 @@ function resultsOf(state: RunState, stages: readonly Stage[]): Record<string, un
 }
 
 /** A step that the journal knows and the definition does not could not be undone. */
-function checkKnown(run: OwnedRun, stages: readonly Stage[]): void {
+function checkDefinitionMatchesJournal(run: OwnedRun, stages: readonly Stage[]): void {
   const names = new Set(stages.flat().map(({ name }) => name))
   const missing = run.state.called.find(({ branch }) => !names.has(branch))
   if (missing === undefined) return

@@ -21,8 +21,8 @@ const trip = defineSaga('trip', {
   steps: (saga) =>
     saga
       .step('flight', {
-        async do({ input: given, results, signal, attempt }) {
-          expectTypeOf(given).toEqualTypeOf<{ person: string; seats: number }>()
+        async do({ input: runInput, results, signal, attempt }) {
+          expectTypeOf(runInput).toEqualTypeOf<{ person: string; seats: number }>()
           expectTypeOf(results).toEqualTypeOf<unknown>()
           expectTypeOf(signal).toEqualTypeOf<AbortSignal>()
           expectTypeOf(attempt).toEqualTypeOf<number>()
@@ -46,10 +46,10 @@ const trip = defineSaga('trip', {
       .step(
         'wallet',
         httpStep(http, {
-          do: ({ input: given, results }) => {
-            expectTypeOf(given.seats).toEqualTypeOf<number>()
+          do: ({ input: runInput, results }) => {
+            expectTypeOf(runInput.seats).toEqualTypeOf<number>()
             expectTypeOf(results.hotel).toEqualTypeOf<number>()
-            return { url: 'https://wallet.internal/debit', body: given }
+            return { url: 'https://wallet.internal/debit', body: runInput }
           },
           undo: ({ result }) => {
             expectTypeOf(result).toEqualTypeOf<{ id: string } | undefined>()
@@ -120,14 +120,14 @@ describe('a TCC', () => {
       participants: (tcc) =>
         tcc
           .participant('stock', {
-            try: async ({ input: given }) => ({ held: given.seats }),
+            try: async ({ input: runInput }) => ({ held: runInput.seats }),
             confirm: ({ result }) => expectTypeOf(result).toEqualTypeOf<{ held: number }>(),
             cancel: ({ result }) => expectTypeOf(result).toEqualTypeOf<{ held: number } | undefined>(),
           })
           .participant(
             'wallet',
             httpParticipant(http, {
-              try: ({ input: given }) => ({ url: `https://wallet.internal/${given.person}` }),
+              try: ({ input: runInput }) => ({ url: `https://wallet.internal/${runInput.person}` }),
               confirm: () => ({ url: 'https://wallet.internal/' }),
               cancel: () => ({ url: 'https://wallet.internal/' }),
               result: z.object({ id: z.string() }),
@@ -151,7 +151,7 @@ describe('a three-phase commit', () => {
       input,
       participants: {
         a: {
-          canCommit: ({ input: given }) => expectTypeOf(given.person).toEqualTypeOf<string>(),
+          canCommit: ({ input: runInput }) => expectTypeOf(runInput.person).toEqualTypeOf<string>(),
           preCommit: () => undefined,
           doCommit: () => undefined,
           abort: () => undefined,

@@ -24,11 +24,11 @@ function open(options: Partial<OrchestratorOptions> & Pick<OrchestratorOptions, 
 type Faults = Readonly<Record<string, (attempt: number) => unknown>>
 
 /** A participant that writes down what is called of it. */
-function participant(name: string, said: string[], faults: Faults = {}): TccParticipant<{ sku: string }, string> {
+function participant(name: string, callLog: string[], faults: Faults = {}): TccParticipant<{ sku: string }, string> {
   const act =
     (operation: string) =>
     async ({ attempt }: { readonly attempt: number }) => {
-      said.push(`${operation} ${name} ${attempt}`)
+      callLog.push(`${operation} ${name} ${attempt}`)
       await faults[`${operation} ${name}`]?.(attempt)
       return `${name}-1`
     }
@@ -41,11 +41,11 @@ function setDate(ms: number): void {
   onTestFinished(() => now.mockRestore())
 }
 
-function order(said: string[], faults: Faults = {}, deadlineMs?: number) {
+function order(callLog: string[], faults: Faults = {}, deadlineMs?: number) {
   return defineTcc('order', {
     input,
     participants: (tcc) =>
-      tcc.participant('stock', participant('stock', said, faults)).participant('wallet', participant('wallet', said, faults)),
+      tcc.participant('stock', participant('stock', callLog, faults)).participant('wallet', participant('wallet', callLog, faults)),
     ...(deadlineMs === undefined ? {} : { deadlineMs }),
   })
 }
@@ -65,68 +65,68 @@ interface Loose {
 
 describe('a TCC', () => {
   it('confirms everywhere when everyone has tried', async () => {
-    const said: string[] = []
-    const tcc = order(said)
+    const callLog: string[] = []
+    const tcc = order(callLog)
     const end = await (await open({ runs: [tcc] }).start(tcc, 'one', { sku: 'a' })).wait()
     expect(end).toEqual({ status: 'completed', results: { stock: 'stock-1', wallet: 'wallet-1' } })
-    expect(said).toEqual(['try stock 1', 'try wallet 1', 'confirm stock 1', 'confirm wallet 1'])
+    expect(callLog).toEqual(['try stock 1', 'try wallet 1', 'confirm stock 1', 'confirm wallet 1'])
   })
 
   it('cancels everyone else when one says no', async () => {
-    const said: string[] = []
-    const tcc = order(said, { 'try wallet': fail(no) })
+    const callLog: string[] = []
+    const tcc = order(callLog, { 'try wallet': fail(no) })
     const end = await (await open({ runs: [tcc] }).start(tcc, 'one', { sku: 'a' })).wait()
     expect(end).toMatchObject({ status: 'undone', error: { branch: 'wallet', code: 'sold-out' } })
-    expect(said).toEqual(['try stock 1', 'try wallet 1', 'cancel stock 1'])
+    expect(callLog).toEqual(['try stock 1', 'try wallet 1', 'cancel stock 1'])
   })
 
   it('cancels one whose answer was lost, too', async () => {
-    const said: string[] = []
-    const tcc = order(said, { 'try wallet': fail(lost) })
+    const callLog: string[] = []
+    const tcc = order(callLog, { 'try wallet': fail(lost) })
     const end = await (await open({ runs: [tcc] }).start(tcc, 'one', { sku: 'a' })).wait()
     expect(end).toMatchObject({ status: 'undone', error: { branch: 'wallet' } })
-    expect(said.filter((each) => each.startsWith('cancel')).sort()).toEqual(['cancel stock 1', 'cancel wallet 1'])
-    expect(said.some((each) => each.startsWith('confirm'))).toBe(false)
+    expect(callLog.filter((each) => each.startsWith('cancel')).sort()).toEqual(['cancel stock 1', 'cancel wallet 1'])
+    expect(callLog.some((each) => each.startsWith('confirm'))).toBe(false)
   })
 
   it('writes its decision down before the first confirm or cancel', async () => {
     for (const faults of [{}, { 'try wallet': fail(no) }] as Faults[]) {
       const store = new MemorySagaStore()
       const decidedBefore: boolean[] = []
-      const look = (): void => {
+      const recordDecided = (): void => {
         decidedBefore.push((store.journals.get('one') ?? []).some((record) => record.includes('"decided"')))
       }
-      const tcc = order([], { ...faults, 'confirm stock': look, 'cancel stock': look })
+      const tcc = order([], { ...faults, 'confirm stock': recordDecided, 'cancel stock': recordDecided })
       await (await open({ runs: [tcc] }, store).start(tcc, 'one', { sku: 'a' })).wait()
       expect(decidedBefore).toEqual([true])
     }
   })
 
   it('repeats confirm until it is done, and parks it at its bound, until redrive', async () => {
-    const said: string[] = []
-    const tcc = order(said, { 'confirm wallet': fail(lost, 1, 4) })
+    const callLog: string[] = []
+    const tcc = order(callLog, { 'confirm wallet': fail(lost, 1, 4) })
     const orchestrator = open({ runs: [tcc] })
     const run = await orchestrator.start(tcc, 'one', { sku: 'a' })
     expect(await run.wait()).toMatchObject({ status: 'parked', error: { branch: 'wallet', operation: 'confirm' } })
     await orchestrator.redrive('one')
     expect(await run.wait()).toMatchObject({ status: 'completed' })
-    expect(said.filter((each) => each.startsWith('confirm'))).toEqual([
+    expect(callLog.filter((each) => each.startsWith('confirm'))).toEqual([
       'confirm stock 1',
       ...[1, 2, 3, 4, 5].map((attempt) => `confirm wallet ${attempt}`),
     ])
-    expect(said.some((each) => each.startsWith('cancel'))).toBe(false)
+    expect(callLog.some((each) => each.startsWith('cancel'))).toBe(false)
   })
 
   it('cancels when it is not decided within its deadline', async () => {
     setDate(Date.now())
-    const said: string[] = []
+    const callLog: string[] = []
     const late = defineTcc('late', {
       input,
       participants: (tcc) =>
         tcc.participant('a', {
           try: () => Promise.reject(lost()),
-          confirm: () => said.push('confirm'),
-          cancel: () => said.push('cancel'),
+          confirm: () => callLog.push('confirm'),
+          cancel: () => callLog.push('cancel'),
           tryLimits: { ...quick, retriesMax: 1_000 },
         }),
       deadlineMs: 300,
@@ -135,23 +135,23 @@ describe('a TCC', () => {
       status: 'undone',
       error: { code: 'transaction-timeout' },
     })
-    expect(said).toEqual(['cancel'])
+    expect(callLog).toEqual(['cancel'])
   })
 
   it('begins no try when it is taken up after its deadline', async () => {
-    const said: string[] = []
-    const tcc = order(said)
+    const callLog: string[] = []
+    const tcc = order(callLog)
     const store = new MemorySagaStore()
     await open({ runs: [tcc], work: false }, store).start(tcc, 'one', { sku: 'a' })
     setDate(Date.now() + 61_000)
     expect(await open({ runs: [tcc] }, store).wait(tcc, 'one')).toMatchObject({ status: 'undone', error: { code: 'transaction-timeout' } })
-    expect(said).toEqual([])
+    expect(callLog).toEqual([])
   })
 
   it('waits for a try that is under way at its deadline, and takes its answer', async () => {
     setDate(Date.now())
-    const said: string[] = []
-    const tcc = order(said, { 'try wallet': () => new Promise((resolve) => setTimeout(resolve, 60)) }, 20)
+    const callLog: string[] = []
+    const tcc = order(callLog, { 'try wallet': () => new Promise((resolve) => setTimeout(resolve, 60)) }, 20)
     expect(await (await open({ runs: [tcc] }).start(tcc, 'one', { sku: 'a' })).wait()).toMatchObject({ status: 'completed' })
   })
 
@@ -161,18 +161,18 @@ describe('a TCC', () => {
       [{ 'try wallet': fail(no) }, 'cancel', 'undone'],
     ] as const) {
       const store = new MemorySagaStore()
-      const said: string[] = []
-      const hanging = order(said, { ...faults, [`${ending} stock`]: () => new Promise(() => undefined) })
+      const callLog: string[] = []
+      const hanging = order(callLog, { ...faults, [`${ending} stock`]: () => new Promise(() => undefined) })
       const log = memorySagaLog({ store })
       const first = open({ runs: [hanging], log }, store)
       await first.start(hanging, 'one', { sku: 'a' })
-      while (!said.includes(`${ending} stock 1`)) await new Promise((resolve) => setTimeout(resolve, 1))
+      while (!callLog.includes(`${ending} stock 1`)) await new Promise((resolve) => setTimeout(resolve, 1))
       log.kill()
       // Whatever the tries would say now.
-      const healthy = order(said, { 'try stock': fail(no), 'try wallet': fail(no) })
+      const healthy = order(callLog, { 'try stock': fail(no), 'try wallet': fail(no) })
       expect(await open({ runs: [healthy] }, store).wait(healthy, 'one')).toMatchObject({ status: wanted })
-      expect(said.filter((each) => each.startsWith(`${ending} stock`))).toEqual([`${ending} stock 1`, `${ending} stock 2`])
-      expect(said.filter((each) => each.startsWith('try')).length).toBe(2)
+      expect(callLog.filter((each) => each.startsWith(`${ending} stock`))).toEqual([`${ending} stock 1`, `${ending} stock 2`])
+      expect(callLog.filter((each) => each.startsWith('try')).length).toBe(2)
     }
   })
 

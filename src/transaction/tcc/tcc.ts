@@ -21,13 +21,13 @@
  */
 import { setMaxListeners } from 'node:events'
 import type { StandardSchemaV1 } from '@standard-schema/spec'
-import { checkWhole } from '../../std/options/bounds.ts'
+import { checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Optional } from '../../std/options/optional.ts'
 import { type CallLimits, checkCallLimits, finishLimits, forwardLimits } from '../orchestrator/call-limits.ts'
 import { checkBranch, checkFunction, checkKeys, type RunDefinition, type RunFinish, storedName } from '../orchestrator/definition.ts'
 import { ParkRun, type RunError, runError, type RunState } from '../orchestrator/journal.ts'
-import { allSettled, type CallContext, type CallEnd, noteFailure, type OwnedRun } from '../orchestrator/run.ts'
+import { settleAllOrThrow, type CallContext, type CallResult, recordFailure, type OwnedRun } from '../orchestrator/run.ts'
 
 export interface TccTryContext<Input> extends CallContext {
   readonly input: Input
@@ -60,11 +60,11 @@ export interface TccParticipants<Input, Results> {
 
 export type Tcc<Name extends string = string, Input = unknown, Results = unknown> = RunDefinition<Name, Input, Results>
 
-interface KnownParticipant {
+interface CheckedParticipant {
   readonly name: string
   readonly tryLimits: CallLimits
   readonly finishLimits: CallLimits
-  readonly given: TccParticipant<unknown, unknown>
+  readonly handlers: TccParticipant<unknown, unknown>
 }
 
 const hour = 3_600_000
@@ -85,13 +85,13 @@ export function defineTcc<const Name extends string, Input, Results>(
   checkKeys(owner, definition, ['input', 'participants', 'deadlineMs'])
   const stored = storedName('tcc', name, definition.input)
   const { deadlineMs = 60_000 } = definition
-  checkWhole(`deadlineMs of ${owner}`, deadlineMs, 1, 24 * hour)
+  checkInteger(`deadlineMs of ${owner}`, deadlineMs, 1, 24 * hour)
   checkFunction(owner, 'participants', definition.participants)
   // biome-ignore lint/complexity/noBannedTypes: no results yet.
-  const given: unknown = definition.participants(new Participants(owner, []) as unknown as TccParticipants<Input, {}>)
-  if (!(given instanceof Participants) || given.all.length === 0)
+  const built: unknown = definition.participants(new ParticipantsBuilder(owner, []) as unknown as TccParticipants<Input, {}>)
+  if (!(built instanceof ParticipantsBuilder) || built.all.length === 0)
     throw new HeadraceError('saga-invalid', `${owner} has no participants: return tcc.participant(…).participant(…).`)
-  const { all } = given
+  const { all } = built
   return Object.freeze({
     kind: 'tcc',
     name,
@@ -102,67 +102,67 @@ export function defineTcc<const Name extends string, Input, Results>(
   })
 }
 
-class Participants {
-  readonly all: readonly KnownParticipant[]
+class ParticipantsBuilder {
+  readonly all: readonly CheckedParticipant[]
   readonly #owner: string
 
-  constructor(owner: string, all: readonly KnownParticipant[]) {
+  constructor(owner: string, all: readonly CheckedParticipant[]) {
     this.#owner = owner
     this.all = all
   }
 
-  participant(name: string, given: TccParticipant<unknown, unknown>): Participants {
+  participant(name: string, handlers: TccParticipant<unknown, unknown>): ParticipantsBuilder {
     checkBranch(
       this.#owner,
       name,
       this.all.map((each) => each.name),
     )
     const owner = `the participant '${name}' of ${this.#owner}`
-    checkKeys(owner, given, ['try', 'confirm', 'cancel', 'tryLimits', 'finishLimits'])
-    for (const each of ['try', 'confirm', 'cancel'] as const) checkFunction(owner, each, given[each])
-    return new Participants(this.#owner, [
+    checkKeys(owner, handlers, ['try', 'confirm', 'cancel', 'tryLimits', 'finishLimits'])
+    for (const each of ['try', 'confirm', 'cancel'] as const) checkFunction(owner, each, handlers[each])
+    return new ParticipantsBuilder(this.#owner, [
       ...this.all,
       {
         name,
-        given,
-        tryLimits: checkCallLimits(`try of ${owner}`, given.tryLimits ?? {}, forwardLimits),
-        finishLimits: checkCallLimits(`confirm and cancel of ${owner}`, given.finishLimits ?? {}, finishLimits),
+        handlers,
+        tryLimits: checkCallLimits(`try of ${owner}`, handlers.tryLimits ?? {}, forwardLimits),
+        finishLimits: checkCallLimits(`confirm and cancel of ${owner}`, handlers.finishLimits ?? {}, finishLimits),
       },
     ])
   }
 }
 
-async function drive(run: OwnedRun, participants: readonly KnownParticipant[], deadlineMs: number): Promise<RunFinish> {
-  checkKnown(run, participants)
+async function drive(run: OwnedRun, participants: readonly CheckedParticipant[], deadlineMs: number): Promise<RunFinish> {
+  checkDefinitionMatchesJournal(run, participants)
   if (run.state.decision === null) await tryAll(run, participants, deadlineMs)
-  const forward = run.state.decision === 'forward'
-  const wanted = forward ? participants : participants.filter(({ name }) => run.state.maybe(name, 'try'))
-  await finishAll(run, wanted, forward ? 'confirm' : 'cancel')
-  return forward ? { status: 'completed', error: null } : { status: 'undone', error: run.state.error }
+  const shouldConfirm = run.state.decision === 'forward'
+  const targets = shouldConfirm ? participants : participants.filter(({ name }) => run.state.maybe(name, 'try'))
+  await finishAll(run, targets, shouldConfirm ? 'confirm' : 'cancel')
+  return shouldConfirm ? { status: 'completed', error: null } : { status: 'undone', error: run.state.error }
 }
 
 /** Ends with a decision in line; it is durable before the calls that follow from it, since those are written behind it. */
-async function tryAll(run: OwnedRun, participants: readonly KnownParticipant[], deadlineMs: number): Promise<void> {
+async function tryAll(run: OwnedRun, participants: readonly CheckedParticipant[], deadlineMs: number): Promise<void> {
   const stop = new AbortController()
   setMaxListeners(0, stop.signal)
-  const leftMs = Math.min(deadlineMs, Math.max(0, run.startedAt + deadlineMs - Date.now()))
-  const late = new HeadraceError('transaction-timeout', `The run was not decided within ${deadlineMs} ms (deadlineMs).`)
-  const deadline = run.after(leftMs, () => stop.abort(late))
-  const failures: (CallEnd & { readonly kind: 'failed' })[] = []
+  const remainingMs = Math.min(deadlineMs, Math.max(0, run.startedAt + deadlineMs - Date.now()))
+  const timeoutError = new HeadraceError('transaction-timeout', `The run was not decided within ${deadlineMs} ms (deadlineMs).`)
+  const deadline = run.after(remainingMs, () => stop.abort(timeoutError))
+  const failures: (CallResult & { readonly kind: 'failed' })[] = []
   try {
-    await allSettled(
-      participants.map(async ({ name, given, tryLimits }) => {
+    await settleAllOrThrow(
+      participants.map(async ({ name, handlers, tryLimits }) => {
         const end = await run.call({
           branch: name,
           operation: 'try',
           limits: tryLimits,
-          run: (context) => given.try({ ...context, input: run.input }),
+          run: (context) => handlers.try({ ...context, input: run.input }),
           signal: stop.signal,
         })
         if (end.kind === 'done') return
         failures.push(end)
         // At once: the run may be left before the others have ended.
-        if (end.certain) noteFailure(run, end)
+        if (end.certain) recordFailure(run, end)
         stop.abort(new HeadraceError('saga-failed', `The try of another participant, '${name}', failed.`))
       }),
     )
@@ -174,22 +174,22 @@ async function tryAll(run: OwnedRun, participants: readonly KnownParticipant[], 
     run.note({ kind: 'decided', decision: 'forward' })
     return
   }
-  const error = stop.signal.reason === late ? runError(late, first.error.branch, 'try') : first.error
-  for (const each of failures) noteFailure(run, each)
+  const error = stop.signal.reason === timeoutError ? runError(timeoutError, first.error.branch, 'try') : first.error
+  for (const each of failures) recordFailure(run, each)
   run.note({ kind: 'decided', decision: 'back', error })
 }
 
-async function finishAll(run: OwnedRun, participants: readonly KnownParticipant[], operation: 'confirm' | 'cancel'): Promise<void> {
+async function finishAll(run: OwnedRun, participants: readonly CheckedParticipant[], operation: 'confirm' | 'cancel'): Promise<void> {
   const failures: RunError[] = []
-  await allSettled(
-    participants.map(async ({ name, given, finishLimits: limits }) => {
+  await settleAllOrThrow(
+    participants.map(async ({ name, handlers, finishLimits: limits }) => {
       const { result } = run.state.call(name, 'try')
       const end = await run.call({
         branch: name,
         operation,
         limits,
         run: async (context) => {
-          await given[operation]({ ...context, input: run.input, result })
+          await handlers[operation]({ ...context, input: run.input, result })
         },
       })
       if (end.kind === 'failed') failures.push(end.error)
@@ -199,7 +199,7 @@ async function finishAll(run: OwnedRun, participants: readonly KnownParticipant[
   if (first !== undefined) throw new ParkRun(first)
 }
 
-function checkKnown(run: OwnedRun, participants: readonly KnownParticipant[]): void {
+function checkDefinitionMatchesJournal(run: OwnedRun, participants: readonly CheckedParticipant[]): void {
   const missing = run.state.called.find(({ branch }) => participants.every(({ name }) => name !== branch))
   if (missing === undefined) return
   const error = new HeadraceError(

@@ -24,13 +24,13 @@ const coordinator = await createCoordinator({
   ...(home === undefined ? {} : { home }),
   ...limits,
 })
-const say = (line) => process.stdout.write(`${JSON.stringify(line)}\n`)
+const report = (line) => process.stdout.write(`${JSON.stringify(line)}\n`)
 
 if (mode === 'work') {
   const names = databases.map(({ name }) => name).filter((name) => name !== home)
   for (let number = from; number < from + transfers; number += 1) {
     const id = `t${number}`
-    say({ begun: id })
+    report({ begun: id })
     const transfer = async (tx) => {
       await Promise.all(
         names.map(async (name, index) => {
@@ -42,16 +42,16 @@ if (mode === 'work') {
     }
     try {
       await coordinator.transaction({ databases: names, retriesMax: 0 }, transfer)
-      say({ done: id })
+      report({ done: id })
     } catch (error) {
-      say({ failed: id, code: error.code ?? String(error) })
+      report({ failed: id, code: error.code ?? String(error) })
       if (faulty !== true) throw error
     }
   }
   // What a gentle end brings to disk is not looked at.
   if (faulty === true) process.exit(0)
 } else {
-  for (let pass = 0; pass < 3; pass += 1) say({ report: await coordinator.recover() })
+  for (let pass = 0; pass < 3; pass += 1) report({ report: await coordinator.recover() })
 }
 await coordinator.close()
 for (const log of logs) await log.close()

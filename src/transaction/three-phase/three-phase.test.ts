@@ -27,11 +27,11 @@ function open(runs: readonly ReturnType<typeof move>[], store = new MemorySagaSt
 
 type Faults = Readonly<Record<string, (attempt: number) => void>>
 
-function move(said: string[], faults: Faults = {}) {
+function move(callLog: string[], faults: Faults = {}) {
   const act =
     (name: string, call: string) =>
     ({ attempt }: { readonly attempt: number }) => {
-      said.push(`${call} ${name}`)
+      callLog.push(`${call} ${name}`)
       faults[`${call} ${name}`]?.(attempt)
     }
   const participant = (name: string): ThreePhaseParticipant<unknown> => ({
@@ -52,10 +52,10 @@ const fail =
 
 describe('a three-phase commit', () => {
   it('asks all, tells all that all said yes, and then lets all do it', async () => {
-    const said: string[] = []
-    const definition = move(said)
+    const callLog: string[] = []
+    const definition = move(callLog)
     expect(await (await open([definition]).start(definition, 'one', { item: 'x' })).wait()).toEqual({ status: 'completed', results: null })
-    expect(said).toEqual(['can a', 'can b', 'pre a', 'pre b', 'do a', 'do b'])
+    expect(callLog).toEqual(['can a', 'can b', 'pre a', 'pre b', 'do a', 'do b'])
   })
 
   it('aborts those who may have voted yes when one votes no, or does not answer', async () => {
@@ -63,33 +63,33 @@ describe('a three-phase commit', () => {
       [new StepRefused('no'), ['abort a']],
       [new Error('lost'), ['abort a', 'abort b']],
     ] as const) {
-      const said: string[] = []
-      const definition = move(said, { 'can b': fail(error) })
+      const callLog: string[] = []
+      const definition = move(callLog, { 'can b': fail(error) })
       expect(await (await open([definition]).start(definition, 'one', { item: 'x' })).wait()).toMatchObject({ status: 'undone' })
-      expect(said.filter((each) => !each.startsWith('can'))).toEqual(aborted)
+      expect(callLog.filter((each) => !each.startsWith('can'))).toEqual(aborted)
     }
   })
 
   it('aborts nobody once one may be pre-committed: who does not answer is told later, and the others do it', async () => {
-    const said: string[] = []
-    const definition = move(said, { 'pre b': fail(new Error('stopped'), 4) })
+    const callLog: string[] = []
+    const definition = move(callLog, { 'pre b': fail(new Error('stopped'), 4) })
     const orchestrator = open([definition])
     const run = await orchestrator.start(definition, 'one', { item: 'x' })
     expect(await run.wait()).toMatchObject({ status: 'parked', error: { branch: 'b', operation: 'pre-commit' } })
-    expect(said.filter((each) => each.startsWith('do') || each.startsWith('abort'))).toEqual(['do a'])
+    expect(callLog.filter((each) => each.startsWith('do') || each.startsWith('abort'))).toEqual(['do a'])
     await orchestrator.redrive('one')
     expect(await run.wait()).toMatchObject({ status: 'completed' })
-    expect(said.filter((each) => each.startsWith('do'))).toEqual(['do a', 'do b'])
+    expect(callLog.filter((each) => each.startsWith('do'))).toEqual(['do a', 'do b'])
   })
 
   it('aborts when the last yes comes after the deadline, since others may have given up', async () => {
     const now = vi.spyOn(Date, 'now').mockReturnValue(Date.now())
     onTestFinished(() => now.mockRestore())
-    const said: string[] = []
-    const definition = move(said, { 'can b': () => void now.mockReturnValue(Date.now() + 61_000) })
+    const callLog: string[] = []
+    const definition = move(callLog, { 'can b': () => void now.mockReturnValue(Date.now() + 61_000) })
     const end = await (await open([definition]).start(definition, 'one', { item: 'x' })).wait()
     expect(end).toMatchObject({ status: 'undone', error: { code: 'transaction-timeout' } })
-    expect(said).toEqual(['can a', 'can b', 'abort a', 'abort b'])
+    expect(callLog).toEqual(['can a', 'can b', 'abort a', 'abort b'])
   })
 
   it('has its decision in the journal before the first pre-commit', async () => {

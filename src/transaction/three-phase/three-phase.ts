@@ -21,13 +21,13 @@
  */
 import { setMaxListeners } from 'node:events'
 import type { StandardSchemaV1 } from '@standard-schema/spec'
-import { checkWhole } from '../../std/options/bounds.ts'
+import { checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Optional } from '../../std/options/optional.ts'
 import { type CallLimits, checkCallLimits, finishLimits, forwardLimits } from '../orchestrator/call-limits.ts'
 import { checkBranch, checkFunction, checkKeys, type RunDefinition, type RunFinish, storedName } from '../orchestrator/definition.ts'
 import { ParkRun, type RunError, runError } from '../orchestrator/journal.ts'
-import { allSettled, type CallContext, type CallEnd, noteFailure, type OwnedRun } from '../orchestrator/run.ts'
+import { settleAllOrThrow, type CallContext, type CallResult, recordFailure, type OwnedRun } from '../orchestrator/run.ts'
 
 export interface ThreePhaseContext<Input> extends CallContext {
   readonly input: Input
@@ -55,9 +55,9 @@ export type ThreePhase<Name extends string = string, Input = unknown> = RunDefin
 const operations = { canCommit: 'can-commit', preCommit: 'pre-commit', doCommit: 'do-commit', abort: 'abort' } as const
 type Call = keyof typeof operations
 
-interface KnownParticipant {
+interface CheckedParticipant {
   readonly name: string
-  readonly given: ThreePhaseParticipant<unknown>
+  readonly handlers: ThreePhaseParticipant<unknown>
   readonly limits: Readonly<Record<Call, CallLimits>>
 }
 
@@ -78,71 +78,71 @@ export function defineThreePhase<const Name extends string, Input>(
   checkKeys(owner, definition, ['input', 'participants', 'deadlineMs'])
   const stored = storedName('three-phase', name, definition.input)
   const { deadlineMs = 60_000, participants } = definition
-  checkWhole(`deadlineMs of ${owner}`, deadlineMs, 1, 24 * hour)
-  const known: KnownParticipant[] = []
-  for (const [each, given] of Object.entries(participants ?? {})) {
+  checkInteger(`deadlineMs of ${owner}`, deadlineMs, 1, 24 * hour)
+  const checked: CheckedParticipant[] = []
+  for (const [each, handlers] of Object.entries(participants ?? {})) {
     checkBranch(
       owner,
       each,
-      known.map((other) => other.name),
+      checked.map((other) => other.name),
     )
-    const its = `the participant '${each}' of ${owner}`
-    checkKeys(its, given, [...Object.keys(operations), 'voteLimits', 'preLimits', 'finishLimits'])
-    for (const call of Object.keys(operations) as Call[]) checkFunction(its, call, given[call])
-    const finish = checkCallLimits(`doCommit and abort of ${its}`, given.finishLimits ?? {}, finishLimits)
-    known.push({
+    const participantLabel = `the participant '${each}' of ${owner}`
+    checkKeys(participantLabel, handlers, [...Object.keys(operations), 'voteLimits', 'preLimits', 'finishLimits'])
+    for (const call of Object.keys(operations) as Call[]) checkFunction(participantLabel, call, handlers[call])
+    const finish = checkCallLimits(`doCommit and abort of ${participantLabel}`, handlers.finishLimits ?? {}, finishLimits)
+    checked.push({
       name: each,
-      given: given as ThreePhaseParticipant<unknown>,
+      handlers: handlers as ThreePhaseParticipant<unknown>,
       limits: {
-        canCommit: checkCallLimits(`canCommit of ${its}`, given.voteLimits ?? {}, forwardLimits),
-        preCommit: checkCallLimits(`preCommit of ${its}`, given.preLimits ?? {}, forwardLimits),
+        canCommit: checkCallLimits(`canCommit of ${participantLabel}`, handlers.voteLimits ?? {}, forwardLimits),
+        preCommit: checkCallLimits(`preCommit of ${participantLabel}`, handlers.preLimits ?? {}, forwardLimits),
         doCommit: finish,
         abort: finish,
       },
     })
   }
-  if (known.length === 0) throw new HeadraceError('saga-invalid', `${owner} has no participants.`)
+  if (checked.length === 0) throw new HeadraceError('saga-invalid', `${owner} has no participants.`)
   return Object.freeze({
     kind: 'three-phase',
     name,
     storedName: stored,
     input: definition.input,
-    drive: (run: OwnedRun) => drive(run, known, deadlineMs),
+    drive: (run: OwnedRun) => drive(run, checked, deadlineMs),
     results: () => null,
   })
 }
 
-async function drive(run: OwnedRun, participants: readonly KnownParticipant[], deadlineMs: number): Promise<RunFinish> {
-  checkKnown(run, participants)
+async function drive(run: OwnedRun, participants: readonly CheckedParticipant[], deadlineMs: number): Promise<RunFinish> {
+  checkDefinitionMatchesJournal(run, participants)
   if (run.state.decision === null) await vote(run, participants, deadlineMs)
   if (run.state.decision === 'back') {
-    const asked = participants.filter(({ name }) => run.state.maybe(name, operations.canCommit))
-    mustBeDone(await callAll(run, asked, 'abort'))
+    const mayHaveVoted = participants.filter(({ name }) => run.state.maybe(name, operations.canCommit))
+    parkOnFailure(await callAll(run, mayHaveVoted, 'abort'))
     return { status: 'undone', error: run.state.error }
   }
-  const unheard = await callAll(run, participants, 'preCommit')
-  const heard = participants.filter(({ name }) => unheard.every(({ branch }) => branch !== name))
+  const preCommitFailures = await callAll(run, participants, 'preCommit')
+  const preCommitted = participants.filter(({ name }) => preCommitFailures.every(({ branch }) => branch !== name))
   // Who stopped is taken out of the way of the others, and told when it is back.
-  const undone = await callAll(run, heard, 'doCommit')
-  mustBeDone([...undone, ...unheard])
+  const commitFailures = await callAll(run, preCommitted, 'doCommit')
+  parkOnFailure([...commitFailures, ...preCommitFailures])
   return { status: 'completed', error: null }
 }
 
-async function vote(run: OwnedRun, participants: readonly KnownParticipant[], deadlineMs: number): Promise<void> {
+async function vote(run: OwnedRun, participants: readonly CheckedParticipant[], deadlineMs: number): Promise<void> {
   const stop = new AbortController()
   setMaxListeners(0, stop.signal)
-  const late = new HeadraceError('transaction-timeout', `The vote did not finish within ${deadlineMs} ms (deadlineMs).`)
-  const leftMs = Math.min(deadlineMs, Math.max(0, run.startedAt + deadlineMs - Date.now()))
-  const deadline = run.after(leftMs, () => stop.abort(late))
-  const failures: (CallEnd & { readonly kind: 'failed' })[] = []
+  const timeoutError = new HeadraceError('transaction-timeout', `The vote did not finish within ${deadlineMs} ms (deadlineMs).`)
+  const remainingMs = Math.min(deadlineMs, Math.max(0, run.startedAt + deadlineMs - Date.now()))
+  const deadline = run.after(remainingMs, () => stop.abort(timeoutError))
+  const failures: (CallResult & { readonly kind: 'failed' })[] = []
   try {
-    await allSettled(
+    await settleAllOrThrow(
       participants.map(async (participant) => {
         const end = await callOne(run, participant, 'canCommit', stop.signal)
         if (end.kind === 'done') return
         failures.push(end)
         // At once: the run may be left before the others have ended.
-        if (end.certain) noteFailure(run, end)
+        if (end.certain) recordFailure(run, end)
         stop.abort(new HeadraceError('saga-failed', `'${participant.name}' did not vote yes.`))
       }),
     )
@@ -150,39 +150,39 @@ async function vote(run: OwnedRun, participants: readonly KnownParticipant[], de
     deadline.cancel()
   }
   // The date as well: a process that stood still may hear the last yes before its timer.
-  const isLate = stop.signal.reason === late || Date.now() > run.startedAt + deadlineMs
-  const error = failures[0]?.error ?? (isLate ? runError(late, '', operations.canCommit) : undefined)
+  const isLate = stop.signal.reason === timeoutError || Date.now() > run.startedAt + deadlineMs
+  const error = failures[0]?.error ?? (isLate ? runError(timeoutError, '', operations.canCommit) : undefined)
   if (error === undefined) {
     run.note({ kind: 'decided', decision: 'forward' })
     return
   }
-  for (const each of failures) noteFailure(run, each)
+  for (const each of failures) recordFailure(run, each)
   run.note({ kind: 'decided', decision: 'back', error })
 }
 
 /** The failures of those that did not do it within their bounds. */
-async function callAll(run: OwnedRun, participants: readonly KnownParticipant[], call: Call): Promise<RunError[]> {
-  const ends = await allSettled(participants.map((each) => callOne(run, each, call)))
+async function callAll(run: OwnedRun, participants: readonly CheckedParticipant[], call: Call): Promise<RunError[]> {
+  const ends = await settleAllOrThrow(participants.map((each) => callOne(run, each, call)))
   return ends.flatMap((end) => (end.kind === 'failed' ? [end.error] : []))
 }
 
-function callOne(run: OwnedRun, { name, given, limits }: KnownParticipant, call: Call, signal?: AbortSignal): Promise<CallEnd> {
+function callOne(run: OwnedRun, { name, handlers, limits }: CheckedParticipant, call: Call, signal?: AbortSignal): Promise<CallResult> {
   return run.call({
     branch: name,
     operation: operations[call],
     limits: limits[call],
     run: async (context) => {
-      await given[call]({ ...context, input: run.input })
+      await handlers[call]({ ...context, input: run.input })
     },
     ...(signal === undefined ? {} : { signal }),
   })
 }
 
-function mustBeDone([first]: readonly RunError[]): void {
+function parkOnFailure([first]: readonly RunError[]): void {
   if (first !== undefined) throw new ParkRun(first)
 }
 
-function checkKnown(run: OwnedRun, participants: readonly KnownParticipant[]): void {
+function checkDefinitionMatchesJournal(run: OwnedRun, participants: readonly CheckedParticipant[]): void {
   const missing = run.state.called.find(({ branch }) => participants.every(({ name }) => name !== branch))
   if (missing === undefined) return
   const error = new HeadraceError(

@@ -4,10 +4,10 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { postgres } from 'headrace/postgres'
 import { describe, expect, onTestFinished, test } from 'vitest'
-import { holdEpoch, lockOf } from '../../../src/databases/postgres/epoch-locks.ts'
+import { holdEpochLock, lockIdOf } from '../../../src/databases/postgres/epoch-locks.ts'
 import type { PostgresParticipant } from '../../../src/databases/postgres/participant.ts'
-import { insertHome, seeHome } from '../../../src/home/postgres/statements.ts'
-import { firstTurns } from '../../../src/home/postgres/table-rotation.ts'
+import { insertHome, selectHomeUnlocked } from '../../../src/home/postgres/statements.ts'
+import { initialRotation } from '../../../src/home/postgres/table-rotation.ts'
 import { newFolder, rowsIn, tamper } from '../../../src/home/sqlite/test-support/homes.ts'
 import { homesIn } from '../../../src/home/sqlite/inspect.ts'
 import { serverMissing } from '../../../src/dev-servers/binaries.ts'
@@ -18,7 +18,7 @@ import { releases } from '../releases.ts'
 import { isServer, type Layout, layouts } from './layouts.ts'
 import { inputs } from './orders.ts'
 import { shop } from './shop.ts'
-import { mustBeWhole, type Stored, started, stored } from './stored.ts'
+import { expectDataIntact, type StoredApp, startStoredApp, loadStoredApp } from './stored.ts'
 
 const file = (name: string): string => fileURLToPath(new URL(name, import.meta.url))
 const missing = serverMissing('postgres') ?? serverMissing('mariadb')
@@ -32,11 +32,11 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
     release === '0.1.0' || layout === 'file' || layout === 'postgres'
 
   test.for(stores.filter((each) => !startsNode(each)))('of %s, in the layout %s, is opened by the app', async ([release, layout]) => {
-    await mustBeWhole(await stored(release, layout), layout === 'files' ? { HOME_DATABASE: 'orders' } : {})
+    await expectDataIntact(await loadStoredApp(release, layout), layout === 'files' ? { HOME_DATABASE: 'orders' } : {})
   })
 
   test.for(stores.filter(startsNode))('of %s, in the layout %s, is served by headrace start', async ([release, layout]) => {
-    const data = await stored(release, layout)
+    const data = await loadStoredApp(release, layout)
     const node = await startNode(file('app.ts'), data.dataDir, [], { environment: data.environment })
     onTestFinished(() => void node.child.kill('SIGKILL'))
     const again = await fetch(`${node.url}/commands/order.buy`, {
@@ -49,7 +49,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
     const { code, stdout, stderr } = await node.stop()
     expect(code).toBe(0)
     expect((stdout + stderr).match(/has taken over .*journal\.sqlite/g)?.length ?? 0).toBe(release === '0.1.0' ? 1 : 0)
-    await mustBeWhole(data, {}, ['fresh'])
+    await expectDataIntact(data, {}, ['fresh'])
   })
 
   const pages = [1, 2, 3, 4, 5].map((page) => `journal.between-pages:${page}`)
@@ -66,7 +66,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
     ].map((point) => [layout, more, point] as const)
   })
 
-  async function killAt(point: string, { environment }: Stored, more: object): Promise<void> {
+  async function killAt(point: string, { environment }: StoredApp, more: object): Promise<void> {
     const { signal, stderr } = await headrace(['run', file('start.ts')], {
       environment: { ...environment, ...more, HEADRACE_CRASH_POINT: point },
     })
@@ -74,35 +74,35 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
   }
 
   test.for(sampled(cases, 3))('of a journal, in the layout %s with %o, is there once after a kill at %s', async ([layout, more, point]) => {
-    const data = await stored('0.1.0', layout)
+    const data = await loadStoredApp('0.1.0', layout)
     await killAt(point, data, more)
-    await mustBeWhole(data, more)
+    await expectDataIntact(data, more)
   })
 
   test('of a journal on one PostgreSQL database stays in a file, beside the home of another app, and may get a further database', async () => {
-    const data = await stored('0.1.0', 'postgres')
-    const other = await started(data, { HEADRACE_DATA_DIR: newFolder() }, { name: 'billing' })
+    const data = await loadStoredApp('0.1.0', 'postgres')
+    const other = await startStoredApp(data, { HEADRACE_DATA_DIR: newFolder() }, { name: 'billing' })
     await other.app.stop()
-    await mustBeWhole(data)
+    await expectDataIntact(data)
     expect(homesIn(data.dataDir)).toEqual([join(data.dataDir, 'home.sqlite')])
-    const { app, buy } = await started(data, { ORDERS: 'orders' })
+    const { app, buy } = await startStoredApp(data, { ORDERS: 'orders' })
     expect(await app.submit(buy, inputs.sold, { id: 'sold' })).toEqual(data.answers.sold)
   })
 
   describe('of a journal, for an app that names PostgreSQL as its home,', () => {
     test('is known to every node once home has decided; before, no node without it makes a home', async () => {
-      const data = await stored('0.1.0', 'postgres')
+      const data = await loadStoredApp('0.1.0', 'postgres')
       const dataDir = newFolder()
       const elsewhere = { ...data, dataDir, environment: { ...data.environment, HEADRACE_DATA_DIR: dataDir } }
-      await expect(started(elsewhere)).rejects.toMatchObject({ code: 'database-claimed' })
+      await expect(startStoredApp(elsewhere)).rejects.toMatchObject({ code: 'database-claimed' })
       await killAt('journal.after-decision', data, named)
       // The release opens format 2 alone.
       expect(rowsIn(data.dataDir, 'journal', "select value from meta where name = 'format'")).not.toEqual([2])
-      await mustBeWhole(elsewhere)
+      await expectDataIntact(elsewhere)
     })
 
     test('is not taken over when it would fill outcomesMax', async () => {
-      const data = await stored('0.1.0', 'postgres')
+      const data = await loadStoredApp('0.1.0', 'postgres')
       const columns = 'hash, status, digest, body, position, partition, at, crc'
       const more = 'with recursive more (i) as (select 1 union all select i + 1 from more where i < 600)'
       tamper(
@@ -110,41 +110,41 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
         'journal',
         `${more} insert into outcome (id, ${columns}) select id || i, ${columns} from more, outcome where n = 1`,
       )
-      await expect(started(data, named, { outcomesMax: 1_000 })).rejects.toThrow('raise it to at least 1212')
-      await (await started(data, named, { outcomesMax: 1_212 })).app.stop()
+      await expect(startStoredApp(data, named, { outcomesMax: 1_000 })).rejects.toThrow('raise it to at least 1212')
+      await (await startStoredApp(data, named, { outcomesMax: 1_212 })).app.stop()
     })
 
     test('cannot go on as a copy that is put back', async () => {
-      const [data, backup] = [await stored('0.1.0', 'postgres'), newFolder()]
+      const [data, backup] = [await loadStoredApp('0.1.0', 'postgres'), newFolder()]
       cpSync(data.dataDir, backup, { recursive: true })
-      await mustBeWhole(data, named)
+      await expectDataIntact(data, named)
       const putBack = { environment: { ...data.environment, HEADRACE_DATA_DIR: backup } }
-      await expect(started(putBack, named)).rejects.toThrow('a copy that was put back')
+      await expect(startStoredApp(putBack, named)).rejects.toThrow('a copy that was put back')
       // As the release is refused.
-      await expect(started(putBack)).rejects.toMatchObject({ code: 'epoch-outdated' })
+      await expect(startStoredApp(putBack)).rejects.toMatchObject({ code: 'epoch-outdated' })
     })
 
     /** A session in the middle of the transaction, as a power cut leaves it. */
-    async function leftSession({ dataDir, environment }: Stored, isTakeover: boolean): Promise<void> {
+    async function leftSession({ dataDir, environment }: StoredApp, isTakeover: boolean): Promise<void> {
       const [identity] = rowsIn(dataDir, 'journal', "select value from meta where name = 'deployment'") as [string]
       const participant = (await postgres('stock', { url: environment['STOCK'] ?? '' }).connect()) as PostgresParticipant
       onTestFinished(() => participant.close())
-      await participant.ask([seeHome()])
-      await participant.takeSteps(60_000)
+      await participant.query([selectHomeUnlocked()])
+      await participant.applyPendingSteps(60_000)
       const branch = await participant.begin({ gid: 'home', statementTimeoutMs: 60_000 })
       onTestFinished(() => branch.abort())
-      const held = { owner: '', epoch: 1, batch: 0, position: 0, openMs: 0, turns: firstTurns, tried: null, closed: true }
-      await branch.ask([...(isTakeover ? [holdEpoch(lockOf(identity), 0)] : []), insertHome('shop', identity, '', '', held, null)])
+      const held = { owner: '', epoch: 1, batch: 0, position: 0, openMs: 0, rotation: initialRotation, tried: null, closed: true }
+      await branch.query([...(isTakeover ? [holdEpochLock(lockIdOf(identity), 0)] : []), insertHome('shop', identity, '', '', held, null)])
     }
 
     test('is taken over though a power cut has left the session of the last try', async () => {
-      const data = await stored('0.1.0', 'postgres')
+      const data = await loadStoredApp('0.1.0', 'postgres')
       await leftSession(data, true)
-      await mustBeWhole(data, named)
+      await expectDataIntact(data, named)
     })
 
     test('holds no stop up while it waits for the database', async () => {
-      const data = await stored('0.1.0', 'postgres')
+      const data = await loadStoredApp('0.1.0', 'postgres')
       await leftSession(data, false)
       const { app } = shop({ ...data.environment, ...named }, { statementTimeoutMs: 3_600_000 })
       const refused = expect(app.start()).rejects.toMatchObject({ code: 'stopping' })
@@ -156,19 +156,19 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
   })
 
   test('of a journal is rolled back on servers where it has no decision', async () => {
-    const data = await stored('0.1.0', 'servers')
+    const data = await loadStoredApp('0.1.0', 'servers')
     const { STOCK = '' } = data.environment
     const [{ gid } = {}] = await runSql(STOCK, 'select gid from pg_prepared_xacts where database = current_database()')
     const undecided = String(gid).replace('_1.', '_2.')
     await runSql(STOCK, `begin; insert into moves values (99, 'e', -9); prepare transaction '${undecided}'`)
-    await mustBeWhole(data)
+    await expectDataIntact(data)
     expect(await runSql(STOCK, 'select gid from pg_prepared_xacts where database = current_database()')).toEqual([])
   })
 
   test('of a journal is shown by headrace tx, with its decision, before the first start', async () => {
-    const data = await stored('0.1.0', 'postgres')
+    const data = await loadStoredApp('0.1.0', 'postgres')
     const listed = onlyDocument(await headrace(['tx', 'ls', file('app.ts'), '--json'], data))
     expect(JSON.stringify(listed)).toMatch(/"home":"journal".*"commit"/)
-    await mustBeWhole(data)
+    await expectDataIntact(data)
   })
 })

@@ -3,7 +3,7 @@ import { copyFileSync, cpSync, readFileSync, rmSync, writeFileSync } from 'node:
 import { join } from 'node:path'
 import { sqliteQueue } from 'headrace/sqlite'
 import { describe, expect, onTestFinished, test } from 'vitest'
-import { homeFile, localDeadLetters, localOutcome } from '../../../src/cli/shell/home-reader.ts'
+import { findHomeFile, localDeadLetters, localOutcome } from '../../../src/cli/shell/home-reader.ts'
 import { readHome } from '../../../src/cli/tx/home.ts'
 import { lockFile } from '../../../src/connections/sqlite/file-lock.ts'
 import { Journal } from '../../../src/home/journal/journal.ts'
@@ -14,17 +14,17 @@ import { listen } from '../../../src/std/diagnostics.ts'
 import type { Layout } from './layouts.ts'
 import { inputs } from './orders.ts'
 import { shop } from './shop.ts'
-import { isOfMachine } from '../../support/apps.ts'
-import { mustBeWhole, type Stored, started, stored } from './stored.ts'
+import { isMachineNotice } from '../../support/apps.ts'
+import { expectDataIntact, type StoredApp, startStoredApp, loadStoredApp } from './stored.ts'
 
-const files = (): Promise<Stored> => stored('0.1.0', 'files')
+const files = (): Promise<StoredApp> => loadStoredApp('0.1.0', 'files')
 /** The release opens format 2 alone. */
-const formatOf = ({ dataDir }: Stored): unknown => rowsIn(dataDir, 'journal', "select value from meta where name = 'format'")[0]
+const formatOf = ({ dataDir }: StoredApp): unknown => rowsIn(dataDir, 'journal', "select value from meta where name = 'format'")[0]
 
 function notices(): string[] {
-  const heard: string[] = []
-  onTestFinished(listen('headrace:notice', (notice) => isOfMachine(notice) || heard.push(notice.message)))
-  return heard
+  const messages: string[] = []
+  onTestFinished(listen('headrace:notice', (notice) => isMachineNotice(notice) || messages.push(notice.message)))
+  return messages
 }
 
 test.for([
@@ -32,21 +32,21 @@ test.for([
   ['files', {}, 'home.sqlite'],
   ['files', { HOME_DATABASE: 'orders' }, 'orders.sqlite'],
 ] as const)('a journal beside %s, with %o, goes into %s, and is closed to the release', async ([layout, named, home]) => {
-  const data = await stored('0.1.0', layout)
-  await mustBeWhole(data, named)
+  const data = await loadStoredApp('0.1.0', layout)
+  await expectDataIntact(data, named)
   expect(homesIn(data.dataDir)).toEqual([join(data.dataDir, home)])
   expect(formatOf(data)).not.toBe(2)
 })
 
 test('an order that comes again through a queue is answered from its outcome', async () => {
   const data = await files()
-  const { app, buy } = await started(data, {}, { queue: sqliteQueue({ file: join(data.dataDir, 'commands.queue') }) })
+  const { app, buy } = await startStoredApp(data, {}, { queue: sqliteQueue({ file: join(data.dataDir, 'commands.queue') }) })
   expect(await app.submit(buy, inputs.sold, { id: 'sold' })).toEqual(data.answers.sold)
   await expect(app.submit(buy, inputs.refused, { id: 'sold' })).rejects.toMatchObject({ code: 'id-reused' })
 })
 
 /** 9,000 more, as copies of the first. */
-async function withManyOutcomes(): Promise<Stored> {
+async function withManyOutcomes(): Promise<StoredApp> {
   const data = await files()
   const columns = 'status, digest, body, position, partition, at, crc'
   tamper(
@@ -61,11 +61,11 @@ async function withManyOutcomes(): Promise<Stored> {
 test('an outcomesMax that the journal had reached refuses nothing, until the app has another one', async () => {
   const data = await withManyOutcomes()
   for (const id of ['one', 'two']) {
-    const { app, buy } = await started(data, {}, { outcomesMax: 9_000 })
+    const { app, buy } = await startStoredApp(data, {}, { outcomesMax: 9_000 })
     expect(await app.submit(buy, inputs.sold, { id })).toMatchObject({ status: 'committed' })
     await app.stop()
   }
-  const { app, buy } = await started(data, {}, { outcomesMax: 9_001 })
+  const { app, buy } = await startStoredApp(data, {}, { outcomesMax: 9_001 })
   await expect(app.submit(buy, inputs.sold, { id: 'three' })).rejects.toMatchObject({ code: 'queue-full' })
 })
 
@@ -73,7 +73,7 @@ test('the log of commands calls an order that comes again repeated', async () =>
   const lines: string[] = []
   const write = (_: object, message: string): void => void lines.push(message)
   onTestFinished(logEvents('shop', { level: 'debug', debug: write, info: write, warn: write, error: write }))
-  const { app, buy } = await started(await files())
+  const { app, buy } = await startStoredApp(await files())
   await expect.poll(async () => (await app.status()).counts.waiting).toBe(2)
   // While the owner reads the commands that wait in home, an order goes there, and is answered outside of a batch.
   await expect.poll(() => app.submit(buy, inputs.sold, { id: 'sold' }).then(() => lines)).toContain('repeated')
@@ -81,19 +81,19 @@ test('the log of commands calls an order that comes again repeated', async () =>
 
 test('many pages of outcomes are all there, also after the next start', async () => {
   const data = await withManyOutcomes()
-  await (await started(data)).app.stop()
-  const { app, buy } = await started(data)
-  const answers = await Promise.all(Array.from({ length: 9_000 }, (_, at) => app.submit(buy, inputs.sold, { id: `sold${at + 1}` })))
-  expect(new Set(answers.map(({ position }) => position))).toEqual(new Set([1]))
+  await (await startStoredApp(data)).app.stop()
+  const { app, buy } = await startStoredApp(data)
+  const outcomes = await Promise.all(Array.from({ length: 9_000 }, (_, at) => app.submit(buy, inputs.sold, { id: `sold${at + 1}` })))
+  expect(new Set(outcomes.map(({ position }) => position))).toEqual(new Set([1]))
 })
 
 test('a key that was going on keeps its order', async () => {
   const data = await files()
   tamper(data.dataDir, 'journal', "update entry set parked = 0 where position = 8; delete from blocked where key = 'd'")
-  const journal = Journal.at(data.dataDir) as Journal
+  const journal = Journal.openAt(data.dataDir) as Journal
   expect([...journal.commands(true)].flat().map(({ position }) => position)).toEqual([6, 7, 8, 9])
   journal.close()
-  await mustBeWhole(data)
+  await expectDataIntact(data)
 })
 
 test('a stop in the middle leaves the journal to the release', async () => {
@@ -103,7 +103,7 @@ test('a stop in the middle leaves the journal to the release', async () => {
   await app.stop()
   await refused
   expect([formatOf(data), homesIn(data.dataDir)]).toEqual([2, []])
-  await mustBeWhole(data)
+  await expectDataIntact(data)
 })
 
 test('the command line reads a journal before the first start', async () => {
@@ -112,7 +112,7 @@ test('the command line reads a journal before the first start', async () => {
   expect(await localOutcome(dataDir, 'order.buy', 'acme', 'acme')).toEqual(answers.acme)
   expect(await localOutcome(dataDir, 'order.buy', 'default', 'waiting-1')).toMatchObject({ status: 'pending', position: 12 })
   expect(await localOutcome(dataDir, 'order.buy', 'default', 'acme')).toBeNull()
-  await expect(homeFile(dataDir)).rejects.toThrow('has the journal of an earlier version')
+  await expect(findHomeFile(dataDir)).rejects.toThrow('has the journal of an earlier version')
 })
 
 describe('a start is refused, and makes no home, when', () => {
@@ -147,7 +147,7 @@ describe('a start is refused, and makes no home, when', () => {
   test.for(Object.entries(cases))('%s', async ([, [change, code, message]]) => {
     const data = await files()
     change(data.dataDir)
-    await expect(started(data)).rejects.toMatchObject({ code, message: expect.stringContaining(message) })
+    await expect(startStoredApp(data)).rejects.toMatchObject({ code, message: expect.stringContaining(message) })
     expect(homesIn(data.dataDir)).toEqual([])
   })
 })
@@ -157,10 +157,10 @@ describe('after the takeover', () => {
     for (const end of ['', '-wal']) copyFileSync(join(from, name + end), join(to, name + end))
   }
 
-  async function takenOver(layout: Layout): Promise<[data: Stored, backup: string]> {
-    const [data, backup] = [await stored('0.1.0', layout), newFolder()]
+  async function takenOver(layout: Layout): Promise<[data: StoredApp, backup: string]> {
+    const [data, backup] = [await loadStoredApp('0.1.0', layout), newFolder()]
     cpSync(data.dataDir, backup, { recursive: true })
-    await (await started(data)).app.stop()
+    await (await startStoredApp(data)).app.stop()
     return [data, backup]
   }
 
@@ -170,19 +170,19 @@ describe('after the takeover', () => {
     copyFileSync(join(data.dataDir, 'journal.sqlite'), join(alone.dataDir, 'journal.sqlite'))
     expect(formatOf(alone)).not.toBe(2)
     rmSync(join(data.dataDir, 'journal.sqlite'))
-    await mustBeWhole(data)
+    await expectDataIntact(data)
   })
 
   test('a journal.sqlite that cannot be read stops no start', async () => {
     const [data] = await takenOver('files')
     writeFileSync(join(data.dataDir, 'journal.sqlite'), 'x'.repeat(4096))
-    await mustBeWhole(data)
+    await expectDataIntact(data)
   })
 
   test('a copy of the journal that is put back is refused, and left as it is', async () => {
     const [data, backup] = await takenOver('files')
     copy(backup, data.dataDir, 'journal.sqlite')
-    await expect(started(data)).rejects.toThrow('a copy that was put back')
+    await expect(startStoredApp(data)).rejects.toThrow('a copy that was put back')
     expect(formatOf(data)).toBe(2)
   })
 
@@ -190,12 +190,12 @@ describe('after the takeover', () => {
     const [data] = await takenOver('files')
     for (const end of ['', '-wal', '-shm']) rmSync(join(data.dataDir, `home.sqlite${end}`), { force: true })
     for (const name of ['stock', 'orders']) tamper(data.dataDir, name, 'drop table headrace_home')
-    await expect(started(data)).rejects.toThrow('drop its table headrace_partition')
+    await expect(startStoredApp(data)).rejects.toThrow('drop its table headrace_partition')
   })
 })
 
 test('apps that used one journal in turn both get their ids', async () => {
-  const data = await stored('0.1.0', 'file')
+  const data = await loadStoredApp('0.1.0', 'file')
   tamper(data.dataDir, 'journal', "insert into file values ('other', 'other.sqlite', 0)")
   const [identity] = rowsIn(data.dataDir, 'journal', "select value from meta where name = 'deployment'")
   tamper(
@@ -203,24 +203,24 @@ test('apps that used one journal in turn both get their ids', async () => {
     'other',
     `create table headrace_partition (scope primary key, epoch, batch); insert into headrace_partition values ('${identity}/other', 1, 0)`,
   )
-  await mustBeWhole(data)
+  await expectDataIntact(data)
   tamper(data.dataDir, 'journal', 'delete from redo')
-  const { app, buy } = await started(data, { STOCK: 'other' }, { name: 'other' })
+  const { app, buy } = await startStoredApp(data, { STOCK: 'other' }, { name: 'other' })
   expect(await app.submit(buy, inputs.sold, { id: 'sold' })).toEqual(data.answers.sold)
 })
 
 test('another app in the same directory leaves the journal alone, also with a command of the same name', async () => {
   const data = await files()
-  const heard = notices()
-  const other = await started(data, { STOCK: 'outlet', ORDERS: 'outlet' }, { name: 'outlet', events: undefined })
+  const messages = notices()
+  const other = await startStoredApp(data, { STOCK: 'outlet', ORDERS: 'outlet' }, { name: 'outlet', events: undefined })
   await other.app.stop()
-  expect(heard).toEqual([expect.stringContaining('is left alone')])
-  await mustBeWhole(data)
+  expect(messages).toEqual([expect.stringContaining('is left alone')])
+  await expectDataIntact(data)
 })
 
 describe('where a version has run that ignored the journal', () => {
   /** Its positions begin at 1 again. */
-  async function withRoomForRows(): Promise<Stored> {
+  async function storedWithFreePositions(): Promise<StoredApp> {
     const data = await files()
     for (const [name, table] of Object.entries({ stock: 'moves', orders: 'orders' }))
       tamper(data.dataDir, name, `update ${table} set position = position + 100`)
@@ -228,16 +228,16 @@ describe('where a version has run that ignored the journal', () => {
   }
 
   /** As after a stop, where the files have every batch. */
-  async function stopped(): Promise<Stored> {
-    const data = await withRoomForRows()
+  async function stopped(): Promise<StoredApp> {
+    const data = await storedWithFreePositions()
     tamper(data.dataDir, 'journal', 'delete from redo')
     return data
   }
 
   /** That version left the tables of the release in the files. */
   async function ignoring(
-    data: Stored,
-    use: (opened: Awaited<ReturnType<typeof started>>) => Promise<unknown>,
+    data: StoredApp,
+    use: (opened: Awaited<ReturnType<typeof startStoredApp>>) => Promise<unknown>,
     before?: () => unknown,
   ): Promise<void> {
     const each = (sql: string): void => ['stock', 'orders'].forEach((name) => void tamper(data.dataDir, name, sql))
@@ -255,7 +255,7 @@ describe('where a version has run that ignored the journal', () => {
     const data = await withManyOutcomes()
     tamper(data.dataDir, 'journal', 'delete from redo')
     await ignoring(data, ({ app, buy }) => app.submit(buy, inputs.refused, { id: 'other' }))
-    const { app, buy } = await started(data, {}, { outcomesMax: 9_000 })
+    const { app, buy } = await startStoredApp(data, {}, { outcomesMax: 9_000 })
     expect(await app.submit(buy, inputs.refused, { id: 'new' })).toMatchObject({ status: 'rejected' })
   })
 
@@ -266,7 +266,7 @@ describe('where a version has run that ignored the journal', () => {
     const seen = await readHome(shop(data.environment).app, data.dataDir)
     await seen?.close()
     expect(seen?.log.name).toBe('journal')
-    await mustBeWhole(data)
+    await expectDataIntact(data)
   })
 
   test('a home that took commands gets the ids that it lacks, once, and what waited as dead letters', async () => {
@@ -275,18 +275,27 @@ describe('where a version has run that ignored the journal', () => {
       await app.submit(buy, inputs['waiting-1'], { id: 'waiting-1' })
       await app.submit(buy, { sku: 'a', units: 1 }, { id: 'refused' })
     })
-    const heard = notices()
-    await (await started(data)).app.stop()
-    expect(heard[0]).toMatch(/applied twice.*still waiting: 8\./)
+    const messages = notices()
+    await (await startStoredApp(data)).app.stop()
+    expect(messages[0]).toMatch(/applied twice.*still waiting: 8\./)
     // As after a kill before it was marked as taken.
     tamper(data.dataDir, 'journal', "update meta set value = 3 where name = 'format'")
-    const { app, buy, all } = await started(data)
+    const { app, buy, all } = await startStoredApp(data)
     expect(await app.submit(buy, inputs.sold, { id: 'sold' })).toEqual(data.answers.sold)
     expect(await app.submit(buy, { sku: 'a', units: 1 }, { id: 'refused' })).toMatchObject({ status: 'committed', position: 2 })
-    const letters = new Map((await app.deadLetters.list()).map(({ id, position }) => [id.split('/')[2], position]))
-    expect([...letters.keys()]).toEqual(['dead', 'skipped', 'behind-1', 'behind-2', 'retried', 'after-retry', 'waiting-2', 'waiting-3'])
+    const deadLetterPositions = new Map((await app.deadLetters.list()).map(({ id, position }) => [id.split('/')[2], position]))
+    expect([...deadLetterPositions.keys()]).toEqual([
+      'dead',
+      'skipped',
+      'behind-1',
+      'behind-2',
+      'retried',
+      'after-retry',
+      'waiting-2',
+      'waiting-3',
+    ])
     for (const id of ['dead', 'waiting-2'] as const) {
-      await app.deadLetters.redrive(letters.get(id) as number)
+      await app.deadLetters.redrive(deadLetterPositions.get(id) as number)
       expect(await app.submit(buy, inputs[id], { id })).toMatchObject({ status: 'committed' })
     }
     expect((await app.query(all, {})).orders).toEqual(['waiting-1', 'refused', 'dead', 'waiting-2', 'sold', 'acme'])
@@ -303,7 +312,7 @@ describe('where a version has run that ignored the journal', () => {
       },
       fail,
     )
-    const { app, buy, all } = await started(data)
+    const { app, buy, all } = await startStoredApp(data)
     expect(await app.deadLetters.redrive(1)).toBe('decided')
     expect(await app.submit(buy, inputs.sold, { id: 'sold' })).toEqual(data.answers.sold)
     expect(await app.submit(buy, inputs.acme, { id: 'acme', tenant: 'acme' })).toEqual(data.answers.acme)
@@ -312,11 +321,11 @@ describe('where a version has run that ignored the journal', () => {
   })
 
   test('a journal whose last batch the files never got is left alone, so that nobody is told of that batch', async () => {
-    const data = await withRoomForRows()
+    const data = await storedWithFreePositions()
     await ignoring(data, ({ app, buy }) => app.submit(buy, inputs.sold, { id: 'other' }))
-    const heard = notices()
-    const { app, buy, all } = await started(data)
-    expect(heard).toEqual([expect.stringMatching(/left alone.*stock, orders.*Keep the file/)])
+    const messages = notices()
+    const { app, buy, all } = await startStoredApp(data)
+    expect(messages).toEqual([expect.stringMatching(/left alone.*stock, orders.*Keep the file/)])
     await app.submit(buy, inputs.decided, { id: 'decided' })
     expect((await app.query(all, {})).orders).toContain('decided')
   })

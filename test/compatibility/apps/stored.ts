@@ -13,7 +13,7 @@ import { environmentOf, type Layout } from './layouts.ts'
 import { inputs, waiting } from './orders.ts'
 import { shop } from './shop.ts'
 
-export interface Stored {
+export interface StoredApp {
   readonly dataDir: string
   readonly environment: Record<string, string>
   /** What the release has answered. */
@@ -21,7 +21,7 @@ export interface Stored {
 }
 
 /** Names of prepared transactions are those of a whole server: tests that take one layout with servers cannot run side by side. */
-export async function stored(release: Release, layout: Layout): Promise<Stored> {
+export async function loadStoredApp(release: Release, layout: Layout): Promise<StoredApp> {
   const folder = join(import.meta.dirname, '..', release, 'apps', layout)
   const dataDir = newFolder()
   cpSync(folder, dataDir, { recursive: true, filter: (path) => !/\.(?:sql|json)$/.test(path) })
@@ -35,7 +35,11 @@ export async function stored(release: Release, layout: Layout): Promise<Stored> 
 }
 
 /** It is stopped when the test has ended. */
-export async function started({ environment }: Pick<Stored, 'environment'>, more: Record<string, string> = {}, options: object = {}) {
+export async function startStoredApp(
+  { environment }: Pick<StoredApp, 'environment'>,
+  more: Record<string, string> = {},
+  options: object = {},
+) {
   const opened = shop({ ...environment, ...more }, options)
   onTestFinished(() => opened.app.stop())
   await opened.app.start()
@@ -43,15 +47,15 @@ export async function started({ environment }: Pick<Stored, 'environment'>, more
 }
 
 /** Every id, outcome, waiting command, dead letter and event is there once, and the app goes on. `since`: orders that were placed after it was stored. */
-export async function mustBeWhole(data: Stored, more: Record<string, string> = {}, since: readonly string[] = []): Promise<void> {
+export async function expectDataIntact(data: StoredApp, more: Record<string, string> = {}, since: readonly string[] = []): Promise<void> {
   const { answers, dataDir } = data
-  const { app, buy, gift, book, all } = await started(data, more)
+  const { app, buy, gift, book, all } = await startStoredApp(data, more)
   const counts = async () => (await app.status()).counts
   await expect.poll(counts).toMatchObject({ waiting: 2, parked: 2, dead: 2, blockedKeys: 1, events: 0, outcomes: 11 + since.length })
-  for (const [id, answer] of Object.entries(answers) as [keyof typeof answers, Outcome][]) {
-    const [command, how] = [id === 'skipped' ? gift : buy, { id, tenant: id === 'acme' ? id : 'default' }]
-    expect(JSON.stringify(await app.submit(command, inputs[id], how))).toBe(JSON.stringify(answer))
-    await expect(app.submit(command, { sku: 'other', units: 1 }, how)).rejects.toMatchObject({ code: 'id-reused' })
+  for (const [id, outcome] of Object.entries(answers) as [keyof typeof answers, Outcome][]) {
+    const [command, submitOptions] = [id === 'skipped' ? gift : buy, { id, tenant: id === 'acme' ? id : 'default' }]
+    expect(JSON.stringify(await app.submit(command, inputs[id], submitOptions))).toBe(JSON.stringify(outcome))
+    await expect(app.submit(command, { sku: 'other', units: 1 }, submitOptions)).rejects.toMatchObject({ code: 'id-reused' })
   }
   expect(await app.submit(book, inputs.retried, { id: 'retried' })).toMatchObject({ position: 8, result: { left: 9 } })
   expect(await app.submit(buy, inputs.decided, { id: 'decided' })).toMatchObject({ position: 11, result: { left: 9 } })
@@ -72,7 +76,7 @@ export async function mustBeWhole(data: Stored, more: Record<string, string> = {
 
   const queue = createQueue({ engine: sqliteQueue({ file: join(dataDir, 'events.queue') }) })
   onTestFinished(() => queue.close())
-  const heard: string[] = []
-  await queue.consumer.run<{ id: string }>('placed', ({ value }) => void heard.push(value.id))
-  await expect.poll(() => heard.toSorted()).toEqual(later.toSorted())
+  const received: string[] = []
+  await queue.consumer.run<{ id: string }>('placed', ({ value }) => void received.push(value.id))
+  await expect.poll(() => received.toSorted()).toEqual(later.toSorted())
 }

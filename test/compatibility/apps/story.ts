@@ -4,7 +4,7 @@ import { setTimeout } from 'node:timers/promises'
 import { inputs, waiting } from './orders.ts'
 import { shop } from './shop.ts'
 
-const [part, answersFile = ''] = process.argv.slice(2)
+const [part, outcomesFile = ''] = process.argv.slice(2)
 
 // Long ago, so that its retries are due on every machine.
 const { now } = Date
@@ -23,14 +23,14 @@ const options = { batchCommandsMax: 1, retryBaseMs: 60_000, retryMaxMs: 60_000, 
 const { app, buy, gift, book } = shop(process.env, options, before)
 await app.start()
 if (part === 'first') {
-  const answers = {
+  const outcomes = {
     sold: await app.submit(buy, inputs.sold, { id: 'sold' }),
     refused: await app.submit(buy, inputs.refused, { id: 'refused' }),
     acme: await app.submit(buy, inputs.acme, { id: 'acme', tenant: 'acme' }),
     dead: await app.submit(buy, inputs.dead, { id: 'dead' }),
     skipped: await app.submit(gift, inputs.skipped, { id: 'skipped' }),
   }
-  writeFileSync(answersFile, `${JSON.stringify(answers, null, 2)}\n`)
+  writeFileSync(outcomesFile, `${JSON.stringify(outcomes, null, 2)}\n`)
   await setTimeout(4_500)
   for (const id of ['behind-1', 'behind-2'] as const) await app.enqueue(buy, inputs[id], { id })
   await app.enqueue(book, inputs.retried, { id: 'retried' })

@@ -32,7 +32,7 @@ async function storedBroker(release: Release, change = (body: string) => body): 
   const { declarations, messages } = storedJson<Broker>(release, 'queues/rabbitmq.json')
   const connection = await amqp.connect(url)
   const channel = await connection.createConfirmChannel()
-  for (const [method, ...given] of declarations) await channel[method](...given)
+  for (const [method, ...args] of declarations) await channel[method](...args)
   for (const { queue, body, properties } of messages) channel.sendToQueue(queue, Buffer.from(change(body)), properties)
   await channel.waitForConfirms()
   await connection.close()

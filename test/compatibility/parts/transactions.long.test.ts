@@ -119,9 +119,9 @@ describeOn(['postgres', 'mariadb'], 'the tables of coordinators', () => {
          grant select, insert, delete on headrace_branch, headrace_decision to ${account}; grant select, insert, update on headrace_partition to ${account}`,
       )
       const stock = await stockAt(Object.assign(new URL(url), { username: account }).href)
-      const told = expect.stringContaining('Run headrace migrate')
-      expect(await errorsOf(stock)).toMatchObject([{ name: 'tables', remedy: told }])
-      await expect(stock.raiseEpochs(epochsOf(release, 8))).rejects.toMatchObject({ code: 'tables-outdated', message: told })
+      const migrateHint = expect.stringContaining('Run headrace migrate')
+      expect(await errorsOf(stock)).toMatchObject([{ name: 'tables', remedy: migrateHint }])
+      await expect(stock.raiseEpochs(epochsOf(release, 8))).rejects.toMatchObject({ code: 'tables-outdated', message: migrateHint })
       await runSql(url, stock.migration())
       expect(await errorsOf(stock, true)).toEqual([])
       await stock.raiseEpochs(epochsOf(release, 8))

@@ -62,8 +62,8 @@ function linesOf(name: string, tables: Tables): [string, string][] {
 it('no step has changed: a change of tables or functions is a new step at the end', () => {
   const today = Object.fromEntries(subjects.flatMap(([name, tables]) => linesOf(name, tables)))
   // Functions of an earlier version are replaced by those of today.
-  const kept = Object.entries(digests).filter(([line]) => line in today || !line.endsWith(', functions'))
-  expect(today).toEqual(Object.fromEntries(kept))
+  const expectedDigests = Object.entries(digests).filter(([line]) => line in today || !line.endsWith(', functions'))
+  expect(today).toEqual(Object.fromEntries(expectedDigests))
 })
 
 it.each(subjects)('the versions of %s begin at 1 and rise', (name, { steps }) => {

@@ -6,12 +6,12 @@ import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { hasColumn, mysqlScript, selectVersion } from '../../../src/connections/mysql/migration-steps.ts'
 import { postgresRecord, postgresScript } from '../../../src/connections/postgres/migration-steps.ts'
-import { lacksSteps, sqliteScript, sqliteVersion, stepsSetUp, takeSqliteSteps } from '../../../src/connections/sqlite/migration-steps.ts'
+import { lacksSteps, sqliteScript, sqliteVersion, stepsSetUp, runSqliteSteps } from '../../../src/connections/sqlite/migration-steps.ts'
 import { setUpFile } from '../../../src/connections/sqlite/file.ts'
-import { madeTables, type Step, type Tables } from '../../../src/connections/migration-steps.ts'
+import { createdTables, type Step, type Tables } from '../../../src/connections/migration-steps.ts'
 import { sqlite } from '../../../src/entries/sqlite.ts'
 import { openSqliteHome } from '../../../src/home/sqlite/start.ts'
-import { homeTables, sideTables } from '../../../src/home/sqlite/tables.ts'
+import { homeTables, secondaryTables } from '../../../src/home/sqlite/tables.ts'
 import { outboxTables } from '../../../src/connections/user-tables/inbox-outbox.ts'
 import { newDatabase } from '../../support/shared-servers.ts'
 import { runSql } from '../dumps.ts'
@@ -166,7 +166,7 @@ describe('the tables in sqlite', () => {
       expect(lacksSteps(other, withStep(tables), file)).toBe(true)
       setUpTables(one, withStep(tables), file)
       other.exec('begin immediate')
-      takeSqliteSteps(other, withStep(tables), file)
+      runSqliteSteps(other, withStep(tables), file)
       other.exec('commit')
       expect([sqliteVersion(other, tables), hasStep(shapeInFile(other), tables)]).toEqual([further, true])
       expect(() => setUpTables(one, tables, file)).toThrow(/newer version/)
@@ -178,7 +178,7 @@ describe('the tables in sqlite', () => {
     database.exec(sqliteScript(outboxTables.sqlite).split(';')[0] ?? '')
     setUpTables(database, outboxTables.sqlite, 'memory')
     expect(
-      madeTables(outboxTables.sqlite).filter(({ name }) => !shapeInFile(database).some((line) => line.startsWith(`${name} `))),
+      createdTables(outboxTables.sqlite).filter(({ name }) => !shapeInFile(database).some((line) => line.startsWith(`${name} `))),
     ).toEqual([])
   })
 
@@ -195,9 +195,9 @@ describe('the tables in sqlite', () => {
     const paths = copyOf('0.2.0', ['apps/files/orders.sqlite', 'apps/files/stock.sqlite'])
     const fileOf = (path = '') => ({ name: basename(path, '.sqlite'), path, schema: null })
     const options = { home: fileOf(paths[0]), others: [fileOf(paths[1])], servers: [], outcomeRetentionMs: 60_000, queue: null }
-    for (const tables of [homeTables, sideTables]) addStep(tables)
+    for (const tables of [homeTables, secondaryTables]) addStep(tables)
     for (const _ of [1, 2]) await (await openSqliteHome(options)).close()
-    for (const [place, tables] of [homeTables, sideTables].entries()) {
+    for (const [place, tables] of [homeTables, secondaryTables].entries()) {
       const database = closedAtEnd(new DatabaseSync(paths[place] ?? ''))
       expect([sqliteVersion(database, tables), hasStep(shapeInFile(database), tables)]).toEqual([further, true])
     }

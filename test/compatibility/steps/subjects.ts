@@ -1,9 +1,9 @@
 /** All tables that Headrace owns, by engine and subject, and the file in the folder of a release that has them. */
 import type { Tables, TablesByEngine } from '../../../src/connections/migration-steps.ts'
-import { ownTablesIn as ownInMysql } from '../../../src/databases/mysql/system-tables/tables.ts'
-import { ownTables as ownInPostgres } from '../../../src/databases/postgres/system-tables/tables.ts'
-import { ownTables as ownInSqlite } from '../../../src/databases/sqlite/system-tables/tables.ts'
-import { homeTables, sideTables } from '../../../src/home/sqlite/tables.ts'
+import { systemTablesIn as ownInMysql } from '../../../src/databases/mysql/system-tables/tables.ts'
+import { systemTables as ownInPostgres } from '../../../src/databases/postgres/system-tables/tables.ts'
+import { systemTables as ownInSqlite } from '../../../src/databases/sqlite/system-tables/tables.ts'
+import { homeTables, secondaryTables } from '../../../src/home/sqlite/tables.ts'
 import { lockTables as locksInPostgres } from '../../../src/lock/postgres/sql.ts'
 import { lockTables as locksInSqlite } from '../../../src/lock/sqlite/tables.ts'
 import { fenceTables } from '../../../src/connections/user-tables/fence.ts'
@@ -38,7 +38,7 @@ export const storedIn = (schema: string): Readonly<Record<Engine, Readonly<Recor
     'parts/queues/queue.sqlite': { queue: queueInSqlite },
     'parts/locks/locks.sqlite': { locks: locksInSqlite, fence: fenceTables.sqlite },
     'apps/files/orders.sqlite': { home: homeTables },
-    'apps/files/stock.sqlite': { 'beside home': sideTables },
+    'apps/files/stock.sqlite': { 'beside home': secondaryTables },
   },
 })
 

@@ -22,7 +22,7 @@ import { isForeign, isPrivate } from './declarations.ts'
 
 export type Flow = 'in' | 'out'
 
-const against = (flow: Flow): Flow => (flow === 'in' ? 'out' : 'in')
+const oppositeFlow = (flow: Flow): Flow => (flow === 'in' ? 'out' : 'in')
 /** A generic type can unfold for ever; deeper in itself than this it shows nothing new. */
 const unfoldingsMax = 3
 const textLengthMax = 80
@@ -90,15 +90,15 @@ export class Comparison {
     const symbol = this.#declarationOf(old)
     if (symbol !== undefined) this.flows.set(symbol, (this.flows.get(symbol) ?? new Set<Flow>()).add(flow))
     if (old === now) return []
-    const [given, taken] = flow === 'out' ? [now, old] : [old, now]
-    if (taken.flags & (TypeFlags.Any | TypeFlags.Unknown) || given.flags & TypeFlags.Never || now.flags & TypeFlags.Any) return []
-    if (symbol === undefined) return this.#remembered(old, now, flow, place)
+    const [source, target] = flow === 'out' ? [now, old] : [old, now]
+    if (target.flags & (TypeFlags.Any | TypeFlags.Unknown) || source.flags & TypeFlags.Never || now.flags & TypeFlags.Any) return []
+    if (symbol === undefined) return this.#compareMemoized(old, now, flow, place)
     if (this.#path.filter((each) => each === symbol).length >= unfoldingsMax) return []
     this.#path.push(symbol)
     // Where the sort of the value has changed, the fault is with the place that names the type.
     const sorts = membersOf(old).map((type) => this.#sortOf(type))
     const isSameSort = membersOf(now).every((type) => sorts.includes(this.#sortOf(type)))
-    const found = this.#remembered(old, now, flow, isSameSort ? symbol.name : place)
+    const found = this.#compareMemoized(old, now, flow, isSameSort ? symbol.name : place)
     this.#path.pop()
     return found
   }
@@ -114,7 +114,7 @@ export class Comparison {
   }
 
   /** A pair that is met again within itself fits there. */
-  #remembered(old: ts.Type, now: ts.Type, flow: Flow, place: string): string[] {
+  #compareMemoized(old: ts.Type, now: ts.Type, flow: Flow, place: string): string[] {
     const byNow = this.#known.get(old) ?? new Map<ts.Type, Map<string, string[]>>()
     const byPlace = byNow.get(now) ?? new Map<string, string[]>()
     this.#known.set(old, byNow.set(now, byPlace))
@@ -138,19 +138,20 @@ export class Comparison {
     if (olds !== null && nows !== null && old.flags === now.flags && olds.length === nows.length)
       return olds.flatMap((each, at) => this.of(each, nows[at] as ts.Type, flow, place))
     // A value that the user gets may gain members, and so may become an intersection of the old type with others.
-    const kept = flow === 'out' && nows !== null && now.isIntersection() ? now.types.find(({ flags }) => flags === old.flags) : undefined
-    if (kept !== undefined) return this.of(old, kept, flow, place)
-    const [given, taken] = flow === 'out' ? [now, old] : [old, now]
+    const matchingPart =
+      flow === 'out' && nows !== null && now.isIntersection() ? now.types.find(({ flags }) => flags === old.flags) : undefined
+    if (matchingPart !== undefined) return this.of(old, matchingPart, flow, place)
+    const [source, target] = flow === 'out' ? [now, old] : [old, now]
     if (olds !== null || nows !== null || !isObject(old) || !isObject(now))
-      return checker.isTypeAssignableTo(given, taken) ? [] : this.#changed(old, now, place)
+      return checker.isTypeAssignableTo(source, target) ? [] : this.#changed(old, now, place)
     const isList = checker.isArrayType(old) && checker.isArrayType(now)
-    if (isList && given.symbol.name === 'ReadonlyArray' && taken.symbol.name === 'Array') return this.#changed(old, now, place)
+    if (isList && source.symbol.name === 'ReadonlyArray' && target.symbol.name === 'Array') return this.#changed(old, now, place)
     if (isList || (targetOf(old) !== null && targetOf(old) === targetOf(now))) {
       const [oldArguments = [], nowArguments = []] = [old, now].map((type) => checker.getTypeArguments(type as ts.TypeReference))
       return oldArguments.flatMap((each, at) => this.of(each, nowArguments[at] ?? each, flow, isList ? `${place}[]` : place))
     }
     if ([old, now].some((type) => targetOf(type) !== null && (isForeignSymbol(type.getSymbol()) || checker.isTupleType(type))))
-      return checker.isTypeAssignableTo(given, taken) ? [] : this.#changed(old, now, place)
+      return checker.isTypeAssignableTo(source, target) ? [] : this.#changed(old, now, place)
     return flow === 'in' && this.#isHandle(old, now) ? [] : this.#objects(old, now, flow, place)
   }
 
@@ -179,35 +180,35 @@ export class Comparison {
   /** Each kind of value that is given needs a kind that takes it. */
   #unions(old: ts.Type, now: ts.Type, flow: Flow, place: string): string[] {
     const [oldRest, nowRest] = [old, now].map((type) => this.#checker.getNonNullableType(type)) as [ts.Type, ts.Type]
-    const [given, taken] = flow === 'out' ? [membersOf(now), membersOf(old)] : [membersOf(old), membersOf(now)]
-    const unfit = (type: ts.Type): string[] => [`type ${place}: ${flow === 'out' ? 'can be' : 'no longer takes'} ${this.#text(type)}`]
+    const [sources, targets] = flow === 'out' ? [membersOf(now), membersOf(old)] : [membersOf(old), membersOf(now)]
+    const mismatch = (type: ts.Type): string[] => [`type ${place}: ${flow === 'out' ? 'can be' : 'no longer takes'} ${this.#text(type)}`]
     const isEmpty = (type: ts.Type): boolean => (type.flags & (TypeFlags.Null | absent)) !== 0
     if (oldRest !== old && oldRest.isUnion() && this.#declarationOf(oldRest) !== undefined) {
-      const lost = given.filter((type) => isEmpty(type) && !taken.some((other) => this.#checker.isTypeAssignableTo(type, other)))
-      return [...lost.flatMap(unfit), ...this.of(oldRest, nowRest, flow, place)]
+      const lost = sources.filter((type) => isEmpty(type) && !targets.some((other) => this.#checker.isTypeAssignableTo(type, other)))
+      return [...lost.flatMap(mismatch), ...this.of(oldRest, nowRest, flow, place)]
     }
     const names = membersOf(old).filter((type) => type.isStringLiteral())
     const lost = names.filter((name) => !membersOf(now).some((type) => this.#checker.isTypeAssignableTo(name, type)))
-    const found = given.flatMap((type) => {
-      if (taken.includes(type) || (type.isStringLiteral() && (flow === 'in' || names.length > 1))) return []
+    const found = sources.flatMap((type) => {
+      if (targets.includes(type) || (type.isStringLiteral() && (flow === 'in' || names.length > 1))) return []
       const breaksWith = (other: ts.Type): string[] =>
         flow === 'out' ? this.of(other, type, flow, place) : this.of(type, other, flow, place)
-      const isNamesake = (other: ts.Type): boolean => other.getSymbol()?.name === type.getSymbol()?.name
+      const hasSameName = (other: ts.Type): boolean => other.getSymbol()?.name === type.getSymbol()?.name
       // First, since a try with a stranger would note flows within it that no value takes.
-      if (taken.some((other) => isNamesake(other) && breaksWith(other).length === 0)) return []
-      const tries = taken.map((other) => ({ other, breaks: breaksWith(other) }))
-      if (tries.some(({ breaks }) => breaks.length === 0)) return []
+      if (targets.some((other) => hasSameName(other) && breaksWith(other).length === 0)) return []
+      const candidates = targets.map((other) => ({ other, breaks: breaksWith(other) }))
+      if (candidates.some(({ breaks }) => breaks.length === 0)) return []
       const isLone = !isEmpty(type) && !oldRest.isUnion() && !nowRest.isUnion()
-      const akin = tries.filter(({ other }) => (isLone ? !isEmpty(other) : this.#areAkin(type, other)))
-      const namesakes = akin.filter(({ other }) => isNamesake(other))
-      return akin.length === 0 ? unfit(type) : shortest((namesakes.length > 0 ? namesakes : akin).map(({ breaks }) => breaks))
+      const similar = candidates.filter(({ other }) => (isLone ? !isEmpty(other) : this.#areSimilar(type, other)))
+      const sameNamed = similar.filter(({ other }) => hasSameName(other))
+      return similar.length === 0 ? mismatch(type) : shortest((sameNamed.length > 0 ? sameNamed : similar).map(({ breaks }) => breaks))
     })
     // A program that compares with a name that is gone no longer compiles.
     return [...found, ...lost.map((name) => `type ${place}: no longer has ${this.#text(name)}`)]
   }
 
   /** Whether two members of unions are meant as the same: objects of one sort that no tag tells apart. */
-  #areAkin(one: ts.Type, other: ts.Type): boolean {
+  #areSimilar(one: ts.Type, other: ts.Type): boolean {
     const checker = this.#checker
     if (!isObject(one) || this.#sortOf(one) !== this.#sortOf(other)) return false
     return one.getProperties().every((property) => {
@@ -272,17 +273,17 @@ export class Comparison {
 
   #overload(old: ts.Signature, nows: readonly ts.Signature[], overloads: number, flow: Flow, place: string): string[] {
     const isOwn = (found: string): boolean => found.startsWith(`type ${place}(`) || found.startsWith(`type ${place}<`)
-    const tries = nows.map((now) => this.#signatures(old, now, flow, place))
+    const candidates = nows.map((now) => this.#signatures(old, now, flow, place))
     // Breaks within the types that it names do not make it another overload.
-    const same = tries.filter((found) => !found.some(isOwn))
-    if (same.length > 0 || overloads === 1) return shortest(same.length > 0 ? same : tries)
+    const same = candidates.filter((found) => !found.some(isOwn))
+    if (same.length > 0 || overloads === 1) return shortest(same.length > 0 ? same : candidates)
     const parameters = old.parameters.map((each) => `${each.name}: ${this.#text(this.#checker.getTypeOfSymbol(each))}`)
     return [`type ${place}: lacks the overload (${parameters.join(', ')})`]
   }
 
   #signatures(old: ts.Signature, now: ts.Signature, flow: Flow, place: string): string[] {
     const checker = this.#checker
-    const found = this.#typeParameters(old.typeParameters ?? [], now.typeParameters ?? [], against(flow), place)
+    const found = this.#typeParameters(old.typeParameters ?? [], now.typeParameters ?? [], oppositeFlow(flow), place)
     const nodeOf = (symbol: ts.Symbol | undefined) => symbol?.valueDeclaration as ts.ParameterDeclaration | undefined
     const isRest = (symbol: ts.Symbol | undefined): boolean => nodeOf(symbol)?.dotDotDotToken !== undefined
     const isNeeded = (symbol: ts.Symbol | undefined): boolean => symbol !== undefined && !isRest(symbol) && !nodeOf(symbol)?.questionToken
@@ -294,11 +295,11 @@ export class Comparison {
       else if (was !== undefined && is !== undefined) {
         const typeOf = (signature: ts.Signature, symbol: ts.Symbol): ts.Type =>
           isRest(was) === isRest(is) ? checker.getTypeOfSymbol(symbol) : signature.getTypeParameterAtPosition(at)
-        const given = plain(typeOf(now, is))
+        const currentType = plain(typeOf(now, is))
         // A function of the user knows a new type parameter by its constraint: the default is for those who call.
-        const isNew = flow === 'in' && now.typeParameters?.slice(old.typeParameters?.length ?? 0).includes(given) === true
-        const seen = isNew ? (given.getConstraint() ?? checker.getUnknownType()) : given
-        found.push(...this.of(typeOf(old, was), seen, against(flow), argument))
+        const isNew = flow === 'in' && now.typeParameters?.slice(old.typeParameters?.length ?? 0).includes(currentType) === true
+        const seen = isNew ? (currentType.getConstraint() ?? checker.getUnknownType()) : currentType
+        found.push(...this.of(typeOf(old, was), seen, oppositeFlow(flow), argument))
       }
     }
     const [was, is] = [old.getReturnType(), now.getReturnType()]

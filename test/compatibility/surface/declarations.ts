@@ -40,19 +40,19 @@ const options: ts.CompilerOptions = {
 const parsed = new Map<string, ts.SourceFile | undefined>()
 
 /** The entries of a package and, beside them, a file that is only in memory. */
-export function programOf(folder: string, beside: { readonly name: string; readonly text: string } | null = null): ts.Program {
+export function programOf(folder: string, virtualFile: { readonly name: string; readonly text: string } | null = null): ts.Program {
   const host = ts.createCompilerHost(options)
   const read = host.getSourceFile
   host.jsDocParsingMode = ts.JSDocParsingMode.ParseNone
   host.getCurrentDirectory = () => folder
   host.getSourceFile = (name, version) => {
-    if (name === beside?.name) return ts.createSourceFile(name, beside.text, version)
+    if (name === virtualFile?.name) return ts.createSourceFile(name, virtualFile.text, version)
     if (!name.includes('/node_modules/')) return read(name, version)
     if (!parsed.has(name)) parsed.set(name, read(name, version))
     return parsed.get(name)
   }
   const types = ts.sys.directoryExists(join(folder, 'node_modules/@types/node')) ? ['node'] : []
-  return ts.createProgram([...entriesOf(folder).values(), ...(beside === null ? [] : [beside.name])], { ...options, types }, host)
+  return ts.createProgram([...entriesOf(folder).values(), ...(virtualFile === null ? [] : [virtualFile.name])], { ...options, types }, host)
 }
 
 export function moduleOf(program: ts.Program, file: string): ts.Symbol | undefined {

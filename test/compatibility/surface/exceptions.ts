@@ -14,13 +14,15 @@ export function exceptionsIn(text: string): string[] {
   return text.split(/\n{2,}/).flatMap((block) => {
     const lines = block.split('\n').filter((line) => line !== '')
     if (lines.length > 0 && !/^# \S/.test(lines[0] as string)) throw new Error(`The exception '${lines[0]}' has no reason above it.`)
-    return lines.filter((line) => !line.startsWith('#')).flatMap(spelledOut)
+    return lines.filter((line) => !line.startsWith('#')).flatMap(expandBraces)
   })
 }
 
-function spelledOut(line: string): string[] {
+function expandBraces(line: string): string[] {
   const [braces, names] = /\{([^{}]+,[^{}]+)\}/.exec(line) ?? []
-  return braces === undefined || names === undefined ? [line] : names.split(/, */).flatMap((name) => spelledOut(line.replace(braces, name)))
+  return braces === undefined || names === undefined
+    ? [line]
+    : names.split(/, */).flatMap((name) => expandBraces(line.replace(braces, name)))
 }
 
 /** What fails the check: breaks that are not excused, and exceptions that excuse nothing. */

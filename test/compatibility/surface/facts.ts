@@ -33,15 +33,17 @@ export const factsText = (facts: Facts): string =>
     .join('')
 
 export const factsIn = (text: string): Facts =>
-  Object.fromEntries([...text.matchAll(/^(.+?): (\{.*\})$/gm)].map(([, subject, about]) => [subject, JSON.parse(about as string)]))
+  Object.fromEntries(
+    [...text.matchAll(/^(.+?): (\{.*\})$/gm)].map(([, subject, properties]) => [subject, JSON.parse(properties as string)]),
+  )
 
-const beyond = (some: unknown, others: unknown): string[] =>
+const difference = (some: unknown, others: unknown): string[] =>
   ((some ?? []) as string[]).filter((each) => !((others ?? []) as string[]).includes(each))
 
 /** How one property of a thing has become worse for its users. */
 function losses(property: string, was: unknown, is: unknown): string[] {
   const changed = [`${property} was ${JSON.stringify(was) ?? 'none'}, is ${JSON.stringify(is) ?? 'none'}`]
-  if (property === 'needs') return beyond(is, was).map((each) => `needs ${each} now`)
+  if (property === 'needs') return difference(is, was).map((each) => `needs ${each} now`)
   // A bound that is not there allows everything.
   if (/^(?:min|.+Min)$/.test(property)) return Number(is ?? -Infinity) > Number(was ?? -Infinity) ? changed : []
   if (/^(?:max|.+Max)$/.test(property)) return Number(is ?? Infinity) < Number(was ?? Infinity) ? changed : []
@@ -49,7 +51,7 @@ function losses(property: string, was: unknown, is: unknown): string[] {
   if (property === 'value' && is === 'optional') return []
   // An old name of an option has the default of the new one.
   if (was === undefined || (property === 'default' && is === undefined && typeof was === 'number')) return []
-  if (property !== 'default' && Array.isArray(was)) return beyond(was, is).map((each) => `${property} lack ${each}`)
+  if (property !== 'default' && Array.isArray(was)) return difference(was, is).map((each) => `${property} lack ${each}`)
   return isDeepStrictEqual(was, is) ? [] : changed
 }
 

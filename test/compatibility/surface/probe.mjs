@@ -83,14 +83,14 @@ async function addCommand(command, path) {
 async function addOptions(names) {
   const app = defineApp(definition())
   const takers = {
-    app: [(given) => defineApp({ ...definition(), ...given }), (name) => (app.definition?.options ?? app.options)[name]],
+    app: [(options) => defineApp({ ...definition(), ...options }), (name) => (app.definition?.options ?? app.options)[name]],
     server: [
-      (given) => createServer(app, { logLevel: 'silent', ...given }).close(),
+      (options) => createServer(app, { logLevel: 'silent', ...options }).close(),
       (name) => (edgeTable[name] ?? serverTable[name])?.default,
     ],
     plugin: [
-      async (given) => {
-        const server = fastify().register(headrace, { app, ...given })
+      async (options) => {
+        const server = fastify().register(headrace, { app, ...options })
         await server.ready()
         await server.close()
       },
@@ -151,12 +151,12 @@ async function addMetrics() {
     return registerMetric.call(this, metric)
   }
   const server = await serve(defineApp({ ...definition(), dataDir: 'served' }), { port: 0, logLevel: 'silent' })
-  const text = await (await ask(server.url, 'GET /metrics')).text()
+  const text = await (await sendRequest(server.url, 'GET /metrics')).text()
   for (const [, name, type] of text.matchAll(/^# TYPE (headrace_\w+) (\w+)/gm)) facts[`metric ${name}`] = { type, labels: labels.get(name) }
   await server.close()
 }
 
-function ask(url, request) {
+function sendRequest(url, request) {
   const [method, path] = request.split(' ')
   const command = { headers: { 'content-type': 'application/json', 'idempotency-key': 'first' }, body: '{"id":"a"}' }
   // A build that guards its admin routes by a key has written it here.
@@ -172,12 +172,14 @@ async function addNode(start) {
   void start(['start', 'app.mjs', '--port', '0', '--data', 'started', '--log-level', 'error'])
   const urlNow = () => `http://127.0.0.1:${lastServer.server.address().port}`
   const deadline = Date.now() + waitMsMax
-  while ((await refusalOf(async () => (await ask(urlNow(), 'GET /readyz')).ok || Promise.reject(new Error('not ready')))) !== null) {
+  while (
+    (await refusalOf(async () => (await sendRequest(urlNow(), 'GET /readyz')).ok || Promise.reject(new Error('not ready')))) !== null
+  ) {
     if (Date.now() > deadline) throw new Error('headrace start did not become ready.')
     await new Promise((resolve) => setTimeout(resolve, 50))
   }
   const url = urlNow()
-  const asked = [
+  const getPaths = [
     '/outcomes/write/first',
     '/outcomes/write/none',
     '/',
@@ -187,11 +189,11 @@ async function addNode(start) {
     '/admin/dead-letters',
     '/admin/blocked-keys',
   ]
-  for (const request of ['POST /commands/write', ...asked.map((path) => `GET ${path}`)]) {
-    const answer = await ask(url, request)
-    facts[`answer ${request}`] = { status: answer.status, fields: fieldsOf(await answer.json()) }
+  for (const request of ['POST /commands/write', ...getPaths.map((path) => `GET ${path}`)]) {
+    const response = await sendRequest(url, request)
+    facts[`answer ${request}`] = { status: response.status, fields: fieldsOf(await response.json()) }
   }
-  const { paths, components } = await (await ask(url, 'GET /openapi.json')).json()
+  const { paths, components } = await (await sendRequest(url, 'GET /openapi.json')).json()
   for (const [path, methods] of Object.entries(paths)) {
     for (const [method, { parameters = [] }] of Object.entries(methods)) {
       for (const each of parameters) {

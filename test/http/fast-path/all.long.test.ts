@@ -2,13 +2,13 @@
 import { readdirSync } from 'node:fs'
 import { afterAll, beforeAll, describe } from 'vitest'
 import { sampled } from '../../support/sample.ts'
-import { way } from '../path-selection.ts'
+import { pathSelection } from '../path-selection.ts'
 
 beforeAll(() => {
-  way.isShort = true
+  pathSelection.usesFastPath = true
 })
 afterAll(() => {
-  way.isShort = false
+  pathSelection.usesFastPath = false
 })
 
 const folder = new URL('..', import.meta.url)

@@ -3,22 +3,22 @@
  *
  * Their app answers with all that it was given, and only when the visit says so: each
  * side meets the same moments, and a visit takes a millisecond. With a real app the
- * ways are tried by `all.long.test.ts`.
+ * ways are tried by `all.standard.test.ts`.
  */
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 import { setImmediate, setTimeout } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
-import type { Served } from '../../../src/edge/contract.ts'
-import { type ServeOptions, serve, serveShort } from '../../../src/edge/server/serve.ts'
+import type { ServedApp } from '../../../src/edge/contract.ts'
+import { type ServeOptions, serve, serveWithFastPath } from '../../../src/edge/server/serve.ts'
 import type { AppDescription, Caller, CommandMessage, Link } from '../../../src/link/contract.ts'
 import { HeadraceError } from '../../../src/std/errors/errors.ts'
 import { afterTest } from '../../support/apps.ts'
 import { memoryLog } from '../memory-log.ts'
 import { commands, type Visit } from './requests.ts'
 
-export interface Seen {
-  readonly answers: string
+export interface Observation {
+  readonly responses: string
   readonly closed: boolean
   /** What the app was given, and what the log has. */
   readonly inside: readonly string[]
@@ -26,7 +26,7 @@ export interface Seen {
   readonly counted: Readonly<Record<string, number>>
 }
 
-function answer(message: CommandMessage, caller: Caller): void {
+function respond(message: CommandMessage, caller: Caller): void {
   const { command } = message
   const body = JSON.stringify({ message, more: command === 'order.long' ? 'ä'.repeat(9_000) : '' })
   const rateLimit = { policy: 'order/key', commands: 1, seconds: 1 }
@@ -36,7 +36,7 @@ function answer(message: CommandMessage, caller: Caller): void {
   else caller.settled({ status: command === 'order.fail' ? 'failed' : 'committed', body })
 }
 
-class Side {
+class TestServer {
   /** Requests that Node has read. */
   readByNode = 0
   #port = 0
@@ -44,12 +44,12 @@ class Side {
   #accepted: Socket | undefined
   #figures = async (): Promise<string> => '[]'
   readonly #memory = memoryLog()
-  readonly #given: string[] = []
+  readonly #received: string[] = []
   readonly #held: (() => void)[] = []
 
   async open(open: typeof serve, options: ServeOptions, identifies: boolean): Promise<this> {
     const nothing = async (): Promise<void> => {}
-    const served: Served = {
+    const served: ServedApp = {
       link: this.#link(identifies),
       apart: false,
       limits: { jsonDepthMax: 32, stopTimeoutMs: 100 },
@@ -79,18 +79,18 @@ class Side {
         return { tenant: 'default', caller: JSON.stringify(headers) }
       },
       take: (message, caller) => {
-        this.#given.push(JSON.stringify(message))
-        let isKept = false
+        this.#received.push(JSON.stringify(message))
+        let isPersisted = false
         if (message.command === 'order.invalid') caller.refused(new HeadraceError('input-invalid', `No ${message.input}`))
-        else this.#held.push(() => (isKept ? caller.kept() : answer(message, caller)))
+        else this.#held.push(() => (isPersisted ? caller.kept() : respond(message, caller)))
         return {
           keep: () => {
-            isKept = true
+            isPersisted = true
           },
         }
       },
       ask: async (message) => {
-        this.#given.push(JSON.stringify(message))
+        this.#received.push(JSON.stringify(message))
         await held()
         if (message.query === 'stock.broken') throw new Error('broken')
         return JSON.stringify(message)
@@ -106,7 +106,7 @@ class Side {
   }
 
   /** `pauseMs` is given to the network after each step. With `byStream` Node reads through the stream of the socket. */
-  async visit({ steps, end }: Visit, pauseMs: number, byStream = false): Promise<Seen> {
+  async visit({ steps, end }: Visit, pauseMs: number, byStream = false): Promise<Observation> {
     const client = connect({ port: this.#port, host: '127.0.0.1', allowHalfOpen: true, noDelay: true }).setEncoding('latin1')
     let text = ''
     let closed = false
@@ -135,24 +135,24 @@ class Side {
     await settle()
     if (byStream) this.#accepted?.on('data', () => {})
     const before = await this.#metrics()
-    for (const { piece, answered } of steps) {
+    for (const { piece, awaitsResponse } of steps) {
       if (closed) break
       client.write(piece, 'latin1')
       await settle()
-      if (answered) await release()
+      if (awaitsResponse) await release()
     }
     if (end === 'half-close') client.end()
     if (end === 'reset') client.resetAndDestroy()
     await settle()
     await release()
-    const seen = { answers: alike(text), closed }
+    const seen = { responses: normalizeResponses(text), closed }
     if (!client.destroyed) client.writableEnded ? client.destroy() : client.resetAndDestroy()
     await settle()
     await release()
     const logged = this.#memory.lines
       .splice(0)
       .map(({ level, message, fields }) => [level, message, fields['method'], fields['url']].join())
-    const inside = [...this.#given.splice(0), ...logged.filter((line) => !line.includes('Listening'))]
+    const inside = [...this.#received.splice(0), ...logged.filter((line) => !line.includes('Listening'))]
     // Single commands keep their order. Queries, lines and those whose caller takes time pass them by chance.
     const counted = Object.fromEntries((await this.#metrics()).map(([name, value], index) => [name, value - (before[index]?.[1] ?? 0)]))
     return {
@@ -164,7 +164,7 @@ class Side {
 }
 
 /** Without dates and ids of occurrences, and with the chunks of an answer joined: where they are cut depends on the moment. */
-function alike(text: string): string {
+function normalizeResponses(text: string): string {
   const mark = 'Transfer-Encoding: chunked\r\n\r\n'
   let joined = ''
   let at = 0
@@ -184,15 +184,15 @@ function alike(text: string): string {
     .replace(/urn:uuid:[\w-]{36}/g, 'urn')
 }
 
-export interface Sides {
-  readonly long: Side
-  readonly short: Side
+export interface ServerPair {
+  readonly standard: TestServer
+  readonly fast: TestServer
   /** What both saw. Where they differ, each has had all the time that the network needs. */
-  compare(visit: Visit): Promise<readonly [long: Seen, short: Seen]>
+  compare(visit: Visit): Promise<readonly [standard: Observation, fast: Observation]>
 }
 
 /** Limits that requests of `requests.ts` pass. */
-export const tight: ServeOptions = {
+export const tightLimits: ServeOptions = {
   headerBytesMax: 1_024,
   bodyBytesMax: 2_000,
   lineBytesMax: 500,
@@ -200,15 +200,15 @@ export const tight: ServeOptions = {
   bulkInFlightMax: 2,
 }
 
-export async function openSides(options: ServeOptions = {}, identifies = false): Promise<Sides> {
-  const long = await new Side().open(serve, options, identifies)
-  const short = await new Side().open(serveShort, options, identifies)
-  const both = async (visit: Visit, pauseMs: number, byStream = false): Promise<[Seen, Seen]> => {
-    return [await long.visit(visit, pauseMs, byStream), await short.visit(visit, pauseMs)]
+export async function openServerPair(options: ServeOptions = {}, identifies = false): Promise<ServerPair> {
+  const standard = await new TestServer().open(serve, options, identifies)
+  const fast = await new TestServer().open(serveWithFastPath, options, identifies)
+  const both = async (visit: Visit, pauseMs: number, byStream = false): Promise<[Observation, Observation]> => {
+    return [await standard.visit(visit, pauseMs, byStream), await fast.visit(visit, pauseMs)]
   }
   return {
-    long,
-    short,
+    standard,
+    fast,
     async compare(visit) {
       let seen = await both(visit, 0)
       if (!isDeepStrictEqual(...seen)) seen = await both(visit, 100)

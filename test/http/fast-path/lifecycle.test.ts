@@ -4,15 +4,15 @@ import { Server } from 'node:http'
 import type { Socket } from 'node:net'
 import { setTimeout } from 'node:timers/promises'
 import { describe, expect, test, vi } from 'vitest'
-import { type ServeOptions, serve, serveShort } from '../../../src/edge/server/serve.ts'
-import { ShortWay } from '../../../src/edge/fast-path/fast-path.ts'
+import { type ServeOptions, serve, serveWithFastPath } from '../../../src/edge/server/serve.ts'
+import { FastPath } from '../../../src/edge/fast-path/fast-path.ts'
 import { deferred } from '../../../src/std/async/deferred.ts'
-import { afterTest, Gates, heard, temporaryFolder } from '../../support/apps.ts'
+import { afterTest, Gates, collectEvents, temporaryFolder } from '../../support/apps.ts'
 import { useSteppedClock } from '../../support/stepped-clock.ts'
 import { shop } from '../fixture.ts'
 import { listeningUrl, memoryLog } from '../memory-log.ts'
 import { postHead, type RawClient, rawClient } from '../raw.ts'
-import { changed } from '../wrapped-app.ts'
+import { withMembers } from '../wrapped-app.ts'
 
 const order = (name: string, id: string, body = '1', type = 'application/json'): string =>
   postHead(`/commands/${name}`, { 'content-type': type, 'idempotency-key': id, 'content-length': String(body.length) }) + body
@@ -20,7 +20,7 @@ const echo = (id: string): string => order('echo.any', id)
 const atGate = order('gate.pass', 'g', '{"gate":"g"}')
 const linesAtGate = order('gate.pass', 'g', '{"id":"g","input":{"gate":"g"}}\n', 'application/x-ndjson')
 /** Longer than the buffers of the system. */
-const unreadAnswer = (): Buffer => Buffer.alloc(2 ** 25)
+const unreadResponse = (): Buffer => Buffer.alloc(2 ** 25)
 const statuses = ({ received }: RawClient): string[] => received.match(/(?<=HTTP\/1\.1 )\d+/g) ?? []
 
 /** Resolves when the server has ended the connection; the client keeps its own side open. */
@@ -40,7 +40,7 @@ async function open(start: typeof serve, options: ServeOptions = {}, limits: Par
 
 describe.each([
   ['Node', serve],
-  ['the short way', serveShort],
+  ['the short way', serveWithFastPath],
 ])('%s', (_name, start) => {
   test('a connection that never sends a byte gets 408, and so does half a head after an order', async () => {
     const { server, client } = await open(start, { headersTimeoutMs: 300 })
@@ -100,7 +100,7 @@ describe.each([
     client.socket.on('data', () => client.send('GET /queries/stock.many?sku=a HTTP/1.1\r\nHost: x\r\n\r\n'))
     // Such a client is never at rest when resting connections are closed.
     server.fastify.server.closeIdleConnections = () => {}
-    const sweeps = vi.spyOn(ShortWay.prototype, 'closeResting').mockReturnValue()
+    const sweeps = vi.spyOn(FastPath.prototype, 'closeIdle').mockReturnValue()
     afterTest(() => sweeps.mockRestore())
     const closing = server.close()
     await expect.poll(() => server.fastify.server.listening).toBe(false)
@@ -115,7 +115,7 @@ describe.each([
     deaf.send(echo('a'))
     await deaf.until(/committed/)
     deaf.socket.pause()
-    sockets[0]?.write(unreadAnswer())
+    sockets[0]?.write(unreadResponse())
     const hasty = await rawClient(server.url)
     hasty.send(atGate)
     await gates.reached('g')
@@ -138,7 +138,7 @@ describe.each([
     await gates.reached('g')
     await expect.poll(() => sockets[2]?.bytesRead).toBeGreaterThan(0)
     deaf.socket.pause()
-    sockets[2]?.write(unreadAnswer())
+    sockets[2]?.write(unreadResponse())
     await server.close()
     expect(sockets.map(({ destroyed }) => destroyed)).toEqual([true, true, true])
   })
@@ -152,7 +152,7 @@ describe.each([
       await failing.promise
       throw new Error('no start')
     }
-    const serving = start(changed(app, { start: fail }), { port: 0, logger: log, headersTimeoutMs: 600_000, requestTimeoutMs: 600_000 })
+    const serving = start(withMembers(app, { start: fail }), { port: 0, logger: log, headersTimeoutMs: 600_000, requestTimeoutMs: 600_000 })
     await begun.promise
     const [_silent, resting] = [await rawClient(listeningUrl(lines)), await rawClient(listeningUrl(lines))]
     resting.send(echo('a'))
@@ -162,7 +162,7 @@ describe.each([
   }, 20_000)
 
   test('orders in one piece share their batches, and all are applied though the client says that no more come', async () => {
-    const batches = heard('headrace:batch')
+    const batches = collectEvents('headrace:batch')
     const { client } = await open(start)
     client.socket.end(Array.from({ length: 200 }, (_, number) => echo(`k${number}`)).join(''))
     await expect.poll(() => batches.reduce((sum, { commands }) => sum + commands, 0)).toBe(200)
@@ -173,7 +173,7 @@ describe.each([
     const { client, sockets } = await open(start)
     client.socket.setNoDelay().pause()
     await expect.poll(() => sockets).toHaveLength(1)
-    sockets[0]?.write(unreadAnswer())
+    sockets[0]?.write(unreadResponse())
     // Each in a piece of its own, and refused at once.
     for (let sent = 0; sent < 500; sent++) {
       client.send(order('echo.any', '"'))
@@ -213,7 +213,7 @@ describe.each([
     client.send(linesAtGate)
     await gates.reached('g')
     client.socket.pause()
-    sockets[0]?.write(unreadAnswer())
+    sockets[0]?.write(unreadResponse())
     const before = sockets[0]?.bytesWritten
     gates.open('g')
     await expect.poll(() => sockets[0]?.bytesWritten).not.toBe(before)
@@ -255,7 +255,7 @@ test.each([
   ],
 ])('an agent that watches HTTP by %s sees all requests', async (_how, watch) => {
   watch()
-  const { client, readByNode } = await open(serveShort)
+  const { client, readByNode } = await open(serveWithFastPath)
   client.send(echo('a'))
   await client.until(/committed/)
   expect(readByNode).toHaveBeenCalledOnce()

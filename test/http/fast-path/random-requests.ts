@@ -2,25 +2,30 @@
 import { isDeepStrictEqual } from 'node:util'
 import { expect } from 'vitest'
 import { visitOf } from './requests.ts'
-import { openSides, tight } from './both-paths.ts'
+import { openServerPair, tightLimits } from './both-paths.ts'
 
-/** Visits from the seed `first` on, while `goesOn`. Fails at the first that differs, with its seed. */
-export async function compareByChance(first: number, goesOn: (visits: number) => boolean): Promise<void> {
-  const pairs = [await openSides(), await openSides({}, true), await openSides(tight), await openSides(tight, true)]
+/** Visits from the seed `first` on, while `shouldContinue`. Fails at the first that differs, with its seed. */
+export async function compareRandomVisits(first: number, shouldContinue: (visits: number) => boolean): Promise<void> {
+  const pairs = [
+    await openServerPair(),
+    await openServerPair({}, true),
+    await openServerPair(tightLimits),
+    await openServerPair(tightLimits, true),
+  ]
   let visits = 0
-  for (; goesOn(visits); visits++) {
+  for (; shouldContinue(visits); visits++) {
     const seed = first + visits
     const visit = visitOf(seed)
-    const [long, short] = await (pairs[seed % pairs.length] as (typeof pairs)[number]).compare(visit)
-    if (!isDeepStrictEqual(short, long))
+    const [standard, fast] = await (pairs[seed % pairs.length] as (typeof pairs)[number]).compare(visit)
+    if (!isDeepStrictEqual(fast, standard))
       expect(
-        short,
+        fast,
         `HEADRACE_SEED=${seed}: ${JSON.stringify(visit)
           .replace(/(.)\1{40,}/g, '$1…')
           .slice(0, 3_000)}`,
-      ).toEqual(long)
+      ).toEqual(standard)
   }
-  const count = (side: 'long' | 'short'): number => pairs.reduce((sum, pair) => sum + pair[side].readByNode, 0)
-  const share = 1 - count('short') / count('long')
+  const count = (side: 'standard' | 'fast'): number => pairs.reduce((sum, pair) => sum + pair[side].readByNode, 0)
+  const share = 1 - count('fast') / count('standard')
   expect(share, 'the share of requests that went the short way').toBeGreaterThan(0.3)
 }

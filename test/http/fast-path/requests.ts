@@ -4,7 +4,7 @@ import { createRandom, type Random } from '../../../src/std/random.ts'
 export interface Step {
   readonly piece: string
   /** Whether the app answers what it has before the client goes on. */
-  readonly answered: boolean
+  readonly awaitsResponse: boolean
 }
 
 export interface Visit {
@@ -212,7 +212,7 @@ export function visitOf(seed: number): Visit {
     pieces.push((random.chance(0.1) ? (pieces.pop() ?? '') : '') + first, ...rest)
   }
   return {
-    steps: pieces.filter((piece) => piece !== '').map((piece) => ({ piece, answered: random.chance(0.85) })),
+    steps: pieces.filter((piece) => piece !== '').map((piece) => ({ piece, awaitsResponse: random.chance(0.85) })),
     end: random.pick(['stay', 'stay', 'stay', 'half-close', 'reset']),
   }
 }

@@ -1,11 +1,11 @@
 /** Sends the same random visits to the fast path and to Fastify. HEADRACE_VISITS sets the number of visits. */
 import { test } from 'vitest'
 import { testSeed } from '../../../src/testing/seed.ts'
-import { rounds } from '../../support/sample.ts'
-import { compareByChance } from './random-requests.ts'
+import { repeatCount } from '../../support/sample.ts'
+import { compareRandomVisits } from './random-requests.ts'
 
-const count = Number(process.env['HEADRACE_VISITS'] ?? rounds({ some: 1_000, all: 6_000 }))
+const count = Number(process.env['HEADRACE_VISITS'] ?? repeatCount({ some: 1_000, all: 6_000 }))
 
 test('random visits see the same on both ways', { timeout: 200_000 + count * 100 }, async () => {
-  await compareByChance(testSeed, (visits) => visits < count)
+  await compareRandomVisits(testSeed, (visits) => visits < count)
 })

@@ -1,56 +1,59 @@
 /** The same bytes, cut at the same places, bring the same bytes on both ways. */
 import { expect, test } from 'vitest'
-import { compareByChance } from './random-requests.ts'
+import { compareRandomVisits } from './random-requests.ts'
 import { ambiguous, post, type Visit } from './requests.ts'
-import { openSides, tight } from './both-paths.ts'
-import { rounds } from '../../support/sample.ts'
+import { openServerPair, tightLimits } from './both-paths.ts'
+import { repeatCount } from '../../support/sample.ts'
 
-const visit = (...pieces: string[]): Visit => ({ steps: pieces.map((piece) => ({ piece, answered: true })), end: 'stay' })
+const visit = (...pieces: string[]): Visit => ({ steps: pieces.map((piece) => ({ piece, awaitsResponse: true })), end: 'stay' })
 
 test('requests that two readers could understand differently are understood alike, first or second on their connection', async () => {
-  const { compare } = await openSides({}, true)
+  const { compare } = await openServerPair({}, true)
   for (const [name, text] of Object.entries(ambiguous)) {
     const bodyAt = text.indexOf('\r\n\r\n') + 4
     for (const pieces of [[text], [post('first'), text], [text.slice(0, bodyAt), text.slice(bodyAt)]]) {
-      const [long, short] = await compare(visit(...pieces, post('last')))
-      expect(short, name).toEqual(long)
+      const [standard, fast] = await compare(visit(...pieces, post('last')))
+      expect(fast, name).toEqual(standard)
     }
   }
 })
 
 test('heads and bodies around their limits are taken or refused alike', async () => {
-  const { compare } = await openSides(tight)
+  const { compare } = await openServerPair(tightLimits)
   const heads = Array.from({ length: 40 }, (_, number) => post('a', `X: ${'x'.repeat(890 + 2 * number)}\r\n`))
   const bodies = [1_999, 2_000, 2_001].map((length) => post('a', '', '1'.padEnd(length)))
   const statuses = new Set<string>()
   for (const text of [...heads, ...bodies]) {
-    const [long, short] = await compare(visit(text))
-    expect(short).toEqual(long)
-    statuses.add(long.answers.slice(9, 12))
+    const [standard, fast] = await compare(visit(text))
+    expect(fast).toEqual(standard)
+    statuses.add(standard.responses.slice(9, 12))
   }
   expect([...statuses]).toEqual(['200', '431', '413'])
 })
 
 test('a command, lines and a query pass Node by, and are counted alike; anything else keeps the connection with Node', async () => {
-  const { long, short } = await openSides()
+  const { standard, fast } = await openServerPair()
   const lines = post('b', '', '{"id":"b","input":1}\n').replace('application/json', 'application/x-ndjson')
   const plain = [post('a'), lines, 'GET /queries/stock.left?sku=a%20b HTTP/1.1\r\nHost: x\r\n\r\n', post('c')]
-  for (const side of [long, short]) {
-    const { answers, counted } = await side.visit(visit(...plain, 'GET /livez HTTP/1.1\r\nHost: x\r\n\r\n', post('d')), 20)
-    expect(answers.match(/HTTP\/1\.1 200/g)).toHaveLength(6)
+  for (const side of [standard, fast]) {
+    const { responses, counted } = await side.visit(visit(...plain, 'GET /livez HTTP/1.1\r\nHost: x\r\n\r\n', post('d')), 20)
+    expect(responses.match(/HTTP\/1\.1 200/g)).toHaveLength(6)
     expect(counted).toMatchObject({ headrace_http_requests_total: 5 })
   }
-  expect([long.readByNode, short.readByNode]).toEqual([6, 2])
+  expect([standard.readByNode, fast.readByNode]).toEqual([6, 2])
 })
 
 test.each(['stay', 'half-close', 'reset'] as const)('orders behind one that is under way begin at once, and then: %s', async (end) => {
-  const { compare } = await openSides()
-  const [long, short] = await compare({ steps: [post('a'), post('b'), post('c')].map((piece) => ({ piece, answered: false })), end })
-  expect(short).toEqual(long)
-  expect(short.counted).toMatchObject({ headrace_http_requests_total: 3 })
-  if (end === 'stay') expect(short.answers).toMatch(/"id":"a".*"id":"b".*"id":"c"/s)
+  const { compare } = await openServerPair()
+  const [standard, fast] = await compare({
+    steps: [post('a'), post('b'), post('c')].map((piece) => ({ piece, awaitsResponse: false })),
+    end,
+  })
+  expect(fast).toEqual(standard)
+  expect(fast.counted).toMatchObject({ headrace_http_requests_total: 3 })
+  if (end === 'stay') expect(fast.responses).toMatch(/"id":"a".*"id":"b".*"id":"c"/s)
 })
 
 test('random visits', async () => {
-  await compareByChance(1, (visits) => visits < rounds({ some: 100, all: 300 }))
+  await compareRandomVisits(1, (visits) => visits < repeatCount({ some: 100, all: 300 }))
 })

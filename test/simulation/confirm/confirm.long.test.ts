@@ -10,7 +10,7 @@ import { migrationSql } from '../../../src/databases/postgres/system-tables/tabl
 import { postgresQueueSql } from '../../../src/queue/postgres/sql.ts'
 import { serverMissing, startPostgres } from '../../../src/dev-servers/test-support/servers.ts'
 import { sampled } from '../../support/sample.ts'
-import { clock, inHistory, Replay } from './replay.ts'
+import { historyClockSql, withHistoryClock, Replay } from './replay.ts'
 
 const root = path.join(import.meta.dirname, '../../..')
 const run = promisify(execFile)
@@ -19,7 +19,7 @@ const run = promisify(execFile)
 const tables = `create table counter (name text primary key, n bigint);
 create table step (id text, name text, n bigint, position bigint)`
 
-async function recorded(...options: readonly string[]) {
+async function recordHistory(...options: readonly string[]) {
   const folder = mkdtempSync(path.join(tmpdir(), 'headrace-history-'))
   const file = path.join(folder, 'heard.json')
   try {
@@ -32,14 +32,14 @@ async function recorded(...options: readonly string[]) {
 }
 
 /** An empty database for each simulated server. */
-async function databases(admin: pg.Client, url: string): Promise<Record<string, string>> {
+async function createDatabases(admin: pg.Client, url: string): Promise<Record<string, string>> {
   const urls: Record<string, string> = {}
   for (const name of ['home', 'other', 'queue']) {
     await admin.query(`create database ${name}`)
     const connectionString = url.replace(/postgres$/, name)
     const client = new pg.Client({ connectionString })
     await client.connect()
-    for (const sql of [clock, migrationSql({}), inHistory(postgresQueueSql('public')), tables]) await client.query(sql)
+    for (const sql of [historyClockSql, migrationSql({}), withHistoryClock(postgresQueueSql('public')), tables]) await client.query(sql)
     await client.end()
     urls[name] = connectionString
   }
@@ -56,18 +56,18 @@ const histories = [
 
 test.skipIf(serverMissing('postgres') !== null).each(sampled(histories, 1))(
   'a real PostgreSQL answers as the simulated one: %s, beside it %s, seed %i',
-  async (layout, beside, seed) => {
-    const { heard, violations } = await recorded(String(seed), layout, beside)
+  async (layout, component, seed) => {
+    const { events, violations } = await recordHistory(String(seed), layout, component)
     expect(violations).toEqual([])
     // Without a look for circles: time is that of the history.
     const server = await startPostgres({ args: ['-c', 'deadlock_timeout=10min'], maxConnections: 300 })
     const admin = new pg.Client({ connectionString: server.url })
     await admin.connect()
     try {
-      const replay = new Replay(await databases(admin, server.url), admin)
-      await replay.run(heard)
+      const replay = new Replay(await createDatabases(admin, server.url), admin)
+      await replay.run(events)
       expect(replay.differences.slice(0, 5).join('\n\n')).toBe('')
-      expect(replay.answers).toBeGreaterThan(100)
+      expect(replay.comparedCount).toBeGreaterThan(100)
     } finally {
       await admin.end()
       await server.stop()

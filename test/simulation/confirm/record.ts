@@ -1,14 +1,14 @@
 /** Writes into a file what the simulated servers of one history are asked, and what they answer. */
 import '../files/driver.ts'
 import { writeFileSync } from 'node:fs'
-import type { BesideName } from '../components.ts'
+import type { ComponentName } from '../components.ts'
 import type { Layout } from '../databases.ts'
-import { takeOver } from '../globals.ts'
-import type { Heard } from '../postgres/received.ts'
+import { installSimulatedGlobals } from '../globals.ts'
+import type { SessionEvent } from '../postgres/received.ts'
 
 for (const module of ['pg', '../../../dist/home/postgres/cluster.js', '../../../dist/home/postgres/start.js']) await import(module)
-const [file = '', seed, layout, beside] = process.argv.slice(2)
-takeOver()
+const [file = '', seed, layout, component] = process.argv.slice(2)
+installSimulatedGlobals()
 const { history } = await import('../history.ts')
 
 /** A real server is not killed, and has room. */
@@ -26,14 +26,14 @@ const faults = [
   'killProgram',
   'stopProgram',
 ]
-const heard: Heard[] = []
+const events: SessionEvent[] = []
 const { violations } = await history({
   seed: Number(seed),
   seconds: 15,
   faults,
   databases: [layout as Layout],
-  beside: [beside as BesideName],
-  heard: (each) => heard.push(each),
+  components: [component as ComponentName],
+  onSessionEvent: (each) => events.push(each),
 })
-writeFileSync(file, JSON.stringify({ heard, violations }))
+writeFileSync(file, JSON.stringify({ events, violations }))
 process.exit(0)

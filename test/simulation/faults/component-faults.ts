@@ -1,21 +1,23 @@
 /** Faults of what is beside home: the queue, the log of sagas, and the programs that work with them. */
 import { network } from '../net/network.ts'
 import type { Program } from '../programs.ts'
-import { type Fault, type Scene, some } from './fault.ts'
+import { type Fault, type SimulationContext, randomDurationMs } from './fault.ts'
 
 type Random = Parameters<Fault['run']>[2]
 
-const besideFault = (run: (beside: Scene['beside'][number], random: Random, scene: Scene) => Promise<void>): Fault => ({
+const componentFault = (
+  run: (component: SimulationContext['components'][number], random: Random, context: SimulationContext) => Promise<void>,
+): Fault => ({
   at: 'beside',
-  run: async (scene, _, random) => run(random.pick(scene.beside), random, scene),
+  run: async (context, _, random) => run(random.pick(context.components), random, context),
 })
-const programFault = (run: (program: Program, random: Random, scene: Scene) => Promise<void>): Fault =>
-  besideFault(async ({ programs }, random, scene) => {
-    if (programs.length > 0) await run(random.pick(programs), random, scene)
+const programFault = (run: (program: Program, random: Random, context: SimulationContext) => Promise<void>): Fault =>
+  componentFault(async ({ programs }, random, context) => {
+    if (programs.length > 0) await run(random.pick(programs), random, context)
   })
 
 /** Statements of a queue, and of the log and the barrier of sagas; and any other. */
-const moments = [
+const trapPatterns = [
   /queue_append/,
   /queue_take/,
   /queue_acknowledge/,
@@ -28,54 +30,54 @@ const moments = [
   /./,
 ]
 
-export const besideFaults: Readonly<Record<string, Fault>> = {
-  killServer: besideFault(async ({ server }, random, { world }) => {
+export const componentFaults: Readonly<Record<string, Fault>> = {
+  killServer: componentFault(async ({ server }, random, { world }) => {
     server.crash()
-    await world.pause(200 + random.int(random.pick([500, 8_000])))
+    await world.sleep(200 + random.int(random.pick([500, 8_000])))
     server.start()
   }),
-  stopServer: besideFault(async ({ server: { process } }, random, { world }) => {
+  stopServer: componentFault(async ({ server: { process } }, random, { world }) => {
     process.stop()
-    await world.pause(some(random, 8_000))
-    process.go()
+    await world.sleep(randomDurationMs(random, 8_000))
+    process.resume()
   }),
-  cutFromServer: besideFault(async ({ server, programs }, random, { world, nodes }) => {
+  cutFromServer: componentFault(async ({ server, programs }, random, { world, nodes }) => {
     const heal = network.cut([random.pick([...nodes, ...programs]).host], [server.name])
-    await world.pause(some(random, 10_000))
+    await world.sleep(randomDurationMs(random, 10_000))
     heal()
   }),
   /** Just after a statement: between any two steps. */
-  trapAtServer: besideFault(async ({ server, programs }, random, { world, nodes }) => {
+  trapAtServer: componentFault(async ({ server, programs }, random, { world, nodes }) => {
     const processAt = (host: string) =>
       nodes.find((each) => each.host === host)?.owner ?? programs.find((each) => each.host === host)?.process
-    const moment = random.pick(moments)
-    let left = 1 + random.int(6)
+    const pattern = random.pick(trapPatterns)
+    let matchesLeft = 1 + random.int(6)
     let undo = (): void => {}
-    const strike = random.pick([
+    const injectFault = random.pick([
       (host: string) => processAt(host)?.kill('killed after a statement'),
       (host: string) => {
         const process = processAt(host)
         process?.stop()
-        undo = () => process?.go()
+        undo = () => process?.resume()
       },
       (host: string) => {
         undo = network.cut([host], [server.name])
       },
     ])
-    server.trap = ({ host }, text) => {
-      if (!moment.test(text) || --left > 0) return
-      server.trap = null
+    server.afterStatement = ({ host }, text) => {
+      if (!pattern.test(text) || --matchesLeft > 0) return
+      server.afterStatement = null
       world.log(`the trap at '${text.slice(0, 60).replaceAll('\n', ' ')}' of ${host}`)
-      strike(host)
+      injectFault(host)
     }
-    await world.pause(random.int(8_000))
-    server.trap = null
+    await world.sleep(random.int(8_000))
+    server.afterStatement = null
     undo()
   }),
   killProgram: programFault(async ({ process }) => process.kill()),
   stopProgram: programFault(async ({ process }, random, { world }) => {
     process.stop()
-    await world.pause(some(random, 8_000))
-    process.go()
+    await world.sleep(randomDurationMs(random, 8_000))
+    process.resume()
   }),
 }

@@ -2,14 +2,14 @@
 import type { Random } from '../../../dist/std/random.js'
 import type { Node } from '../node.ts'
 import type { Postgres } from '../postgres/server.ts'
-import type { Beside } from '../programs.ts'
+import type { Component } from '../programs.ts'
 import type { Rule } from '../rules/rule.ts'
 import type { Caller } from '../workload/caller.ts'
 import type { Process, World } from '../world.ts'
 
 export type Rows = readonly Readonly<Record<string, unknown>>[]
 
-export interface Scene {
+export interface SimulationContext {
   readonly world: World
   readonly nodes: readonly Node[]
   /** The home of several nodes; for an app with one node, a server beside home. */
@@ -19,25 +19,25 @@ export interface Scene {
   /** What the app has in a table, wherever that is. */
   readonly rowsOf: (database: 'counters' | 'steps', table: string) => Rows
   /** The commands that home keeps. */
-  readonly waiting: () => Rows
+  readonly backlog: () => Rows
   /** Servers of other things than the app's data, and who works with them. Most histories have none. */
-  readonly beside: readonly Beside[]
+  readonly components: readonly Component[]
   /** What happens outside of all machines. */
   readonly outside: Process
   readonly callers: readonly Caller[]
   readonly rules: Required<Rule>
   /** Lets callers send something soon. */
-  readonly stir: () => void
+  readonly wakeCallers: () => void
 }
 
 export interface Fault {
   /** Where it happens: two faults are never at one place. */
   readonly at: 'node' | 'home' | 'beside'
-  run(scene: Scene, node: Node, random: Random): Promise<void>
+  run(scene: SimulationContext, node: Node, random: Random): Promise<void>
 }
 
 /** Mostly short, and sometimes long, in milliseconds. */
-export const some = (random: Random, most: number): number => random.int(random.pick([100, 1_000, 4_000, most]))
+export const randomDurationMs = (random: Random, maxMs: number): number => random.int(random.pick([100, 1_000, 4_000, maxMs]))
 
-export const ownerOf = ({ nodes, home }: Scene): Node | undefined =>
+export const ownerOf = ({ nodes, home }: SimulationContext): Node | undefined =>
   nodes.length === 1 ? nodes[0] : nodes.find(({ name }) => name === home.table('headrace_home').get(1)?.['node'])

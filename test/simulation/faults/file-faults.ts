@@ -9,9 +9,9 @@ export const fileFaults: Readonly<Record<string, Fault>> = {
     async run({ world }, node, random) {
       const { disk } = node
       if (disk === null) return
-      let left = 1 + random.int(8)
+      let stepsLeft = 1 + random.int(8)
       let undo = (): void => {}
-      const strike = random.pick([
+      const injectFault = random.pick([
         () => node.owner?.kill('killed in a commit'),
         () => {
           for (const process of node.processes) process.kill('killed in a commit')
@@ -21,13 +21,13 @@ export const fileFaults: Readonly<Record<string, Fault>> = {
         },
       ])
       disk.trap = (moment) => {
-        left -= 1
-        if (left > 0) return
+        stepsLeft -= 1
+        if (stepsLeft > 0) return
         disk.trap = null
         world.log(`the trap ${moment} of ${node.name}`)
-        strike()
+        injectFault()
       }
-      await world.pause(random.int(5_000))
+      await world.sleep(random.int(5_000))
       disk.trap = null
       undo()
       node.start()

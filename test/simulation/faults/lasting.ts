@@ -1,18 +1,18 @@
 /** One fault at a time, which lasts: mostly the owner of home is away, and the other nodes must answer all the same. */
 import { network } from '../net/network.ts'
 import type { Node } from '../node.ts'
-import { ownerOf, type Scene } from './fault.ts'
+import { ownerOf, type SimulationContext } from './fault.ts'
 
 /** How long a fault lasts at least, and what may come to that, in milliseconds. */
-const lastsMsMin = 10_000
-const moreMsMax = 20_000
+const durationMsMin = 10_000
+const extraMsMax = 20_000
 /** How long all is well between two of them, in milliseconds. */
-const wellMs = 10_000
+const healthyMs = 10_000
 /** How often the waits of callers are looked at meanwhile, in milliseconds. */
-const lookMs = 500
+const pollMs = 500
 
 /** Each takes a node away, and returns what brings it back. */
-const faults: Readonly<Record<string, (scene: Scene, node: Node) => () => void>> = {
+const faults: Readonly<Record<string, (context: SimulationContext, node: Node) => () => void>> = {
   killed(_, node) {
     for (const process of node.processes) process.kill()
     return () => node.start()
@@ -20,7 +20,7 @@ const faults: Readonly<Record<string, (scene: Scene, node: Node) => () => void>>
   stopped(_, { processes }) {
     for (const process of processes) process.stop()
     return () => {
-      for (const process of processes) process.go()
+      for (const process of processes) process.resume()
     }
   },
   'without power'(_, node) {
@@ -36,29 +36,29 @@ const faults: Readonly<Record<string, (scene: Scene, node: Node) => () => void>>
 }
 
 /** Until `endMs`; resolves when the last one is over. */
-export async function lastingTrouble(scene: Scene, endMs: number): Promise<void> {
-  const { world, nodes, callers, rules } = scene
+export async function injectLastingFaults(context: SimulationContext, endMs: number): Promise<void> {
+  const { world, nodes, callers, rules } = context
   for (let n = 1; world.now < endMs; n++) {
-    await world.pause(wellMs)
+    await world.sleep(healthyMs)
     const random = world.fork(`fault ${n}`)
     const name = random.pick(Object.keys(faults))
-    const node = random.chance(0.8) ? (ownerOf(scene) ?? random.pick(nodes)) : random.pick(nodes)
-    if (!world.may(`f${n}`)) continue
-    world.log(`FAULT f${n}: ${node.name} is ${name}${node === ownerOf(scene) ? ', and owns home' : ''}`)
+    const node = random.chance(0.8) ? (ownerOf(context) ?? random.pick(nodes)) : random.pick(nodes)
+    if (!world.shouldRun(`f${n}`)) continue
+    world.log(`FAULT f${n}: ${node.name} is ${name}${node === ownerOf(context) ? ', and owns home' : ''}`)
     world.lastFaultAt = Number.POSITIVE_INFINITY
-    scene.stir()
-    await world.pause(random.int(30))
+    context.wakeCallers()
+    await world.sleep(random.int(30))
     const since = world.now
-    const end = faults[name]?.(scene, node)
-    for (const caller of callers) caller.leave(node)
-    for (const endsAt = since + lastsMsMin + random.int(moreMsMax); world.now < endsAt; ) {
-      await world.pause(lookMs)
-      for (const { what, asked, sentAt } of callers.flatMap(({ tries }) => [...tries]))
-        if (asked !== node) rules.waitedBeside(`${what} at ${asked.name}`, world.now - Math.max(since, sentAt))
-      if (random.chance(0.1)) scene.stir()
+    const heal = faults[name]?.(context, node)
+    for (const caller of callers) caller.avoidNode(node)
+    for (const endsAt = since + durationMsMin + random.int(extraMsMax); world.now < endsAt; ) {
+      await world.sleep(pollMs)
+      for (const { description, target, sentAt } of callers.flatMap(({ attempts }) => [...attempts]))
+        if (target !== node) rules.waitedDuringOutage(`${description} at ${target.name}`, world.now - Math.max(since, sentAt))
+      if (random.chance(0.1)) context.wakeCallers()
     }
     for (const caller of callers) caller.nodes = nodes
-    end?.()
+    heal?.()
     world.lastFaultAt = world.now
     world.log(`f${n} is over`)
   }

@@ -1,6 +1,6 @@
 /** Faults of one node: its processes, its power, its network, its clocks; and what operators do with it. */
 import { network } from '../net/network.ts'
-import { type Fault, some } from './fault.ts'
+import { type Fault, randomDurationMs } from './fault.ts'
 
 const nodeFault = (run: Fault['run']): Fault => ({ at: 'node', run })
 
@@ -9,43 +9,43 @@ export const nodeFaults: Readonly<Record<string, Fault>> = {
   killReader: nodeFault(async (_, { reader }) => reader?.kill()),
   stopReader: nodeFault(async ({ world }, { reader }, random) => {
     reader?.stop()
-    await world.pause(some(random, 8_000))
-    reader?.go()
+    await world.sleep(randomDurationMs(random, 8_000))
+    reader?.resume()
   }),
   killNode: nodeFault(async ({ world }, node, random) => {
     for (const process of node.processes) process.kill()
-    await world.pause(random.int(6_000))
+    await world.sleep(random.int(6_000))
     node.start()
   }),
   killWhileWriting: nodeFault(async ({ world }, node, random) => {
     if (node.owner !== null) node.owner.writesLeft = random.int(30)
-    await world.pause(1_000)
+    await world.sleep(1_000)
   }),
   stopNode: nodeFault(async ({ world }, { processes }, random) => {
     for (const process of processes) process.stop()
-    await world.pause(some(random, 20_000))
-    for (const process of processes) process.go()
+    await world.sleep(randomDurationMs(random, 20_000))
+    for (const process of processes) process.resume()
   }),
   stopOwner: nodeFault(async ({ world }, { owner }, random) => {
     owner?.stop()
-    await world.pause(some(random, 8_000))
-    owner?.go()
+    await world.sleep(randomDurationMs(random, 8_000))
+    owner?.resume()
   }),
   powerOff: nodeFault(async ({ world }, node, random) => {
     const powerOn = network.powerOff(node.host, node.processes)
-    await world.pause(1_000 + random.int(20_000))
+    await world.sleep(1_000 + random.int(20_000))
     powerOn()
     node.start()
   }),
   cutFromHome: nodeFault(async ({ world, home }, { host }, random) => {
     const heal = network.cut([host], [home.name])
-    await world.pause(some(random, 15_000))
+    await world.sleep(randomDurationMs(random, 15_000))
     heal()
   }),
   cutFromNodes: nodeFault(async ({ world, nodes }, node, random) => {
     const others = nodes.filter((each) => each !== node && random.chance(0.7)).map(({ host }) => host)
     const heal = network.cut([node.host], others)
-    await world.pause(some(random, 15_000))
+    await world.sleep(randomDurationMs(random, 15_000))
     heal()
   }),
   clocks: nodeFault(async (_, node, random) => {
@@ -55,14 +55,14 @@ export const nodeFaults: Readonly<Record<string, Fault>> = {
   restart: nodeFault(async ({ world }, node, random) => {
     if (!node.edge?.alive) return
     await node.terminate()
-    await world.pause(random.int(2_000))
+    await world.sleep(random.int(2_000))
     node.start()
   }),
   upgrade: nodeFault(async ({ world, nodes }, node, random) => {
     if (!node.edge?.alive) return
     await node.terminate()
     node.version = Math.max(...nodes.map(({ version }) => version)) + random.int(2)
-    await world.pause(random.int(500))
+    await world.sleep(random.int(500))
     node.start()
   }),
   drain: nodeFault(async ({ world, nodes, outside }, node, random) => {
@@ -70,12 +70,12 @@ export const nodeFaults: Readonly<Record<string, Fault>> = {
     const drain = (draining: boolean): Promise<void> =>
       new Promise((resolve) => {
         if (!owner?.alive || app === null) return resolve()
-        const done = (): void => void world.after(0, outside, resolve)
-        owner.ends.push(done)
-        world.after(0, owner, () => void app.operations.drain(node.name, draining).then(done, done))
+        const done = (): void => void world.schedule(0, outside, resolve)
+        owner.exitHandlers.push(done)
+        world.schedule(0, owner, () => void app.operations.drain(node.name, draining).then(done, done))
       })
     await drain(true)
-    await world.pause(random.int(5_000))
+    await world.sleep(random.int(5_000))
     await drain(false)
   }),
 }

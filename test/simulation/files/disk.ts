@@ -22,13 +22,13 @@ import {
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { type Process, world } from '../world.ts'
-import { closeAll, hear, type Moment, type OpenFile, RealDatabase } from './driver.ts'
+import { closeAll, setWriteListener, type WritePoint, type OpenFile, RealDatabase } from './driver.ts'
 
 const headerBytes = 32
 const frameHeaderBytes = 24
 
 /** How much of a log is on disk for sure. */
-interface Synced {
+interface SyncPoint {
   /** Names the log among those that were begun in the same file. */
   readonly salts: string
   readonly frames: number
@@ -50,8 +50,8 @@ function newFolder(): string {
 export class Disk {
   folder = newFolder()
   /** Called at each moment; who kills the process here leaves the files as they are now. */
-  trap: ((moment: Moment) => void) | null = null
-  readonly #synced = new Map<string, Synced>()
+  trap: ((point: WritePoint) => void) | null = null
+  readonly #synced = new Map<string, SyncPoint>()
   readonly #outside: Process
   #process: Process | null = null
 
@@ -62,27 +62,27 @@ export class Disk {
   /** The files are those of this process, until it ends. */
   mount(process: Process, hasPower: () => boolean): void {
     this.#process = process
-    hear(process, (moment, database) => {
+    setWriteListener(process, (point, database) => {
       if (!process.alive) return
-      if (moment === 'after a checkpoint' || (moment === 'after a commit' && database.waits)) this.#note(database)
-      this.trap?.(moment)
+      if (point === 'after a checkpoint' || (point === 'after a commit' && database.isSynchronous)) this.#recordSync(database)
+      this.trap?.(point)
     })
-    process.ends.push(() => {
-      const left = this.folder
+    process.exitHandlers.push(() => {
+      const oldFolder = this.folder
       this.folder = newFolder()
-      for (const name of readdirSync(left)) this.#leave(path.join(left, name), path.join(this.folder, name), hasPower())
+      for (const name of readdirSync(oldFolder)) this.#copySurviving(path.join(oldFolder, name), path.join(this.folder, name), hasPower())
       this.#synced.clear()
       // Its code may still be at work in this turn.
-      world.after(0, this.#outside, () => {
+      world.schedule(0, this.#outside, () => {
         closeAll(process)
-        rmSync(left, { recursive: true })
+        rmSync(oldFolder, { recursive: true })
       })
     })
   }
 
   /** To a process that only reads. */
-  lend(process: Process): void {
-    process.ends.push(() => void world.after(0, this.#outside, () => closeAll(process)))
+  mountReadOnly(process: Process): void {
+    process.exitHandlers.push(() => void world.schedule(0, this.#outside, () => closeAll(process)))
   }
 
   /** The rows of a table, as the next process would find them. */
@@ -100,7 +100,7 @@ export class Disk {
     rmSync(this.folder, { recursive: true, force: true })
   }
 
-  #note(database: OpenFile): void {
+  #recordSync(database: OpenFile): void {
     const { log } = database.prepare('pragma wal_checkpoint(noop)').get() as { readonly log: number }
     const file = openSync(`${database.file}-wal`, 'r')
     const header = Buffer.alloc(headerBytes)
@@ -109,28 +109,28 @@ export class Disk {
     this.#synced.set(path.basename(database.file), { salts: header.toString('hex', 16, 24), frames: log })
   }
 
-  #leave(from: string, to: string, hasPower: boolean): void {
+  #copySurviving(from: string, to: string, hasPower: boolean): void {
     // The index of a log is in memory, and the lock is that of a process.
     if (from.endsWith('-shm') || from.includes('.lock')) return
     if (hasPower || !from.endsWith('-wal')) copyFileSync(from, to)
-    else writeFileSync(to, this.#cut(readFileSync(from), this.#synced.get(path.basename(from, '-wal'))))
+    else writeFileSync(to, this.#truncateLog(readFileSync(from), this.#synced.get(path.basename(from, '-wal'))))
   }
 
   /** What a power cut leaves of a log: some of what was not synced is there, and not always the first of it. */
-  #cut(log: Buffer, synced: Synced | undefined): Buffer {
+  #truncateLog(log: Buffer, synced: SyncPoint | undefined): Buffer {
     if (log.length < headerBytes) return log
     const salts = log.subarray(16, 24)
     const frameBytes = frameHeaderBytes + log.readUInt32BE(8)
-    const at = (frame: number): number => headerBytes + frame * frameBytes
-    const isOurs = (frame: number): boolean => salts.equals(log.subarray(at(frame) + 8, at(frame) + 16))
+    const offsetOf = (frame: number): number => headerBytes + frame * frameBytes
+    const hasSameSalts = (frame: number): boolean => salts.equals(log.subarray(offsetOf(frame) + 8, offsetOf(frame) + 16))
     let frames = 0
-    while (at(frames + 1) <= log.length && isOurs(frames)) frames += 1
-    const safe = synced?.salts === salts.toString('hex') ? synced.frames : 0
-    if (frames <= safe) return log
+    while (offsetOf(frames + 1) <= log.length && hasSameSalts(frames)) frames += 1
+    const syncedFrames = synced?.salts === salts.toString('hex') ? synced.frames : 0
+    if (frames <= syncedFrames) return log
     const { random } = world
-    const lost = safe + random.int(frames - safe + 1)
-    world.log(`the power cut takes ${frames - lost} of ${frames} pages from a log`)
-    if (lost < frames && random.chance(0.5)) return log.fill(0, at(lost), at(lost + 1))
-    return log.subarray(0, at(lost))
+    const firstLost = syncedFrames + random.int(frames - syncedFrames + 1)
+    world.log(`the power cut takes ${frames - firstLost} of ${frames} pages from a log`)
+    if (firstLost < frames && random.chance(0.5)) return log.fill(0, offsetOf(firstLost), offsetOf(firstLost + 1))
+    return log.subarray(0, offsetOf(firstLost))
   }
 }

@@ -5,10 +5,10 @@
 import { createRequire } from 'node:module'
 import path from 'node:path'
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
-import { type Process, running } from '../world.ts'
+import { type Process, currentProcess } from '../world.ts'
 
-type Given = [file: string | URL, options?: object]
-type Driver = new (...given: Given) => DatabaseSyncInstance
+type DriverArguments = [file: string | URL, options?: object]
+type Driver = new (...args: DriverArguments) => DatabaseSyncInstance
 
 const require = createRequire(import.meta.url)
 const folder = path.dirname(require.resolve('@photostructure/sqlite/package.json'))
@@ -18,48 +18,48 @@ const binding = createRequire(`${folder}/package.json`)('node-gyp-build')(folder
 export const RealDatabase = binding.DatabaseSync
 
 /** What a process does with a file that keeps its changes. */
-export type Moment = 'before a commit' | 'after a commit' | 'after a checkpoint'
-export type Heard = (moment: Moment, database: OpenFile) => void
+export type WritePoint = 'before a commit' | 'after a commit' | 'after a checkpoint'
+export type WriteListener = (point: WritePoint, database: OpenFile) => void
 
 export class OpenFile extends RealDatabase {
   readonly file: string
   readonly #process: Process
   /** Whether a commit waits for the disk. */
-  waits = true
+  isSynchronous = true
 
-  constructor(...given: Given) {
+  constructor(...args: DriverArguments) {
     // It minds options that are not given.
-    super(...given)
-    this.file = String(given[0])
-    this.#process = running()
-    opened(this.#process).databases.push(this)
+    super(...args)
+    this.file = String(args[0])
+    this.#process = currentProcess()
+    filesOf(this.#process).databases.push(this)
   }
 
   override exec(text: string): void {
     super.exec(text)
     const [, level] = /pragma synchronous = (\w+)/.exec(text) ?? []
-    if (level !== undefined) this.waits = level === 'full'
+    if (level !== undefined) this.isSynchronous = level === 'full'
   }
 
-  override prepare(...given: Parameters<DatabaseSyncInstance['prepare']>): StatementSyncInstance {
-    const statement = super.prepare(...given)
-    const [text] = given
-    const { heard } = opened(this.#process)
+  override prepare(...args: Parameters<DatabaseSyncInstance['prepare']>): StatementSyncInstance {
+    const statement = super.prepare(...args)
+    const [text] = args
+    const { listener } = filesOf(this.#process)
     if (text === 'commit') {
       const run = statement.run.bind(statement)
       const commit = (): ReturnType<typeof run> => {
-        heard('before a commit', this)
-        const done = run()
-        heard('after a commit', this)
-        return done
+        listener('before a commit', this)
+        const result = run()
+        listener('after a commit', this)
+        return result
       }
       Object.defineProperty(statement, 'run', { value: commit })
     } else if (text.startsWith('pragma wal_checkpoint') && !text.includes('noop')) {
       const get = statement.get.bind(statement)
       const checkpoint = (): ReturnType<typeof get> => {
-        const done = get()
-        heard('after a checkpoint', this)
-        return done
+        const result = get()
+        listener('after a checkpoint', this)
+        return result
       }
       Object.defineProperty(statement, 'get', { value: checkpoint })
     }
@@ -67,27 +67,27 @@ export class OpenFile extends RealDatabase {
   }
 }
 
-interface Opened {
+interface ProcessFiles {
   readonly databases: OpenFile[]
-  heard: Heard
+  listener: WriteListener
 }
 
-const ofProcess = new WeakMap<Process, Opened>()
+const filesByProcess = new WeakMap<Process, ProcessFiles>()
 
-function opened(process: Process): Opened {
-  const known = ofProcess.get(process) ?? { databases: [], heard: () => {} }
-  ofProcess.set(process, known)
+function filesOf(process: Process): ProcessFiles {
+  const known = filesByProcess.get(process) ?? { databases: [], listener: () => {} }
+  filesByProcess.set(process, known)
   return known
 }
 
 /** Tells of what the process does from now on. */
-export function hear(process: Process, heard: Heard): void {
-  opened(process).heard = heard
+export function setWriteListener(process: Process, listener: WriteListener): void {
+  filesOf(process).listener = listener
 }
 
 /** What the kernel does when a process has ended. */
 export function closeAll(process: Process): void {
-  for (const database of opened(process).databases.splice(0)) if (database.isOpen) database.close()
+  for (const database of filesOf(process).databases.splice(0)) if (database.isOpen) database.close()
 }
 
 binding.DatabaseSync = OpenFile

@@ -6,9 +6,9 @@
  */
 import type { FastifyInstance } from 'fastify'
 import type { Fetch, FetchInit } from '../../../dist/client/single-request.js'
-import { type Process, textOf, world } from '../world.ts'
+import { type Process, errorText, world } from '../world.ts'
 import { listenAt } from './modules.ts'
-import { failure } from './network.ts'
+import { socketError } from './network.ts'
 import { Socket } from './socket.ts'
 
 /** Where each node answers. */
@@ -29,16 +29,16 @@ export function serveHttp(edge: Process, server: FastifyInstance): void {
     socket.on('error', () => {})
     onLine(socket, (line) => {
       server.inject(JSON.parse(line), (error, response) => {
-        if (response === undefined) return world.violate('no-surprise', textOf(error))
+        if (response === undefined) return world.reportViolation('no-surprise', errorText(error))
         const { statusCode: status, body, headers } = response
-        const answer: Response = { status, body, retryAfter: headers['retry-after']?.toString() ?? null }
-        socket.write(`${JSON.stringify(answer)}\n`)
+        const reply: Response = { status, body, retryAfter: headers['retry-after']?.toString() ?? null }
+        socket.write(`${JSON.stringify(reply)}\n`)
       })
     })
   })
 }
 
-function onLine(socket: Socket, hear: (line: string) => void): void {
+function onLine(socket: Socket, listener: (line: string) => void): void {
   let pieces: Buffer[] = []
   socket.on('data', (chunk: Buffer) => {
     let from = 0
@@ -46,7 +46,7 @@ function onLine(socket: Socket, hear: (line: string) => void): void {
       const line = Buffer.concat([...pieces, chunk.subarray(from, end)]).toString()
       pieces = []
       from = end + 1
-      hear(line)
+      listener(line)
     }
     if (from < chunk.length) pieces.push(chunk.subarray(from))
   })
@@ -54,35 +54,35 @@ function onLine(socket: Socket, hear: (line: string) => void): void {
 
 /** Call it, and what it returns, in the process of the client. */
 export function fetchFrom(): Fetch {
-  const idle = new Map<string, Line[]>()
+  const idle = new Map<string, HttpConnection[]>()
   return async (url, init) => {
     const { hostname, pathname, search } = new URL(url)
-    const kept = idle.get(hostname) ?? []
-    idle.set(hostname, kept)
-    let line = kept.pop()
-    while (line?.isOpen === false) line = kept.pop()
-    line ??= new Line(hostname)
-    const { status, body, retryAfter } = await line.ask(pathname + search, init)
-    kept.push(line)
-    line.rest()
+    const pool = idle.get(hostname) ?? []
+    idle.set(hostname, pool)
+    let connection = pool.pop()
+    while (connection?.isOpen === false) connection = pool.pop()
+    connection ??= new HttpConnection(hostname)
+    const { status, body, retryAfter } = await connection.request(pathname + search, init)
+    pool.push(connection)
+    connection.startIdleTimer()
     return { status, headers: { get: (name) => (name === 'retry-after' ? retryAfter : null) }, body: null, text: async () => body }
   }
 }
 
 /** One connection of a client. */
-class Line {
+class HttpConnection {
   readonly #socket = new Socket()
-  #answer: ((response: Response) => void) | null = null
-  #fail: ((error: Error) => void) | null = null
-  #resting: NodeJS.Timeout | undefined
+  #resolve: ((response: Response) => void) | null = null
+  #reject: ((error: Error) => void) | null = null
+  #idleTimer: NodeJS.Timeout | undefined
 
   constructor(host: string) {
     const socket = this.#socket
-    const late = setTimeout(() => this.#end(failure('UND_ERR_CONNECT_TIMEOUT', 'connect')), connectMsMax)
-    socket.on('connect', () => clearTimeout(late))
+    const connectTimer = setTimeout(() => this.#end(socketError('UND_ERR_CONNECT_TIMEOUT', 'connect')), connectMsMax)
+    socket.on('connect', () => clearTimeout(connectTimer))
     socket.on('error', (error: Error) => this.#end(error))
-    socket.on('close', () => this.#end(failure('UND_ERR_SOCKET', 'other side closed')))
-    onLine(socket, (line) => this.#answer?.(JSON.parse(line) as Response))
+    socket.on('close', () => this.#end(socketError('UND_ERR_SOCKET', 'other side closed')))
+    onLine(socket, (line) => this.#resolve?.(JSON.parse(line) as Response))
     socket.connect({ host, port })
   }
 
@@ -92,27 +92,27 @@ class Line {
 
   #end(error: Error): void {
     this.#socket.destroy()
-    this.#fail?.(error)
+    this.#reject?.(error)
   }
 
-  async ask(url: string, { method, headers, body, signal }: FetchInit): Promise<Response> {
-    clearTimeout(this.#resting)
-    const aborted = (): void => this.#end(signal?.reason as Error)
-    signal?.addEventListener('abort', aborted)
+  async request(url: string, { method, headers, body, signal }: FetchInit): Promise<Response> {
+    clearTimeout(this.#idleTimer)
+    const onAbort = (): void => this.#end(signal?.reason as Error)
+    signal?.addEventListener('abort', onAbort)
     try {
       return await new Promise<Response>((resolve, reject) => {
-        this.#answer = resolve
-        this.#fail = (cause) => reject(new TypeError('fetch failed', { cause }))
-        if (signal?.aborted === true) aborted()
+        this.#resolve = resolve
+        this.#reject = (cause) => reject(new TypeError('fetch failed', { cause }))
+        if (signal?.aborted === true) onAbort()
         else this.#socket.write(`${JSON.stringify({ method, url, headers, ...(body === null ? {} : { payload: body }) })}\n`)
       })
     } finally {
-      signal?.removeEventListener('abort', aborted)
-      this.#answer = this.#fail = null
+      signal?.removeEventListener('abort', onAbort)
+      this.#resolve = this.#reject = null
     }
   }
 
-  rest(): void {
-    this.#resting = setTimeout(() => this.#socket.destroy(), idleMsMax)
+  startIdleTimer(): void {
+    this.#idleTimer = setTimeout(() => this.#socket.destroy(), idleMsMax)
   }
 }

@@ -1,8 +1,8 @@
 /** As much of `node:net` and `node:tls` as the code and its packages use. */
 import { EventEmitter } from 'node:events'
 import { isIP, isIPv4, isIPv6 } from 'node:net'
-import { type Process, running, textOf, world } from '../world.ts'
-import { type Listener, network, type Side } from './network.ts'
+import { type Process, currentProcess, errorText, world } from '../world.ts'
+import { type Listener, network, type Endpoint } from './network.ts'
 import { Socket } from './socket.ts'
 
 interface ServerOptions {
@@ -10,8 +10,8 @@ interface ServerOptions {
 }
 
 export function listenAt(process: Process, name: string, accept: (socket: Socket) => void): Listener {
-  const listener: Listener = { process, accept: (side: Side) => accept(side as Socket) }
-  network.listening.set(name, listener)
+  const listener: Listener = { process, accept: (side: Endpoint) => accept(side as Socket) }
+  network.listeners.set(name, listener)
   return listener
 }
 
@@ -29,15 +29,15 @@ class Server extends EventEmitter {
   }
 
   listen(at: { readonly path?: string; readonly port?: number; readonly host?: string }, done: () => void): this {
-    const process = running()
+    const process = currentProcess()
     this.#port = at.path ?? (at.port || network.freePort())
     this.#name = at.path ?? `${at.host ?? process.host}:${this.#port}`
-    this.#listener = listenAt(process, this.#name, (socket) => this.#greet(socket))
-    world.after(0, process, done)
+    this.#listener = listenAt(process, this.#name, (socket) => this.#handshake(socket))
+    world.schedule(0, process, done)
     return this
   }
 
-  #greet(socket: Socket): void {
+  #handshake(socket: Socket): void {
     const { pskCallback } = this.#options
     if (pskCallback !== undefined) {
       let secret: Buffer | null | undefined
@@ -45,7 +45,7 @@ class Server extends EventEmitter {
         secret = pskCallback(socket, socket.identity)
       } catch (error) {
         // Node.js ends the connection since January 2026; before that, the process.
-        world.log(`${socket.process.name} threw in pskCallback: ${textOf(error).slice(0, 80)}`)
+        world.log(`${socket.process.name} threw in pskCallback: ${errorText(error).slice(0, 80)}`)
       }
       if (!secret || socket.secret === undefined || Buffer.compare(socket.secret, secret) !== 0) {
         socket.destroy()
@@ -60,8 +60,8 @@ class Server extends EventEmitter {
   }
 
   close(done?: () => void): this {
-    if (network.listening.get(this.#name) === this.#listener) network.listening.delete(this.#name)
-    if (done !== undefined) world.after(0, running(), done)
+    if (network.listeners.get(this.#name) === this.#listener) network.listeners.delete(this.#name)
+    if (done !== undefined) world.schedule(0, currentProcess(), done)
     return this
   }
 }
@@ -89,9 +89,9 @@ export const tlsModule = {
     readonly pskCallback?: () => { readonly psk: Buffer; readonly identity: string } | null
   }) => {
     const socket = new Socket()
-    const pass = options.pskCallback?.()
-    socket.secret = pass?.psk
-    socket.identity = pass?.identity ?? ''
+    const credentials = options.pskCallback?.()
+    socket.secret = credentials?.psk
+    socket.identity = credentials?.identity ?? ''
     socket.once('connect', () => socket.emit('secureConnect'))
     return socket.connect({ host: options.host, port: options.port })
   },

@@ -6,36 +6,36 @@
 import { type Event, type Process, world } from '../world.ts'
 
 /** How long a kernel sends again what nobody acknowledges, in milliseconds (Linux). */
-const giveUpMs = 924_000
+const retransmitTimeoutMs = 924_000
 /** The longest pause between two tries to send it again, in milliseconds. */
-const againMsMax = 120_000
+const retransmitDelayMsMax = 120_000
 
 /** What goes over a connection. */
-export type Sent = Buffer | 'end' | 'reset'
+export type Packet = Buffer | 'end' | 'reset'
 
 /** One end of a connection, as the network sees it. */
-export interface Side {
+export interface Endpoint {
   readonly process: Process
   readonly destroyed: boolean
-  arrive(sent: Sent): void
+  receive(packet: Packet): void
   fail(error: Error): void
 }
 
 export interface Listener {
   readonly process: Process
-  accept(side: Side): void
+  accept(endpoint: Endpoint): void
 }
 
-export const failure = (code: string, doing: string): Error => Object.assign(new Error(`${doing} ${code}`), { code })
-const reset = (): Error => failure('ECONNRESET', 'read')
+export const socketError = (code: string, syscall: string): Error => Object.assign(new Error(`${syscall} ${code}`), { code })
+const resetError = (): Error => socketError('ECONNRESET', 'read')
 
 export class Network {
   /** By `host:port`, or the path of a socket in a file. */
-  readonly listening = new Map<string, Listener>()
+  readonly listeners = new Map<string, Listener>()
   readonly connections = new Set<Connection>()
   /** How many times slower than usual. */
-  slowness = 1
-  readonly #down = new Set<string>()
+  latencyFactor = 1
+  readonly #downHosts = new Set<string>()
   readonly #cuts = new Set<{ readonly a: ReadonlySet<string>; readonly b: ReadonlySet<string> }>()
   #ports = 20_000
 
@@ -48,13 +48,13 @@ export class Network {
   }
 
   hasPower(host: string): boolean {
-    return !this.#down.has(host)
+    return !this.#downHosts.has(host)
   }
 
   /** Whether nothing passes between two hosts now. */
-  blocked(a: string, b: string): boolean {
-    if (this.#down.size === 0 && this.#cuts.size === 0) return false
-    if (this.#down.has(a) || this.#down.has(b)) return true
+  isBlocked(a: string, b: string): boolean {
+    if (this.#downHosts.size === 0 && this.#cuts.size === 0) return false
+    if (this.#downHosts.has(a) || this.#downHosts.has(b)) return true
     for (const cut of this.#cuts) if ((cut.a.has(a) && cut.b.has(b)) || (cut.a.has(b) && cut.b.has(a))) return true
     return false
   }
@@ -65,29 +65,30 @@ export class Network {
     this.#cuts.add(cut)
     const at = world.now
     return () => {
-      if (this.#cuts.delete(cut)) this.#healed(world.now - at)
+      if (this.#cuts.delete(cut)) this.#retransmit(world.now - at)
     }
   }
 
   /** The host and its processes are gone, and nobody is told; it has power again when the result is called. */
   powerOff(host: string, processes: readonly Process[]): () => void {
     const at = world.now
-    this.#down.add(host)
-    for (const connection of this.connections) connection.forgottenBy(host)
+    this.#downHosts.add(host)
+    for (const connection of this.connections) connection.resetByHost(host)
     for (const process of processes) {
-      process.ends = process.ends.filter((end) => !kernelEnds.has(end))
+      process.exitHandlers = process.exitHandlers.filter((handler) => !kernelExitHandlers.has(handler))
       process.kill('no power')
     }
-    for (const [name, { process }] of this.listening) if (process.host === host) this.listening.delete(name)
+    for (const [name, { process }] of this.listeners) if (process.host === host) this.listeners.delete(name)
     return () => {
-      this.#down.delete(host)
-      this.#healed(world.now - at)
+      this.#downHosts.delete(host)
+      this.#retransmit(world.now - at)
     }
   }
 
   /** A firewall forgets a connection: both sides are told, one later than the other. */
   reset(connection: Connection): void {
-    for (const { side } of connection.ways) world.after(world.random.next() * 50, side.process, () => side.fail(reset()))
+    for (const { endpoint } of connection.directions)
+      world.schedule(world.random.next() * 50, endpoint.process, () => endpoint.fail(resetError()))
   }
 
   /** From one host to another, in milliseconds. */
@@ -95,100 +96,101 @@ export class Network {
     const { random } = world
     if (from === to) return 0.02 + random.next() * 0.03
     const tail = random.chance(0.01) ? random.next() * 30 : 0
-    return (0.1 + random.next() * 0.4 + tail) * this.slowness
+    return (0.1 + random.next() * 0.4 + tail) * this.latencyFactor
   }
 
   /** What was held back is sent again, after a pause that grew meanwhile. */
-  #healed(lastedMs: number): void {
-    for (const connection of this.connections) connection.healed(lastedMs)
+  #retransmit(lastedMs: number): void {
+    for (const connection of this.connections) connection.retransmit(lastedMs)
   }
 }
 
 export let network: Network
 
 /** What the kernel says when a process ends: not when the host has no power. */
-const kernelEnds = new WeakSet<() => void>()
-export function kernelSays(process: Process, end: () => void): void {
-  kernelEnds.add(end)
-  process.ends.push(end)
+const kernelExitHandlers = new WeakSet<() => void>()
+export function onKernelExit(process: Process, handler: () => void): void {
+  kernelExitHandlers.add(handler)
+  process.exitHandlers.push(handler)
 }
 
 /** One direction: what it carries arrives in order. */
-class Way {
-  readonly side: Side
-  readonly waiting: Sent[] = []
+class Direction {
+  readonly endpoint: Endpoint
+  readonly backlog: Packet[] = []
   /** Nothing passes: the kernel tries again. */
-  held = false
+  isBlocked = false
   /** The host has lost its power since, and does not know the connection. */
-  forgotten = false
-  giveUp: Event | null = null
+  isReset = false
+  timeout: Event | null = null
   arrivesAt = 0
 
-  constructor(side: Side) {
-    this.side = side
+  constructor(endpoint: Endpoint) {
+    this.endpoint = endpoint
   }
 }
 
 export class Connection {
-  readonly ways: readonly [Way, Way]
+  readonly directions: readonly [Direction, Direction]
 
-  constructor(a: Side, b: Side) {
-    this.ways = [new Way(a), new Way(b)]
+  constructor(a: Endpoint, b: Endpoint) {
+    this.directions = [new Direction(a), new Direction(b)]
     network.connections.add(this)
   }
 
-  get other(): string {
-    return this.ways[0].side.process.host
+  get clientHost(): string {
+    return this.directions[0].endpoint.process.host
   }
 
-  send(from: Side, sent: Sent): void {
-    const [a, b] = this.ways
-    const [way, to] = a.side === from ? [a, b] : [b, a]
-    if (way.held) {
-      way.waiting.push(sent)
+  send(from: Endpoint, packet: Packet): void {
+    const [a, b] = this.directions
+    const [direction, to] = a.endpoint === from ? [a, b] : [b, a]
+    if (direction.isBlocked) {
+      direction.backlog.push(packet)
       return
     }
     const { process } = from
-    const host = to.side.process.host
-    if (network.blocked(process.host, host)) {
-      way.waiting.push(sent)
-      way.held = true
-      way.giveUp = world.after(giveUpMs, process, () => from.fail(failure('ETIMEDOUT', 'read')))
+    const host = to.endpoint.process.host
+    if (network.isBlocked(process.host, host)) {
+      direction.backlog.push(packet)
+      direction.isBlocked = true
+      direction.timeout = world.schedule(retransmitTimeoutMs, process, () => from.fail(socketError('ETIMEDOUT', 'read')))
       return
     }
     // A host that has started anew does not know the connection, and says so.
-    if (to.forgotten) {
-      world.after(1, process, () => from.fail(reset()))
+    if (to.isReset) {
+      world.schedule(1, process, () => from.fail(resetError()))
       return
     }
-    way.arrivesAt = Math.max(way.arrivesAt + 0.0001, world.now + network.delayMs(process.host, host))
-    const { side } = to
-    world.after(way.arrivesAt - world.now, side.process, () => side.arrive(sent))
+    direction.arrivesAt = Math.max(direction.arrivesAt + 0.0001, world.now + network.delayMs(process.host, host))
+    const { endpoint } = to
+    world.schedule(direction.arrivesAt - world.now, endpoint.process, () => endpoint.receive(packet))
   }
 
-  healed(lastedMs: number): void {
-    const [a, b] = this.ways
-    for (const [way, to] of [
+  retransmit(lastedMs: number): void {
+    const [a, b] = this.directions
+    for (const [direction, to] of [
       [a, b],
       [b, a],
     ] as const) {
-      if (!way.held || way.forgotten || network.blocked(way.side.process.host, to.side.process.host)) continue
-      if (way.giveUp !== null) way.giveUp.live = false
-      const again = Math.min(againMsMax, 1 + lastedMs * world.random.next())
+      if (!direction.isBlocked || direction.isReset || network.isBlocked(direction.endpoint.process.host, to.endpoint.process.host))
+        continue
+      if (direction.timeout !== null) direction.timeout.isActive = false
+      const retransmitDelayMs = Math.min(retransmitDelayMsMax, 1 + lastedMs * world.random.next())
       // The kernel sends it, also when the process is gone.
-      world.after(again, to.side.process, () => {
-        way.held = false
-        for (const sent of way.waiting.splice(0)) this.send(way.side, sent)
+      world.schedule(retransmitDelayMs, to.endpoint.process, () => {
+        direction.isBlocked = false
+        for (const packet of direction.backlog.splice(0)) this.send(direction.endpoint, packet)
       })
     }
   }
 
-  forgottenBy(host: string): void {
-    for (const way of this.ways) if (way.side.process.host === host) way.forgotten = true
+  resetByHost(host: string): void {
+    for (const direction of this.directions) if (direction.endpoint.process.host === host) direction.isReset = true
   }
 
   /** One side has closed. */
-  closed(): void {
-    if (this.ways.every(({ side, forgotten }) => side.destroyed || forgotten)) network.connections.delete(this)
+  onEndpointClosed(): void {
+    if (this.directions.every(({ endpoint, isReset }) => endpoint.destroyed || isReset)) network.connections.delete(this)
   }
 }

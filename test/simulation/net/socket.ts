@@ -1,15 +1,15 @@
 /** A socket of `node:net` on the simulated network, as far as the code and its packages use one. */
 import { EventEmitter } from 'node:events'
-import { as, type Process, running, world } from '../world.ts'
-import { Connection, failure, kernelSays, network, type Sent, type Side } from './network.ts'
+import { runAs, type Process, currentProcess, world } from '../world.ts'
+import { Connection, socketError, onKernelExit, network, type Packet, type Endpoint } from './network.ts'
 
 /** How long a kernel tries to connect, in milliseconds (Linux), and its pauses between two tries. */
 const connectMsMax = 127_000
 const retryMs = 1_000
 const retryMsMax = 64_000
 
-export class Socket extends EventEmitter implements Side {
-  readonly process: Process = running()
+export class Socket extends EventEmitter implements Endpoint {
+  readonly process: Process = currentProcess()
   writable = false
   readable = true
   destroyed = false
@@ -22,10 +22,10 @@ export class Socket extends EventEmitter implements Side {
   /** The name under which it has that secret. */
   identity = ''
   connection: Connection | null = null
-  #pieces: Buffer[] = []
+  #chunks: Buffer[] = []
   #corked = 0
   #paused = false
-  #held: Sent[] = []
+  #buffered: Packet[] = []
 
   // What makes no difference here.
   setNoDelay(): this {
@@ -40,8 +40,8 @@ export class Socket extends EventEmitter implements Side {
   unref(): this {
     return this
   }
-  setTimeout(ms: number, late?: () => void): this {
-    if (ms > 0 && late !== undefined) globalThis.setTimeout(() => (this.destroyed ? undefined : late()), ms)
+  setTimeout(ms: number, onTimeout?: () => void): this {
+    if (ms > 0 && onTimeout !== undefined) globalThis.setTimeout(() => (this.destroyed ? undefined : onTimeout()), ms)
     return this
   }
 
@@ -54,31 +54,31 @@ export class Socket extends EventEmitter implements Side {
     const startedAt = world.now
     const attempt = (pauseMs: number): void => {
       if (this.destroyed) return
-      if (!network.blocked(this.process.host, to)) this.#reach(name, to)
-      else if (world.now - startedAt > connectMsMax) this.fail(failure('ETIMEDOUT', 'connect'))
-      else world.after(pauseMs, this.process, () => attempt(Math.min(pauseMs * 2, retryMsMax)))
+      if (!network.isBlocked(this.process.host, to)) this.#establish(name, to)
+      else if (world.now - startedAt > connectMsMax) this.fail(socketError('ETIMEDOUT', 'connect'))
+      else world.schedule(pauseMs, this.process, () => attempt(Math.min(pauseMs * 2, retryMsMax)))
     }
-    world.after(0, this.process, () => attempt(retryMs))
+    world.schedule(0, this.process, () => attempt(retryMs))
     return this
   }
 
-  #reach(name: string, host: string): void {
-    const listener = network.listening.get(name)
-    world.after(network.delayMs(this.process.host, host) * 2, this.process, () => {
+  #establish(name: string, host: string): void {
+    const listener = network.listeners.get(name)
+    world.schedule(network.delayMs(this.process.host, host) * 2, this.process, () => {
       if (this.destroyed) return
-      if (listener === undefined || !listener.process.alive || network.listening.get(name) !== listener) {
-        this.fail(failure('ECONNREFUSED', `connect to ${name}`))
+      if (listener === undefined || !listener.process.alive || network.listeners.get(name) !== listener) {
+        this.fail(socketError('ECONNREFUSED', `connect to ${name}`))
         return
       }
-      const other = as(listener.process, () => new Socket())
-      other.writable = true
-      other.secret = this.secret
-      other.identity = this.identity
-      openSockets(listener.process).add(other)
-      this.connection = other.connection = new Connection(this, other)
+      const peer = runAs(listener.process, () => new Socket())
+      peer.writable = true
+      peer.secret = this.secret
+      peer.identity = this.identity
+      openSockets(listener.process).add(peer)
+      this.connection = peer.connection = new Connection(this, peer)
       this.connecting = false
       // The kernel takes the connection, also when the process is stopped.
-      world.after(0, listener.process, () => listener.accept(other))
+      world.schedule(0, listener.process, () => listener.accept(peer))
       this.emit('connect')
       this.#flush()
     })
@@ -86,10 +86,10 @@ export class Socket extends EventEmitter implements Side {
 
   write(chunk: Buffer | string, encoding?: unknown, done?: () => void): boolean {
     if (this.destroyed || !this.writable || !this.process.alive) return false
-    this.#pieces.push(typeof chunk === 'string' ? Buffer.from(chunk) : chunk)
+    this.#chunks.push(typeof chunk === 'string' ? Buffer.from(chunk) : chunk)
     if (this.#corked === 0) this.#flush()
-    const then = typeof encoding === 'function' ? (encoding as () => void) : done
-    if (then !== undefined) process.nextTick(then)
+    const callback = typeof encoding === 'function' ? (encoding as () => void) : done
+    if (callback !== undefined) process.nextTick(callback)
     return true
   }
 
@@ -104,10 +104,10 @@ export class Socket extends EventEmitter implements Side {
 
   #flush(): void {
     const { connection, process } = this
-    const pieces = this.#pieces
-    if (pieces.length === 0 || connection === null || !process.alive) return
-    const bytes = pieces.length === 1 ? (pieces[0] as Buffer) : Buffer.concat(pieces)
-    this.#pieces = []
+    const chunks = this.#chunks
+    if (chunks.length === 0 || connection === null || !process.alive) return
+    const bytes = chunks.length === 1 ? (chunks[0] as Buffer) : Buffer.concat(chunks)
+    this.#chunks = []
     process.writesLeft -= 1
     if (process.writesLeft < 0) {
       process.kill('killed while it wrote')
@@ -120,20 +120,20 @@ export class Socket extends EventEmitter implements Side {
     } else connection.send(this, bytes)
   }
 
-  arrive(sent: Sent): void {
+  receive(packet: Packet): void {
     if (this.destroyed) {
       // The kernel answers for a process that has closed the connection.
-      if (typeof sent !== 'string') this.connection?.send(this, 'reset')
-    } else if (sent === 'reset') this.fail(failure('ECONNRESET', 'read'))
-    else if (this.#paused) this.#held.push(sent)
-    else if (sent === 'end') {
+      if (typeof packet !== 'string') this.connection?.send(this, 'reset')
+    } else if (packet === 'reset') this.fail(socketError('ECONNRESET', 'read'))
+    else if (this.#paused) this.#buffered.push(packet)
+    else if (packet === 'end') {
       this.readable = false
       this.emit('end')
       this.#flush()
       this.destroy()
     } else {
-      this.bytesRead += sent.length
-      this.emit('data', sent)
+      this.bytesRead += packet.length
+      this.emit('data', packet)
     }
   }
 
@@ -145,7 +145,7 @@ export class Socket extends EventEmitter implements Side {
   resume(): this {
     if (!this.#paused) return this
     this.#paused = false
-    for (const sent of this.#held.splice(0)) world.after(0, this.process, () => this.arrive(sent))
+    for (const packet of this.#buffered.splice(0)) world.schedule(0, this.process, () => this.receive(packet))
     return this
   }
 
@@ -174,8 +174,8 @@ export class Socket extends EventEmitter implements Side {
     this.destroyed = true
     this.writable = this.readable = false
     openSockets(this.process).delete(this)
-    this.connection?.closed()
-    if (this.process.alive) world.after(0, this.process, () => this.emit('close', false))
+    this.connection?.onEndpointClosed()
+    if (this.process.alive) world.schedule(0, this.process, () => this.emit('close', false))
   }
 
   fail(error: Error): void {
@@ -185,24 +185,24 @@ export class Socket extends EventEmitter implements Side {
   }
 
   /** Its process has ended: the kernel closes it. */
-  abandon(): void {
+  closeOnExit(): void {
     if (this.destroyed) return
     this.destroyed = true
     this.connection?.send(this, 'end')
-    this.connection?.closed()
+    this.connection?.onEndpointClosed()
   }
 }
 
-const open = new WeakMap<Process, Set<Socket>>()
+const socketsByProcess = new WeakMap<Process, Set<Socket>>()
 
 /** The sockets that a process has open. The kernel closes them when it ends. */
 function openSockets(process: Process): Set<Socket> {
-  const known = open.get(process)
+  const known = socketsByProcess.get(process)
   if (known !== undefined) return known
   const sockets = new Set<Socket>()
-  open.set(process, sockets)
-  kernelSays(process, () => {
-    for (const socket of sockets) socket.abandon()
+  socketsByProcess.set(process, sockets)
+  onKernelExit(process, () => {
+    for (const socket of sockets) socket.closeOnExit()
   })
   return sockets
 }

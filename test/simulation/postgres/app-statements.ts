@@ -1,20 +1,18 @@
 /** What a connection and a start ask first, and the verbs of src/databases/postgres/methods/methods.ts that the app uses. */
-import { atOnce, done, type Reader, read, rowsOf, whole } from './statement.ts'
+import { nonBlocking, commandTag, type Parser, registerParser, rowsOf, toInteger } from './statement.ts'
 import type { AppTable, Result, Session, Statement, Values } from './contract.ts'
-import { list, type Row, type Value } from './wire.ts'
+import { parseArray, type Row, type Value } from './wire.ts'
 import { lastVersion } from '../../../dist/connections/migration-steps.js'
-import { ownTables } from '../../../dist/databases/postgres/system-tables/tables.js'
+import { systemTables } from '../../../dist/databases/postgres/system-tables/tables.js'
 
 const server: Row = { version: 170_000, version_num: 170_000, prepared_max: 64, database: 'sim', account: 'sim' }
 const writable: Row = { standby: false, read_only: false, no_fsync: false }
 
-const first: readonly (readonly [RegExp, (session: Session, values: Values) => Result])[] = [
+const startupStatements: readonly (readonly [RegExp, (session: Session, values: Values) => Result])[] = [
   [
     /^select current_setting\('server_version_num'\)::int as version,\n/,
     (session) =>
-      rowsOf('version:int prepared_max:int standby:bool read_only:bool process:int', [
-        { ...server, ...writable, process: session.process },
-      ]),
+      rowsOf('version:int prepared_max:int standby:bool read_only:bool process:int', [{ ...server, ...writable, process: session.pid }]),
   ],
   [
     /^select current_setting\('server_version'\) as version/,
@@ -35,12 +33,12 @@ const first: readonly (readonly [RegExp, (session: Session, values: Values) => R
     (_, [names]) =>
       rowsOf(
         'name:text present:bool allowed:bool',
-        list(names).map((name) => ({ name, present: true, allowed: true })),
+        parseArray(names).map((name) => ({ name, present: true, allowed: true })),
       ),
   ],
   [/^select count\(\*\)::int as number, min\(gid\)/, () => rowsOf('number:int gid:text owner:text', [{ number: 0 }])],
-  [/^select max\(value\) .*headrace_meta$/, () => rowsOf('tables:int home:int', [{ tables: 1, home: lastVersion(ownTables) }])],
-  [/^select value from \S+headrace_meta/, () => rowsOf('value:int', [{ value: lastVersion(ownTables) }])],
+  [/^select max\(value\) .*headrace_meta$/, () => rowsOf('tables:int home:int', [{ tables: 1, home: lastVersion(systemTables) }])],
+  [/^select value from \S+headrace_meta/, () => rowsOf('value:int', [{ value: lastVersion(systemTables) }])],
   [/^select pg_is_in_recovery\(\) or set_config/, () => rowsOf('read_only:bool', [writable])],
   [/^select set_config\('synchronous_commit', coalesce/, () => rowsOf('set_config:text', [{ set_config: 'on' }])],
   [
@@ -51,7 +49,7 @@ const first: readonly (readonly [RegExp, (session: Session, values: Values) => R
     },
   ],
   [/^select zone.reset_val/, () => rowsOf('zone:text name:text', [])],
-  [/^select set_config\('timezone'/, () => done('SELECT', 1)],
+  [/^select set_config\('timezone'/, () => commandTag('SELECT', 1)],
   [/^select count\(\*\) from generate_series\(length/, () => rowsOf('count:int', [{ count: 79_997 }])],
   [/^select 1$/, () => rowsOf('?column?:int', [{ '?column?': 1 }])],
   [
@@ -74,12 +72,15 @@ const first: readonly (readonly [RegExp, (session: Session, values: Values) => R
 export const tableOf = (schema: Readonly<Record<string, AppTable>>, name: string | undefined): AppTable =>
   schema[String(name)] ?? { key: null, columns: {} }
 
-read((text) => {
-  const found = first.find(([pattern]) => pattern.test(text))?.[1]
-  if (found !== undefined) return atOnce(found)
+registerParser((text) => {
+  const found = startupStatements.find(([pattern]) => pattern.test(text))?.[1]
+  if (found !== undefined) return nonBlocking(found)
   if (!text.startsWith('insert into headrace.headrace_decision')) return null
   return function* (session, [gid]) {
-    return done('INSERT 0', Number(yield* session.insert('headrace_decision', String(gid), { gid: String(gid) }, 'headrace_decision_key')))
+    return commandTag(
+      'INSERT 0',
+      Number(yield* session.insert('headrace_decision', String(gid), { gid: String(gid) }, 'headrace_decision_key')),
+    )
   }
 })
 
@@ -91,35 +92,36 @@ export const keyOf = ({ key }: Pick<AppTable, 'key'>, row: Row): string =>
     .join('/')
 
 /** Without the condition that names the types of the columns. */
-export const shortOf = (text: string): string =>
+export const withoutTypeProbe = (text: string): string =>
   text.replace(/\nwhere \(true or exists .*\)\)\n(and )?/, (_, and: string | undefined) => (and === undefined ? ' ' : ' where ')).trimEnd()
-const valueIn = (type: string | undefined, value: string | null | undefined): Value => (type === 'int' ? whole(value) : (value ?? null))
+const parseValue = (type: string | undefined, value: string | null | undefined): Value =>
+  type === 'int' ? toInteger(value) : (value ?? null)
 const namesIn = (text: string | undefined): string[] => (text ?? '').split(', ').map((name) => name.replaceAll('"', ''))
 
-const select: Reader = (whole, { schema }) => {
-  const text = shortOf(whole)
+const select: Parser = (sql, { schema }) => {
+  const text = withoutTypeProbe(sql)
   const found = /^select \* from "(\w+)" where "(\w+)" = (any\()?\$1/.exec(text)
   if (found === null) return null
-  const [, table = '', column = '', many] = found
+  const [, table = '', column = '', manyMarker] = found
   const { columns, key } = tableOf(schema, table)
-  const described = Object.entries(columns)
+  const columnSpec = Object.entries(columns)
     .map((each) => each.join(':'))
     .join(' ')
   const locks = / for (no key )?update/.test(text)
   return function* (session, [value]) {
-    const wanted = (many === undefined ? [value] : list(value)).map((each) => valueIn(columns[column], each))
+    const wanted = (manyMarker === undefined ? [value] : parseArray(value)).map((each) => parseValue(columns[column], each))
     if (text.includes(' order by ')) wanted.sort()
     if (locks) for (const each of wanted) yield* session.lock(table, each as string)
     const rows =
       column === key
         ? wanted.map((each) => session.get(table, each as string)).filter((row) => row !== undefined)
         : session.all(table).filter((row) => wanted.includes(row[column] ?? null))
-    return rowsOf(described, rows)
+    return rowsOf(columnSpec, rows)
   }
 }
 
-const insert: Reader = (whole, { schema }) => {
-  const text = shortOf(whole)
+const insert: Parser = (sql, { schema }) => {
+  const text = withoutTypeProbe(sql)
   const found =
     /^insert into "(\w+)"(?: as t)? \(([^)]*)\) select .*?(?: on conflict \("\w+"\) do update set (.*)| on conflict do nothing)?$/.exec(
       text,
@@ -127,10 +129,10 @@ const insert: Reader = (whole, { schema }) => {
   if (found === null) return null
   const [, table = '', columnList, changes] = found
   const { columns, key } = tableOf(schema, table)
-  const given = namesIn(columnList)
+  const insertedColumns = namesIn(columnList)
   const isMany = text.includes('from unnest')
   const adds = new Set([...(changes ?? '').matchAll(/"(\w+)" = t\."\w+" \+/g)].map(([, name]) => name))
-  const together = (before: Row, row: Row): Row =>
+  const mergeRows = (before: Row, row: Row): Row =>
     Object.fromEntries(
       Object.keys(columns).map((name) => [
         name,
@@ -139,40 +141,42 @@ const insert: Reader = (whole, { schema }) => {
     )
   const ignores = text.endsWith('do nothing')
   const statement: Statement = function* (session, values) {
-    const lists = values.map((value) => (isMany ? list(value) : [value]))
+    const lists = values.map((value) => (isMany ? parseArray(value) : [value]))
     let count = 0
     for (const i of (lists[0] ?? []).keys()) {
-      const row: Row = Object.fromEntries(given.map((name, place) => [name, valueIn(columns[name], lists[place]?.[i])]))
-      const at = key === null ? session.server.number() : keyOf({ key }, row)
-      const otherwise = changes !== undefined ? (before: Row) => together(before, row) : ignores ? () => null : undefined
-      count += Number(yield* session.insert(table, at, row, `${table}_pkey`, otherwise))
+      const row: Row = Object.fromEntries(insertedColumns.map((name, index) => [name, parseValue(columns[name], lists[index]?.[i])]))
+      const at = key === null ? session.server.nextId() : keyOf({ key }, row)
+      const onConflict = changes !== undefined ? (before: Row) => mergeRows(before, row) : ignores ? () => null : undefined
+      count += Number(yield* session.insert(table, at, row, `${table}_pkey`, onConflict))
     }
-    return done('INSERT 0', count)
+    return commandTag('INSERT 0', count)
   }
   return statement
 }
 
 /** One row as its values, or several rows as one array for each column. No two rows have the same key. */
-const update: Reader = (whole, { schema }) => {
-  const found = /^update "(\w+)" as t set (.*?)( from unnest.*)? where t\."(\w+)" = (\S+)$/.exec(shortOf(whole))
+const update: Parser = (sql, { schema }) => {
+  const found = /^update "(\w+)" as t set (.*?)( from unnest.*)? where t\."(\w+)" = (\S+)$/.exec(withoutTypeProbe(sql))
   if (found === null) return null
-  const [, table = '', assignments = '', many, key = '', keyValue = ''] = found
+  const [, table = '', assignments = '', manyMarker, key = '', keyValue = ''] = found
   const { columns, key: primaryKey } = tableOf(schema, table)
   const set = assignments.split(', ').map((each) => /^"(\w+)" = (\$\d+::\w+|s\.c\d+)$/.exec(each))
   if (key !== primaryKey || !set.every((each) => each !== null)) return null
   // The first parameter is called `$1` in a statement for one row, and `s.c0` in a statement for several.
-  const placeOf = (value = ''): number => Number(/\d+/.exec(value)?.[0]) - (many === undefined ? 1 : 0)
+  const parameterIndex = (value = ''): number => Number(/\d+/.exec(value)?.[0]) - (manyMarker === undefined ? 1 : 0)
   return function* (session, values) {
-    const lists = values.map((value) => (many === undefined ? [value] : list(value)))
+    const lists = values.map((value) => (manyMarker === undefined ? [value] : parseArray(value)))
     let count = 0
-    for (const [i, at] of (lists[placeOf(keyValue)] ?? []).entries()) {
-      const changes = Object.fromEntries(set.map(([, name = '', value]) => [name, valueIn(columns[name], lists[placeOf(value)]?.[i])]))
+    for (const [i, at] of (lists[parameterIndex(keyValue)] ?? []).entries()) {
+      const changes = Object.fromEntries(
+        set.map(([, name = '', value]) => [name, parseValue(columns[name], lists[parameterIndex(value)]?.[i])]),
+      )
       if ((yield* session.change(table, String(at), (row) => ({ ...row, ...changes }))) !== null) count += 1
     }
-    return done('UPDATE', count)
+    return commandTag('UPDATE', count)
   }
 }
 
-read(select)
-read(update)
-read(insert)
+registerParser(select)
+registerParser(update)
+registerParser(insert)

@@ -1,7 +1,7 @@
 /** The statements of src/databases/postgres/catalog/declared-tables.ts. No table is altered during a history, so each has one version. */
 import { versionCheck } from '../../../dist/connections/postgres/errors.js'
 import type { AppTable } from './contract.ts'
-import { atOnce, read, rowsOf } from './statement.ts'
+import { nonBlocking, registerParser, rowsOf } from './statement.ts'
 
 /** `confirm/` compares all of this with a real server, except `identity` and `version`. */
 function factsOf(name: string, { key, columns }: AppTable): object {
@@ -28,12 +28,12 @@ function factsOf(name: string, { key, columns }: AppTable): object {
   }
 }
 
-read((text) => {
-  if (text.startsWith(versionCheck)) return atOnce(() => rowsOf('int4:int', [{ int4: 1 }]))
+registerParser((text) => {
+  if (text.startsWith(versionCheck)) return nonBlocking(() => rowsOf('int4:int', [{ int4: 1 }]))
   const [, hex] = /^select json_build_object\(\n {2}'identity'.*to_regclass\(convert_from\(decode\('(\w+)'/s.exec(text) ?? []
   if (hex === undefined) return null
   const name = Buffer.from(hex, 'hex').toString().replaceAll('"', '')
-  return atOnce(({ server }) => {
+  return nonBlocking(({ server }) => {
     const table = server.schema[name]
     return rowsOf('facts:text', table === undefined ? [] : [{ facts: JSON.stringify(factsOf(name, table)) }])
   })

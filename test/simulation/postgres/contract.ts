@@ -20,8 +20,8 @@ export interface Result {
   readonly tag?: string
 }
 
-/** What a statement yields when it has to wait: calls `go` later, with the error that ended the wait. */
-export type Wait = (go: (error?: SqlError) => void) => void
+/** What a statement yields when it has to wait: calls `resume` later, with the error that ended the wait. */
+export type Wait = (resume: (error?: SqlError) => void) => void
 export type Values = readonly (string | null)[]
 export type Statement = (session: Session, values: Values) => Generator<Wait, Result, void>
 
@@ -35,28 +35,28 @@ export interface Server {
   readonly process: Process
   readonly startedAt: number
   readonly commitMsMax: number
-  readonly full: boolean
-  readonly trap: ((session: Session, text: string) => void) | null
+  readonly isDiskFull: boolean
+  readonly afterStatement: ((session: Session, text: string) => void) | null
   table(name: string): Table
   /** For processes, and for rows without a key. */
-  number(): number
+  nextId(): number
   apply(transaction: Transaction): void
 }
 
 export interface Session {
   readonly server: Server
   readonly host: string
-  readonly process: number
+  readonly pid: number
   readonly socket: Socket
   readonly transaction: Transaction | null
   readonly settings: Settings
   /** Advisory locks of the session. */
-  readonly locked: Set<string>
+  readonly advisoryLocks: Set<string>
   /** Ends with an error what the session waits for. */
   readonly interrupt: ((error: SqlError) => void) | null
   begin(): void
   /** Throws in a transaction that has failed: nothing runs there but its end. */
-  mustWork(): void
+  assertNotAborted(): void
   commit(): Generator<Wait, void, void>
   /** The transaction outlives the session, until somebody ends it by this name. */
   prepare(name: string): Generator<Wait, void, void>
@@ -69,8 +69,8 @@ export interface Session {
   /** A row, as this transaction sees it. */
   get(table: string, key: Key): Row | undefined
   all(table: string): Row[]
-  /** Returns whether a row was written; `otherwise` says what becomes of one that is there. */
-  insert(table: string, key: Key, row: Row, constraint: string, otherwise?: (before: Row) => Row | null): Generator<Wait, boolean, void>
+  /** Returns whether a row was written; `onConflict` says what becomes of one that is there. */
+  insert(table: string, key: Key, row: Row, constraint: string, onConflict?: (before: Row) => Row | null): Generator<Wait, boolean, void>
   /** Returns the row from before, or null when `next` leaves it as it is; a row of null is deleted. */
   change(table: string, key: Key, next: (row: Row) => Row | null | undefined): Generator<Wait, Row | null, void>
 }

@@ -2,46 +2,47 @@
 import { firstLocatedTable, outcomeTables } from '../../../dist/databases/postgres/system-tables/home-tables.js'
 import * as home from '../../../dist/home/postgres/outcome-statements.js'
 import type { Session, Values } from './contract.ts'
-import { atOnce, done, know, rowsOf } from './statement.ts'
+import { nonBlocking, commandTag, register, rowsOf } from './statement.ts'
 import { SqlError } from './transaction.ts'
-import { list, type Row } from './wire.ts'
+import { parseArray, type Row } from './wire.ts'
 
 const keyOf = ({ locator, position }: Row): string => `${locator} ${position}`
 const homeRow = (session: Session): Row => session.all('headrace_home')[0] ?? {}
 
-function located(session: Session, table: string, [locators, ids]: Values): Row[] {
+function rowsByLocator(session: Session, table: string, [locators, ids]: Values): Row[] {
   const rows = new Map(session.all(table).map((row) => [`${row['locator']} ${row['id']}`, row]))
-  const wanted = list(ids)
-  return list(locators)
+  const wanted = parseArray(ids)
+  return parseArray(locators)
     .map((locator, i) => rows.get(`${locator} ${wanted[i]}`))
     .filter((row) => row !== undefined)
 }
 
 for (const [n, table] of outcomeTables.entries()) {
   if (n < firstLocatedTable) continue
-  know(
+  register(
     home.outcomesAt(n, []),
-    atOnce((session, values) =>
-      rowsOf('locator:int id:text status:text digest:text body:text position:int at:int', located(session, table, values)),
+    nonBlocking((session, values) =>
+      rowsOf('locator:int id:text status:text digest:text body:text position:int at:int', rowsByLocator(session, table, values)),
     ),
   )
-  know(home.insertOutcomes(n, [], []), function* (session, values) {
-    const [ids = [], statuses = [], digests = [], bodies = [], positions = [], times = [], locators = []] = values.map(list)
+  register(home.insertOutcomes(n, [], []), function* (session, values) {
+    const [ids = [], statuses = [], digests = [], bodies = [], positions = [], times = [], locators = []] = values.map(parseArray)
     for (const [i, id] of ids.entries()) {
       const texts = { id, status: statuses[i], digest: digests[i], body: bodies[i] } as Row
       const row = { ...texts, position: Number(positions[i]), at: Number(times[i]), locator: Number(locators[i]) }
       yield* session.insert(table, keyOf(row), row, `${table}_pkey`)
     }
-    return done('INSERT 0', ids.length)
+    return commandTag('INSERT 0', ids.length)
   })
-  know(home.forgetAt(n, []), function* (session, values) {
+  register(home.deleteAt(n, []), function* (session, values) {
     let deleted = 0
-    for (const row of located(session, table, values)) if ((yield* session.change(table, keyOf(row), () => null)) !== null) deleted += 1
-    return done('DELETE', deleted)
+    for (const row of rowsByLocator(session, table, values))
+      if ((yield* session.change(table, keyOf(row), () => null)) !== null) deleted += 1
+    return commandTag('DELETE', deleted)
   })
-  know(
+  register(
     home.locatorsAfter(n, 0, 0),
-    atOnce((session, [after, limit]) => {
+    nonBlocking((session, [after, limit]) => {
       const all = session.all(table).map(({ locator }) => Number(locator))
       const page = all
         .filter((locator) => locator > Number(after))
@@ -53,28 +54,28 @@ for (const [n, table] of outcomeTables.entries()) {
       ])
     }),
   )
-  for (const lock of [home.holdTable(n), home.takeTable(n)])
-    know(
+  for (const lock of [home.lockTableForWrite(n), home.lockTableNoWait(n)])
+    register(
       lock,
-      atOnce(() => ({ tag: 'LOCK TABLE' })),
+      nonBlocking(() => ({ tag: 'LOCK TABLE' })),
     )
-  know(
+  register(
     home.truncate(n),
-    atOnce((session) => {
+    nonBlocking((session) => {
       for (const row of session.all(table)) session.transaction?.write(table, keyOf(row), null)
       return { tag: 'TRUNCATE TABLE' }
     }),
   )
 }
 
-know(
+register(
   home.deletePages(0)[1] as { text: string },
-  atOnce(() => done('DELETE', 0)),
+  nonBlocking(() => commandTag('DELETE', 0)),
 )
 
-know(
+register(
   home.mustBeSpent(0),
-  atOnce((session, [table]) => {
+  nonBlocking((session, [table]) => {
     const { spent } = JSON.parse(String(homeRow(session)['turns'])) as { spent: number[] }
     if (!spent.includes(Number(table))) throw new SqlError('22012', 'division by zero')
     return rowsOf('?column?:int', [{ '?column?': 1 }])

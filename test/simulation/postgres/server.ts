@@ -18,7 +18,7 @@ export interface Commit {
 }
 
 /** What no commit waits for is on the disk after this time, in milliseconds: three times `wal_writer_delay`. */
-const writtenMs = 600
+const walFlushMs = 600
 
 export class Postgres implements Server {
   readonly name: string
@@ -31,18 +31,18 @@ export class Postgres implements Server {
   /** How long a commit takes, in milliseconds, at most. */
   commitMsMax = 2.5
   /** The disk is full. */
-  full = false
+  isDiskFull = false
   /** Called after each statement. */
-  trap: ((session: Session, text: string) => void) | null = null
+  afterStatement: ((session: Session, text: string) => void) | null = null
   /** Called with each commit. */
-  committed: (commit: Commit) => void = () => {}
+  onCommit: (commit: Commit) => void = () => {}
   /** Called with what a failover has undone, the last commit first. */
-  lost: (commits: readonly LostCommit[]) => void = () => {}
+  onLostCommits: (commits: readonly LostCommit[]) => void = () => {}
   readonly #standby = new Standby()
   readonly #tables = new Map<string, Table>()
   /** Commits that did not wait for the disk, since the last that did. */
-  #late: { readonly at: number; readonly undo: () => void }[] = []
-  #numbers = 0
+  #unflushed: { readonly at: number; readonly undo: () => void }[] = []
+  #lastId = 0
 
   constructor(name: string, schema: Readonly<Record<string, AppTable>>) {
     this.name = name
@@ -64,12 +64,12 @@ export class Postgres implements Server {
     if (!this.process.alive) return
     const open = [...this.sessions].flatMap(({ transaction }) => transaction ?? [])
     for (const transaction of [...open, ...this.prepared.values()]) {
-      const { ending } = transaction
-      transaction.ending = null
-      if (ending !== null && world.random.chance(0.5)) ending()
+      const { pendingEnd } = transaction
+      transaction.pendingEnd = null
+      if (pendingEnd !== null && world.random.chance(0.5)) pendingEnd()
     }
-    const unsure = this.#late.filter(({ at }) => at > world.now - writtenMs)
-    if (unsure.length > 0) for (const { undo } of unsure.slice(world.random.int(unsure.length + 1)).reverse()) undo()
+    const atRisk = this.#unflushed.filter(({ at }) => at > world.now - walFlushMs)
+    if (atRisk.length > 0) for (const { undo } of atRisk.slice(world.random.int(atRisk.length + 1)).reverse()) undo()
     this.sessions.clear()
     this.locks.keepOnly(this.prepared.values())
     this.process.kill('killed')
@@ -82,7 +82,7 @@ export class Postgres implements Server {
     const before = batch()
     const lost = this.#standby.takeOver(this, behindMs)
     world.log(`a standby takes the place of ${this.name}, which was at batch ${before}, and ends at batch ${batch()}`)
-    if (lost.length > 0) this.lost(lost)
+    if (lost.length > 0) this.onLostCommits(lost)
     this.start()
   }
 
@@ -96,16 +96,16 @@ export class Postgres implements Server {
   }
 
   /** For processes, and for rows without a key. */
-  number(): number {
-    this.#numbers += 1
-    return this.#numbers
+  nextId(): number {
+    this.#lastId += 1
+    return this.#lastId
   }
 
-  apply({ changes, host, late }: Transaction): void {
+  apply({ changes, host, isAsyncCommit }: Transaction): void {
     // The log is written in its order.
-    if (!late) this.#late = []
-    else this.#late.push({ at: world.now, undo: this.#undoOf(changes) })
-    this.#standby.note(this, changes)
+    if (!isAsyncCommit) this.#unflushed = []
+    else this.#unflushed.push({ at: world.now, undo: this.#undoOf(changes) })
+    this.#standby.recordCommit(this, changes)
     const home = this.table('headrace_home')
     const before = home.get(1)
     for (const [name, rows] of changes) {
@@ -115,7 +115,7 @@ export class Postgres implements Server {
         else table.set(key, row)
       }
     }
-    this.committed({ host, changes, before, after: home.get(1) })
+    this.onCommit({ host, changes, before, after: home.get(1) })
   }
 
   #undoOf(changes: Transaction['changes']): () => void {

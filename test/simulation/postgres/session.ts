@@ -5,217 +5,217 @@
 import type { Socket } from '../net/socket.ts'
 import { type Event, world } from '../world.ts'
 import type { Result, Server, Session, Wait } from './contract.ts'
-import type { Heard } from './received.ts'
+import type { SessionEvent } from './received.ts'
 import type { Lock, Waiter } from './locks.ts'
-import { type Known, known } from './statement.ts'
+import { type ParsedStatement, parseStatement } from './statement.ts'
 import { type Key, type Settings, SqlError, Transaction } from './transaction.ts'
-import { In, Out, type Row, textOf } from './wire.ts'
+import { MessageReader, MessageWriter, type Row, textOf } from './wire.ts'
 
 export class OpenSession implements Session {
   readonly server: Server
   readonly host: string
-  readonly process: number
+  readonly pid: number
   readonly socket: Socket
   transaction: Transaction | null = null
   readonly settings: Settings = new Map()
   /** Advisory locks of the session. */
-  readonly locked = new Set<string>()
-  gone = false
+  readonly advisoryLocks = new Set<string>()
+  isEnded = false
   /** Ends with an error what the session waits for. */
   interrupt: ((error: SqlError) => void) | null = null
-  readonly #in = new In()
-  readonly #out = new Out()
-  readonly #statements = new Map<string, Known>()
-  #portal: { readonly statement: Known; readonly values: (string | null)[] } | null = null
+  readonly #reader = new MessageReader()
+  readonly #writer = new MessageWriter()
+  readonly #statements = new Map<string, ParsedStatement>()
+  #portal: { readonly statement: ParsedStatement; readonly values: (string | null)[] } | null = null
   #described = false
-  #greeted = false
+  #hasStarted = false
   #busy = false
   /** The client has gone. What it had sent is done all the same. */
   #closed = false
   /** What runs is a script, or a Sync: after an error no other Sync is waited for. */
-  #isLast = false
+  #isSyncPoint = false
   /** After an error nothing runs before the next Sync. */
-  #skips = false
-  #idle: Event | null = null
+  #skipsUntilSync = false
+  #idleTimer: Event | null = null
   #startedAt = 0
 
   constructor(server: Server, socket: Socket) {
     this.server = server
     this.socket = socket
-    this.host = socket.connection?.other ?? ''
-    this.process = server.number()
+    this.host = socket.connection?.clientHost ?? ''
+    this.pid = server.nextId()
     socket.on('error', () => {})
     socket.on('close', () => {
       this.#closed = true
-      this.#work()
+      this.#processMessages()
     })
     socket.on('data', (bytes: Buffer) => {
-      this.#in.hear(bytes)
-      this.#work()
+      this.#reader.append(bytes)
+      this.#processMessages()
     })
     server.sessions.add(this)
   }
 
   /** Takes messages until one has to wait. */
-  #work(): void {
-    if (this.#idle !== null) this.#idle.live = false
-    while (!this.#busy && !this.gone) {
-      const kind = this.#in.next(this.#greeted)
+  #processMessages(): void {
+    if (this.#idleTimer !== null) this.#idleTimer.isActive = false
+    while (!this.#busy && !this.isEnded) {
+      const kind = this.#reader.next(this.#hasStarted)
       if (kind === null) break
       try {
         this.#handle(kind)
       } catch (error) {
-        this.#refuse(error)
+        this.#failStatement(error)
       }
     }
-    if (this.#busy || this.gone) return
+    if (this.#busy || this.isEnded) return
     if (this.#closed) {
       this.end()
       return
     }
     const idleMs = this.transaction === null ? 0 : this.#setting('idle_in_transaction_session_timeout')
-    if (idleMs > 0) this.#idle = world.after(idleMs, this.server.process, () => this.terminate('25P03'))
+    if (idleMs > 0) this.#idleTimer = world.schedule(idleMs, this.server.process, () => this.terminate('25P03'))
   }
 
   #handle(kind: string): void {
-    this.#isLast = kind === 'Q' || kind === 'S'
-    if (kind === '') this.#greet()
+    this.#isSyncPoint = kind === 'Q' || kind === 'S'
+    if (kind === '') this.#handleStartup()
     else if (kind === 'X') this.end()
     else if (kind === 'S') {
-      this.#skips = false
-      this.#endAlone()
-    } else if (this.#skips) return
-    else if (kind === 'Q') this.#script(this.#in.text().split(';'), 0)
+      this.#skipsUntilSync = false
+      this.#commitImplicit()
+    } else if (this.#skipsUntilSync) return
+    else if (kind === 'Q') this.#runScript(this.#reader.text().split(';'), 0)
     else if (kind === 'P') {
-      const name = this.#in.text()
-      const text = this.#in.text()
-      this.#statements.set(name, known(text, this.server))
-      this.#out.plain('1')
+      const name = this.#reader.text()
+      const text = this.#reader.text()
+      this.#statements.set(name, parseStatement(text, this.server))
+      this.#writer.emptyMessage('1')
     } else if (kind === 'B') {
-      this.#in.text()
-      const name = this.#in.text()
+      this.#reader.text()
+      const name = this.#reader.text()
       const statement = this.#statements.get(name)
       if (statement === undefined) throw new SqlError('26000', `prepared statement "${name}" does not exist`)
-      this.#portal = { statement, values: this.#in.values() }
+      this.#portal = { statement, values: this.#reader.values() }
       this.#described = false
-      this.#out.plain('2')
+      this.#writer.emptyMessage('2')
     } else if (kind === 'D') this.#described = true
     else if (kind === 'E' && this.#portal !== null) {
       const { statement, values } = this.#portal
-      this.#execute(statement, values, (result) => this.#answer(result, this.#described))
-    } else if (kind === 'C') this.#out.plain('3')
+      this.#execute(statement, values, (result) => this.#writeResult(result, this.#described))
+    } else if (kind === 'C') this.#writer.emptyMessage('3')
   }
 
-  #greet(): void {
-    const code = this.#in.int32()
+  #handleStartup(): void {
+    const code = this.#reader.int32()
     if (code === 80877102) {
-      const process = this.#in.int32()
+      const pid = this.#reader.int32()
       for (const session of this.server.sessions)
-        if (session.process === process) session.interrupt?.(new SqlError('57014', 'canceling statement due to user request'))
+        if (session.pid === pid) session.interrupt?.(new SqlError('57014', 'canceling statement due to user request'))
       this.end()
       return
     }
-    this.#greeted = true
-    const out = this.#out
+    this.#hasStarted = true
+    const out = this.#writer
     out.begin('R')
     out.int32(0)
     out.end()
     out.begin('K')
-    out.int32(this.process)
+    out.int32(this.pid)
     out.int32(7)
     out.end()
-    this.#ready()
+    this.#sendReady()
   }
 
   /** Statements without parameters, one after the other. */
-  #script(texts: readonly string[], place: number): void {
-    const text = texts[place]?.trim()
-    if (text === undefined) this.#endAlone()
-    else if (text === '') this.#script(texts, place + 1)
+  #runScript(texts: readonly string[], index: number): void {
+    const text = texts[index]?.trim()
+    if (text === undefined) this.#commitImplicit()
+    else if (text === '') this.#runScript(texts, index + 1)
     else {
       // Statements in one message are one transaction.
       if (texts.length > 1) this.transaction ??= new Transaction(this.host, true)
-      this.#execute(known(text, this.server), [], (result) => {
-        this.#answer(result, true)
-        this.#script(texts, place + 1)
+      this.#execute(parseStatement(text, this.server), [], (result) => {
+        this.#writeResult(result, true)
+        this.#runScript(texts, index + 1)
       })
     }
   }
 
   /** What came without BEGIN is committed. */
-  #endAlone(): void {
-    if (this.transaction?.alone)
-      this.#go(this.commit(), () => {
-        this.#tell({ kind: 'committed' })
-        this.#ready()
+  #commitImplicit(): void {
+    if (this.transaction?.isImplicit)
+      this.#drive(this.commit(), () => {
+        this.#emit({ kind: 'committed' })
+        this.#sendReady()
       })
-    else this.#ready()
+    else this.#sendReady()
   }
 
-  #tell(heard: DistributiveOmit<Heard, 'server' | 'session' | 'atMs'>): void {
-    world.heard?.({ ...heard, server: this.server.name, session: this.process, atMs: world.now })
+  #emit(event: DistributiveOmit<SessionEvent, 'server' | 'session' | 'atMs'>): void {
+    world.onSessionEvent?.({ ...event, server: this.server.name, session: this.pid, atMs: world.now })
   }
 
-  #execute({ text, run, controls }: Known, values: readonly (string | null)[], then: (result: Result) => void): void {
-    world.tell?.(world.now, `${this.host} SQL ${text.replaceAll('\n', ' ')} ${JSON.stringify(values)}`)
-    if (!controls) {
-      this.mustWork()
+  #execute({ text, run, isControl }: ParsedStatement, values: readonly (string | null)[], onResult: (result: Result) => void): void {
+    world.onLog?.(world.now, `${this.host} SQL ${text.replaceAll('\n', ' ')} ${JSON.stringify(values)}`)
+    if (!isControl) {
+      this.assertNotAborted()
       this.transaction ??= new Transaction(this.host, true)
     }
     this.#startedAt = world.now
-    if (world.heard !== null) this.#tell({ kind: 'asked', text, values })
-    this.#go(run(this, values), (result) => {
-      if (world.heard !== null) this.#tell(answerOf(result))
-      then(result)
-      this.server.trap?.(this, text)
+    if (world.onSessionEvent !== null) this.#emit({ kind: 'asked', text, values })
+    this.#drive(run(this, values), (result) => {
+      if (world.onSessionEvent !== null) this.#emit(resultEventOf(result))
+      onResult(result)
+      this.server.afterStatement?.(this, text)
     })
   }
 
   /** Runs a statement until it ends, or waits. */
-  #go<T>(steps: Generator<Wait, T, void>, then: (result: T) => void, error?: unknown): void {
+  #drive<T>(steps: Generator<Wait, T, void>, onResult: (result: T) => void, error?: unknown): void {
     const step = error === undefined ? steps.next() : steps.throw(error)
     if (step.done === true) {
-      then(step.value)
+      onResult(step.value)
       return
     }
     this.#busy = true
     step.value((failed) => {
-      if (this.gone) return
+      if (this.isEnded) return
       this.#busy = false
       try {
-        this.#go(steps, then, failed)
+        this.#drive(steps, onResult, failed)
       } catch (thrown) {
-        this.#refuse(thrown)
+        this.#failStatement(thrown)
       }
-      this.#work()
+      this.#processMessages()
     })
   }
 
-  #refuse(error: unknown): void {
+  #failStatement(error: unknown): void {
     if (!(error instanceof SqlError)) throw error
-    this.#tell({ kind: 'refused', code: error.code })
+    this.#emit({ kind: 'refused', code: error.code })
     if (this.transaction !== null) {
-      if (this.transaction.alone) this.rollback()
+      if (this.transaction.isImplicit) this.rollback()
       else this.transaction.failed = true
     }
-    this.#tellError(error)
-    if (this.#isLast) this.#ready()
-    else this.#skips = true
+    this.#writeError(error)
+    if (this.#isSyncPoint) this.#sendReady()
+    else this.#skipsUntilSync = true
   }
 
-  #tellError({ code, message, constraint }: SqlError): void {
-    const out = this.#out
+  #writeError({ code, message, constraint }: SqlError): void {
+    const out = this.#writer
     out.begin('E')
     for (const field of ['SERROR', `C${code}`, `M${message}`, ...(constraint === undefined ? [] : [`n${constraint}`])]) out.text(field)
     out.zeros(1)
     out.end()
   }
 
-  #answer({ columns, rows = [], tag }: Result, described: boolean): void {
-    const out = this.#out
+  #writeResult({ columns, rows = [], tag }: Result, described: boolean): void {
+    const out = this.#writer
     if (described) {
-      if (columns === undefined) out.plain('n')
-      else out.raw(columns.described)
+      if (columns === undefined) out.emptyMessage('n')
+      else out.raw(columns.rowDescription)
     }
     if (columns !== undefined)
       for (const row of rows) {
@@ -229,23 +229,23 @@ export class OpenSession implements Session {
     out.end()
   }
 
-  #ready(): void {
+  #sendReady(): void {
     const { transaction } = this
-    this.#out.begin('Z')
-    this.#out.raw(transaction === null ? idle : transaction.failed ? inFailed : inTransaction)
-    this.#out.end()
-    this.socket.write(this.#out.take())
+    this.#writer.begin('Z')
+    this.#writer.raw(transaction === null ? idle : transaction.failed ? inFailed : inTransaction)
+    this.#writer.end()
+    this.socket.write(this.#writer.take())
   }
 
   // Transactions.
 
   begin(): void {
     if (this.transaction === null) this.transaction = new Transaction(this.host, false)
-    else this.transaction.alone = false
+    else this.transaction.isImplicit = false
   }
 
   /** In a transaction that has failed nothing runs but its end. */
-  mustWork(): void {
+  assertNotAborted(): void {
     if (this.transaction?.failed) throw new SqlError('25P02', 'current transaction is aborted')
   }
 
@@ -256,7 +256,7 @@ export class OpenSession implements Session {
   *commit(): Generator<Wait, void, void> {
     const { transaction, server } = this
     if (transaction === null) return
-    if (transaction.changes.size > 0) yield* this.#toDisk(transaction, () => server.apply(transaction))
+    if (transaction.changes.size > 0) yield* this.#flushToDisk(transaction, () => server.apply(transaction))
     this.rollback()
   }
 
@@ -264,17 +264,17 @@ export class OpenSession implements Session {
     const { transaction, server } = this
     if (transaction === null) return
     if (server.prepared.has(name)) throw new SqlError('42710', `transaction identifier "${name}" is already in use`)
-    yield* this.#toDisk(transaction, () => void server.prepared.set(name, transaction))
+    yield* this.#flushToDisk(transaction, () => void server.prepared.set(name, transaction))
     this.transaction = null
   }
 
   /** Its end is true once it is on disk. */
-  *#toDisk(transaction: Transaction, end: () => void): Generator<Wait, void, void> {
+  *#flushToDisk(transaction: Transaction, end: () => void): Generator<Wait, void, void> {
     const { server } = this
-    if (server.full && world.random.chance(0.7)) throw new SqlError('53100', 'could not extend file: No space left on device')
-    transaction.ending = end
-    if (!transaction.late) yield (go) => void world.after(world.random.next() * server.commitMsMax, server.process, go)
-    transaction.ending = null
+    if (server.isDiskFull && world.random.chance(0.7)) throw new SqlError('53100', 'could not extend file: No space left on device')
+    transaction.pendingEnd = end
+    if (!transaction.isAsyncCommit) yield (resume) => void world.schedule(world.random.next() * server.commitMsMax, server.process, resume)
+    transaction.pendingEnd = null
     end()
   }
 
@@ -283,7 +283,7 @@ export class OpenSession implements Session {
     const { transaction, server } = this
     if (transaction === null) return
     this.transaction = null
-    server.locks.free(transaction, server.process)
+    server.locks.releaseAll(transaction, server.process)
   }
 
   /** Waits for a row, as long as the session may. */
@@ -291,56 +291,56 @@ export class OpenSession implements Session {
     const { server, transaction } = this
     if (transaction === null) return
     const name = `${table}/${key}`
-    if (shared) transaction.shares.add(name)
-    const lock = server.locks.take(name, transaction, shared)
-    if (lock !== null) yield (go) => this.#waitFor(lock, { transaction, shared }, go)
+    if (shared) transaction.sharedRowLocks.add(name)
+    const lock = server.locks.tryAcquire(name, transaction, shared)
+    if (lock !== null) yield (resume) => this.#waitFor(lock, { transaction, shared }, resume)
   }
 
-  #waitFor(lock: Lock, asked: Pick<Waiter, 'transaction' | 'shared'>, go: (error?: SqlError) => void): void {
+  #waitFor(lock: Lock, request: Pick<Waiter, 'transaction' | 'shared'>, resume: (error?: SqlError) => void): void {
     const { process, locks } = this.server
     const timers: Event[] = []
-    const over = (error?: SqlError): void => {
+    const endWait = (error?: SqlError): void => {
       this.interrupt = null
-      for (const timer of timers) timer.live = false
-      go(error)
+      for (const timer of timers) timer.isActive = false
+      resume(error)
     }
-    const waiter = { ...asked, granted: () => over() }
-    lock.waiting.push(waiter)
+    const waiter = { ...request, onGranted: () => endWait() }
+    lock.waiters.push(waiter)
     this.interrupt = (error) => {
-      if (locks.giveUp(lock, waiter, process)) over(error)
+      if (locks.cancelWait(lock, waiter, process)) endWait(error)
     }
-    const within = (ms: number, error: SqlError): void => {
-      if (ms > 0) timers.push(world.after(ms, process, () => this.interrupt?.(error)))
+    const interruptAfter = (ms: number, error: SqlError): void => {
+      if (ms > 0) timers.push(world.schedule(ms, process, () => this.interrupt?.(error)))
     }
-    within(this.#setting('lock_timeout'), new SqlError('55P03', 'canceling statement due to lock timeout'))
+    interruptAfter(this.#setting('lock_timeout'), new SqlError('55P03', 'canceling statement due to lock timeout'))
     const statementMs = this.#setting('statement_timeout')
     if (statementMs > 0)
-      within(
+      interruptAfter(
         Math.max(0.01, statementMs - world.now + this.#startedAt),
         new SqlError('57014', 'canceling statement due to statement timeout'),
       )
-    const isCircle = (): boolean => locks.isCircle(lock, asked.transaction)
-    timers.push(world.after(1_000, process, () => isCircle() && this.interrupt?.(new SqlError('40P01', 'deadlock detected'))))
+    const isDeadlocked = (): boolean => locks.isDeadlocked(lock, request.transaction)
+    timers.push(world.schedule(1_000, process, () => isDeadlocked() && this.interrupt?.(new SqlError('40P01', 'deadlock detected'))))
   }
 
   /** By an administrator, or a time limit. A commit that is under way comes to its end. */
   terminate(code = '57P01'): void {
-    if (this.gone) return
-    if (this.transaction?.ending) {
-      world.after(0.1, this.server.process, () => this.terminate(code))
+    if (this.isEnded) return
+    if (this.transaction?.pendingEnd) {
+      world.schedule(0.1, this.server.process, () => this.terminate(code))
       return
     }
     world.log(`home ends a session of ${this.host}: ${code}`)
-    this.#out.take()
-    this.#tellError(new SqlError(code, 'terminating connection'))
-    this.socket.write(this.#out.take())
+    this.#writer.take()
+    this.#writeError(new SqlError(code, 'terminating connection'))
+    this.socket.write(this.#writer.take())
     this.end()
   }
 
   end(): void {
-    if (this.gone) return
-    this.gone = true
-    this.#tell({ kind: 'ended' })
+    if (this.isEnded) return
+    this.isEnded = true
+    this.#emit({ kind: 'ended' })
     this.interrupt?.(new SqlError('57P01', 'terminating connection'))
     this.rollback()
     this.server.sessions.delete(this)
@@ -361,13 +361,13 @@ export class OpenSession implements Session {
     return [...new Map<Key, Row | null>([...rows, ...own]).values()].filter((row) => row !== null)
   }
 
-  /** Returns whether a row was written; `otherwise` says what becomes of one that is there. */
-  *insert(table: string, key: Key, row: Row, constraint: string, otherwise?: (before: Row) => Row | null): Generator<Wait, boolean, void> {
+  /** Returns whether a row was written; `onConflict` says what becomes of one that is there. */
+  *insert(table: string, key: Key, row: Row, constraint: string, onConflict?: (before: Row) => Row | null): Generator<Wait, boolean, void> {
     yield* this.lock(table, key)
     const before = this.get(table, key)
-    if (before !== undefined && otherwise === undefined)
+    if (before !== undefined && onConflict === undefined)
       throw new SqlError('23505', `duplicate key value violates unique constraint "${constraint}"`, constraint)
-    const written = before === undefined ? row : (otherwise?.(before) ?? null)
+    const written = before === undefined ? row : (onConflict?.(before) ?? null)
     if (written !== null) this.transaction?.write(table, key, written)
     return written !== null
   }
@@ -385,7 +385,7 @@ export class OpenSession implements Session {
 
 type DistributiveOmit<T, Names extends PropertyKey> = T extends unknown ? Omit<T, Names> : never
 
-function answerOf({ columns, rows = [] }: Result): { kind: 'answered'; columns: readonly string[]; rows: (string | null)[][] } {
+function resultEventOf({ columns, rows = [] }: Result): { kind: 'answered'; columns: readonly string[]; rows: (string | null)[][] } {
   const names = columns?.names ?? []
   return { kind: 'answered', columns: names, rows: rows.map((row) => names.map((name) => textOf(row[name]))) }
 }

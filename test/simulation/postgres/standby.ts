@@ -5,7 +5,7 @@ import type { Key } from './transaction.ts'
 import type { Row } from './wire.ts'
 
 /** How far it may be behind, in milliseconds. */
-export const behindMsMax = 5_000
+export const lagMsMax = 5_000
 
 export type Changes = ReadonlyMap<string, ReadonlyMap<Key, Row | null>>
 
@@ -20,18 +20,18 @@ export class Standby {
   #commits: LostCommit[] = []
 
   /** Called before the rows change. */
-  note({ table }: Pick<Server, 'table'>, changes: Changes): void {
+  recordCommit({ table }: Pick<Server, 'table'>, changes: Changes): void {
     const { now: at } = world
     const before = new Map(
       [...changes].map(([name, rows]) => [name, new Map([...rows.keys()].map((key) => [key, table(name).get(key) ?? null]))]),
     )
     this.#commits.push({ at, changes, before })
-    if ((this.#commits[100]?.at ?? at) < at - behindMsMax) this.#commits = this.#commits.filter((commit) => commit.at >= at - behindMsMax)
+    if ((this.#commits[100]?.at ?? at) < at - lagMsMax) this.#commits = this.#commits.filter((commit) => commit.at >= at - lagMsMax)
   }
 
   /** Undoes what it did not get in time, the last commit first, and returns that. */
-  takeOver({ table }: Pick<Server, 'table'>, behindMs: number): readonly LostCommit[] {
-    const since = (this.#commits.at(-1)?.at ?? 0) - behindMs
+  takeOver({ table }: Pick<Server, 'table'>, lagMs: number): readonly LostCommit[] {
+    const since = (this.#commits.at(-1)?.at ?? 0) - lagMs
     const lost = this.#commits.filter(({ at }) => at > since).reverse()
     this.#commits = []
     for (const { before } of lost)

@@ -17,25 +17,25 @@ export type Settings = Map<string, number>
 export class Transaction {
   readonly host: string
   /** One statement alone, without BEGIN. */
-  alone: boolean
+  isImplicit: boolean
   failed = false
   /** While its end is on its way to the disk: what that makes true. */
-  ending: (() => void) | null = null
+  pendingEnd: (() => void) | null = null
   /** Its commit does not wait for the disk: a crash soon after it may take it back. */
-  late = false
+  isAsyncCommit = false
   /** The rows that it has, and those of them that it shares. */
   readonly locks = new Set<string>()
-  readonly shares = new Set<string>()
+  readonly sharedRowLocks = new Set<string>()
   /** Advisory locks that others may have too. */
-  readonly shared = new Set<string>()
+  readonly sharedAdvisoryLocks = new Set<string>()
   readonly settings: Settings = new Map()
   savepoint = 0
   changes = new Map<string, Map<Key, Row | null>>()
   readonly #journal: [table: string, key: Key, row: Row | null][] = []
 
-  constructor(host: string, alone: boolean) {
+  constructor(host: string, isImplicit: boolean) {
     this.host = host
-    this.alone = alone
+    this.isImplicit = isImplicit
   }
 
   write(table: string, key: Key, row: Row | null): void {
@@ -43,11 +43,11 @@ export class Transaction {
     this.#put(table, key, row)
   }
 
-  save(): void {
+  setSavepoint(): void {
     this.savepoint = this.#journal.length
   }
 
-  goBack(): void {
+  rollbackToSavepoint(): void {
     this.failed = false
     this.#journal.length = this.savepoint
     this.changes = new Map()

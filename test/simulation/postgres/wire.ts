@@ -11,17 +11,17 @@ const oids: Record<ColumnType, number> = { text: 25, int: 20, bool: 16, float: 7
 /** The columns of an answer, with the message that describes them. */
 export interface Columns {
   readonly names: readonly string[]
-  readonly described: Buffer
+  readonly rowDescription: Buffer
 }
 
-const known = new Map<string, Columns>()
+const columnsCache = new Map<string, Columns>()
 
 /** From `name:type name:type`. */
 export function columnsOf(text: string): Columns {
-  const before = known.get(text)
-  if (before !== undefined) return before
+  const cached = columnsCache.get(text)
+  if (cached !== undefined) return cached
   const columns = text.split(' ').map((each) => each.split(':') as [string, ColumnType])
-  const out = new Out()
+  const out = new MessageWriter()
   out.begin('T')
   out.int16(columns.length)
   for (const [name, type] of columns) {
@@ -31,9 +31,9 @@ export function columnsOf(text: string): Columns {
     out.zeros(8)
   }
   out.end()
-  const made = { names: columns.map(([name]) => name), described: out.take() }
-  known.set(text, made)
-  return made
+  const parsed = { names: columns.map(([name]) => name), rowDescription: out.take() }
+  columnsCache.set(text, parsed)
+  return parsed
 }
 
 export function textOf(value: Value | undefined): string | null {
@@ -42,42 +42,42 @@ export function textOf(value: Value | undefined): string | null {
 }
 
 /** Messages to the client, in one buffer. */
-export class Out {
+export class MessageWriter {
   #bytes = Buffer.allocUnsafeSlow(16_384)
-  #at = 0
-  #begun = 0
+  #offset = 0
+  #messageStart = 0
 
   begin(kind: string): void {
-    this.#room(16)
-    this.#bytes[this.#at] = kind.charCodeAt(0)
-    this.#begun = this.#at + 1
-    this.#at += 5
+    this.#ensureCapacity(16)
+    this.#bytes[this.#offset] = kind.charCodeAt(0)
+    this.#messageStart = this.#offset + 1
+    this.#offset += 5
   }
 
   end(): void {
-    this.#bytes.writeInt32BE(this.#at - this.#begun, this.#begun)
+    this.#bytes.writeInt32BE(this.#offset - this.#messageStart, this.#messageStart)
   }
 
   /** A message that says nothing but its kind. */
-  plain(kind: string): void {
+  emptyMessage(kind: string): void {
     this.begin(kind)
     this.end()
   }
 
   int16(value: number): void {
-    this.#room(2)
-    this.#at = this.#bytes.writeInt16BE(value, this.#at)
+    this.#ensureCapacity(2)
+    this.#offset = this.#bytes.writeInt16BE(value, this.#offset)
   }
 
   int32(value: number): void {
-    this.#room(4)
-    this.#at = this.#bytes.writeInt32BE(value, this.#at)
+    this.#ensureCapacity(4)
+    this.#offset = this.#bytes.writeInt32BE(value, this.#offset)
   }
 
   zeros(count: number): void {
-    this.#room(count)
-    this.#bytes.fill(0, this.#at, this.#at + count)
-    this.#at += count
+    this.#ensureCapacity(count)
+    this.#bytes.fill(0, this.#offset, this.#offset + count)
+    this.#offset += count
   }
 
   /** With the zero at its end. */
@@ -87,31 +87,31 @@ export class Out {
   }
 
   value(value: Value): void {
-    this.#room(4)
-    const at = this.#at
-    this.#at += 4
+    this.#ensureCapacity(4)
+    const at = this.#offset
+    this.#offset += 4
     const text = textOf(value)
     if (text !== null) this.#write(text)
-    this.#bytes.writeInt32BE(value === null ? -1 : this.#at - at - 4, at)
+    this.#bytes.writeInt32BE(value === null ? -1 : this.#offset - at - 4, at)
   }
 
   raw(bytes: Buffer): void {
-    this.#room(bytes.length)
-    this.#bytes.set(bytes, this.#at)
-    this.#at += bytes.length
+    this.#ensureCapacity(bytes.length)
+    this.#bytes.set(bytes, this.#offset)
+    this.#offset += bytes.length
   }
 
   take(): Buffer {
-    const taken = Buffer.from(this.#bytes.subarray(0, this.#at))
-    this.#at = 0
+    const taken = Buffer.from(this.#bytes.subarray(0, this.#offset))
+    this.#offset = 0
     return taken
   }
 
   #write(text: string): void {
     const size = text.length
-    this.#room(size * 3)
+    this.#ensureCapacity(size * 3)
     const bytes = this.#bytes
-    let at = this.#at
+    let at = this.#offset
     // A call of Buffer costs more than a few characters.
     if (size < 32) {
       let i = 0
@@ -121,75 +121,75 @@ export class Out {
         bytes[at++] = code
       }
       if (i === size) {
-        this.#at = at
+        this.#offset = at
         return
       }
     }
-    this.#at += bytes.write(text, this.#at)
+    this.#offset += bytes.write(text, this.#offset)
   }
 
-  #room(size: number): void {
-    if (this.#at + size <= this.#bytes.length) return
-    const more = Buffer.allocUnsafeSlow((this.#at + size) * 2)
-    more.set(this.#bytes.subarray(0, this.#at))
-    this.#bytes = more
+  #ensureCapacity(size: number): void {
+    if (this.#offset + size <= this.#bytes.length) return
+    const larger = Buffer.allocUnsafeSlow((this.#offset + size) * 2)
+    larger.set(this.#bytes.subarray(0, this.#offset))
+    this.#bytes = larger
   }
 }
 
 /** Messages of the client, read where they lie. */
-export class In {
+export class MessageReader {
   #bytes: Buffer = Buffer.alloc(0)
-  #at = 0
+  #offset = 0
   /** The end of the message that was taken last. */
   #end = 0
 
-  hear(bytes: Buffer): void {
+  append(bytes: Buffer): void {
     this.#bytes = this.#end === this.#bytes.length ? bytes : Buffer.concat([this.#bytes.subarray(this.#end), bytes])
-    this.#at = this.#end = 0
+    this.#offset = this.#end = 0
   }
 
   /** Moves to the next message; null when it is not there yet. The first of a connection has no kind. */
-  next(greeted: boolean): string | null {
-    const from = this.#end + (greeted ? 1 : 0)
+  next(hasStarted: boolean): string | null {
+    const from = this.#end + (hasStarted ? 1 : 0)
     const bytes = this.#bytes
     if (bytes.length < from + 4) return null
     const end = from + bytes.readInt32BE(from)
     if (bytes.length < end) return null
-    const kind = greeted ? String.fromCharCode(bytes[this.#end] as number) : ''
-    this.#at = from + 4
+    const kind = hasStarted ? String.fromCharCode(bytes[this.#end] as number) : ''
+    this.#offset = from + 4
     this.#end = end
     return kind
   }
 
   int16(): number {
-    this.#at += 2
-    return this.#bytes.readInt16BE(this.#at - 2)
+    this.#offset += 2
+    return this.#bytes.readInt16BE(this.#offset - 2)
   }
 
   int32(): number {
-    this.#at += 4
-    return this.#bytes.readInt32BE(this.#at - 4)
+    this.#offset += 4
+    return this.#bytes.readInt32BE(this.#offset - 4)
   }
 
   /** Up to a zero. */
   text(): string {
-    const from = this.#at
+    const from = this.#offset
     const end = this.#bytes.indexOf(0, from)
-    this.#at = end + 1
+    this.#offset = end + 1
     return end === from ? '' : this.#bytes.toString('utf8', from, end)
   }
 
   /** The parameters of a message that binds them. */
   values(): (string | null)[] {
     const formats = this.int16()
-    this.#at += 2 * formats
+    this.#offset += 2 * formats
     const values: (string | null)[] = []
     for (let left = this.int16(); left > 0; left--) {
       const size = this.int32()
       if (size < 0) values.push(null)
       else {
-        values.push(this.#bytes.toString('utf8', this.#at, this.#at + size))
-        this.#at += size
+        values.push(this.#bytes.toString('utf8', this.#offset, this.#offset + size))
+        this.#offset += size
       }
     }
     return values
@@ -197,7 +197,7 @@ export class In {
 }
 
 /** The items of an array, from PostgreSQL's notation. */
-export function list(text: string | null | undefined): string[] {
+export function parseArray(text: string | null | undefined): string[] {
   const items: string[] = []
   if (!text) return items
   let at = 1

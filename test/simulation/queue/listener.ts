@@ -2,32 +2,32 @@
 import { createQueue } from 'headrace/queue'
 import type { Rule } from '../rules/rule.ts'
 import type { Process, World } from '../world.ts'
-import { type Counted, eventTopic, openEngine } from './queues.ts'
+import { type CountedEvent, eventTopic, openEngine } from './queues.ts'
 
 /** How long its partitions stay taken after its death, in milliseconds. */
 const leaseTtlMs = 2_000
 
-export const listener =
+export const createListener =
   (world: World, rules: Required<Rule>) =>
   async ({ name, random }: Process): Promise<void> => {
     const queue = createQueue({ engine: openEngine(), onError: () => {} })
     for (;;) {
       try {
         await queue.declare(eventTopic, { partitions: 2 })
-        await queue.consumer.run<Counted>(
+        await queue.consumer.run<CountedEvent>(
           eventTopic,
           async ({ id, key, value }) => {
             const { now: atMs, lastFaultAt } = world
-            rules.heard({ event: id, key, command: value.id, n: value.n, atMs, lastFaultAt })
+            rules.eventReceived({ event: id, key, command: value.id, n: value.n, atMs, lastFaultAt })
             world.log(`${name} hears that ${value.id} is number ${value.n} of '${key}'`)
-            await world.pause(random.int(random.chance(0.1) ? 500 : 5))
+            await world.sleep(random.int(random.chance(0.1) ? 500 : 5))
           },
           { leaseTtlMs },
         )
         return
       } catch (error) {
         world.log(`${name} cannot listen: ${String(error)}`)
-        await world.pause(500)
+        await world.sleep(500)
       }
     }
   }

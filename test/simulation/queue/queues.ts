@@ -6,7 +6,7 @@ import { postgresQueue } from 'headrace/postgres'
 export type Queues = Pick<AppDefinition, 'queue' | 'events' | 'queuePartitions'>
 
 /** What an event says: the command of this id has counted its key up to `n`. */
-export interface Counted {
+export interface CountedEvent {
   readonly id: string
   readonly key: string
   readonly n: number
@@ -19,12 +19,12 @@ export const openEngine = (): ReturnType<typeof postgresQueue> =>
   postgresQueue({ url: 'postgres://sim@queue:5432/queue', connectionsMax: 4 })
 
 /** What goes through a queue in a history. */
-export interface Through {
+export interface QueueUsage {
   readonly commands: boolean
   readonly events: boolean
 }
 
-export function queuesOf({ commands, events }: Through): Queues {
+export function queuesOf({ commands, events }: QueueUsage): Queues {
   const engine = openEngine()
   return {
     ...(commands ? { queue: engine, queuePartitions: 2 } : {}),
@@ -32,5 +32,8 @@ export function queuesOf({ commands, events }: Through): Queues {
   }
 }
 
-export const emitted = ({ events }: Queues, message: Counted): { readonly emit?: readonly { topic: string; message: Counted }[] } =>
+export const emitOptions = (
+  { events }: Queues,
+  message: CountedEvent,
+): { readonly emit?: readonly { topic: string; message: CountedEvent }[] } =>
   events === undefined ? {} : { emit: [{ topic: eventTopic, message }] }

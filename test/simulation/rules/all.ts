@@ -8,49 +8,49 @@ import { fresh } from './fresh.ts'
 import { once } from './once.ts'
 import { oneOwner } from './one-owner.ts'
 import { order } from './order.ts'
-import { patience } from './patience.ts'
+import { boundedWait } from './patience.ts'
 import type { Command, MakeRule, Rule } from './rule.ts'
-import { sameAnswer } from './same-response.ts'
-import { told } from './reported.ts'
-import { whole } from './whole.ts'
+import { sameResponse } from './same-response.ts'
+import { eventsDelivered } from './reported.ts'
+import { sagaAtomicity } from './whole.ts'
 
 export const rules: Readonly<Record<string, MakeRule>> = {
   'durable': durable,
   'once': once,
   'all-or-none': allOrNone,
-  'same-answer': sameAnswer,
+  'same-answer': sameResponse,
   'order': order,
   'fresh': fresh,
   'one-owner': oneOwner,
   'ends': ends,
-  'patience': patience,
+  'patience': boundedWait,
   'final': final,
-  'told': told,
-  'whole': whole,
+  'told': eventsDelivered,
+  'whole': sagaAtomicity,
 }
 
 export function rulesOf(world: World): Required<Rule> {
-  const made = Object.entries(rules).map(([name, make]) => make((what) => world.violate(name, what)))
-  const each = (tell: (rule: Rule) => void): void => {
-    for (const rule of made) tell(rule)
+  const instances = Object.entries(rules).map(([name, make]) => make((what) => world.reportViolation(name, what)))
+  const notifyAll = (notify: (rule: Rule) => void): void => {
+    for (const rule of instances) notify(rule)
   }
   const lostIds = new Set<string>()
-  const unlessLost = ({ id }: Command, tell: (rule: Rule) => void): void => (lostIds.has(id) ? undefined : each(tell))
+  const unlessLost = ({ id }: Command, notify: (rule: Rule) => void): void => (lostIds.has(id) ? undefined : notifyAll(notify))
   return {
     accepted: (command) => unlessLost(command, (rule) => rule.accepted?.(command)),
-    answered: (command, n) => unlessLost(command, (rule) => rule.answered?.(command, n)),
-    denied: (command, answer) => unlessLost(command, (rule) => rule.denied?.(command, answer)),
+    resultReturned: (command, n) => unlessLost(command, (rule) => rule.resultReturned?.(command, n)),
+    reportedUnknown: (command, response) => unlessLost(command, (rule) => rule.reportedUnknown?.(command, response)),
     refused: (command, code) => unlessLost(command, (rule) => rule.refused?.(command, code)),
-    asks: (read) => each((rule) => rule.asks?.(read)),
-    read: (read, n) => each((rule) => rule.read?.(read, n)),
-    heard: (event) => each((rule) => rule.heard?.(event)),
-    waited: (what, calmMs) => each((rule) => rule.waited?.(what, calmMs)),
-    waitedBeside: (what, ms) => each((rule) => rule.waitedBeside?.(what, ms)),
-    committed: (commit) => each((rule) => rule.committed?.(commit)),
+    readStarted: (read) => notifyAll((rule) => rule.readStarted?.(read)),
+    readFinished: (read, n) => notifyAll((rule) => rule.readFinished?.(read, n)),
+    eventReceived: (event) => notifyAll((rule) => rule.eventReceived?.(event)),
+    waited: (what, faultFreeMs) => notifyAll((rule) => rule.waited?.(what, faultFreeMs)),
+    waitedDuringOutage: (what, ms) => notifyAll((rule) => rule.waitedDuringOutage?.(what, ms)),
+    committed: (commit) => notifyAll((rule) => rule.committed?.(commit)),
     lost: (lost) => {
       for (const id of lost.ids) lostIds.add(id)
-      each((rule) => rule.lost?.(lost))
+      notifyAll((rule) => rule.lost?.(lost))
     },
-    ended: (final) => each((rule) => rule.ended?.(final)),
+    ended: (final) => notifyAll((rule) => rule.ended?.(final)),
   }
 }

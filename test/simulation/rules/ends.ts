@@ -2,10 +2,10 @@
 import type { MakeRule } from './rule.ts'
 
 /** In milliseconds. What was held back on its way is sent again within 20 seconds. */
-const calmMsMax = 22_000
+const faultFreeMsMax = 22_000
 
 export const ends: MakeRule = (violated) => ({
-  waited(what, calmMs) {
-    if (calmMs > calmMsMax) violated(`${what}: ${Math.round(calmMs / 1000)} s without an answer while nothing failed`)
+  waited(what, faultFreeMs) {
+    if (faultFreeMs > faultFreeMsMax) violated(`${what}: ${Math.round(faultFreeMs / 1000)} s without an answer while nothing failed`)
   },
 })

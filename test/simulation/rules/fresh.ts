@@ -9,26 +9,26 @@ const countOf = (counts: Counts, key: string | null): number =>
 export const fresh: MakeRule = (violated) => {
   const known: Counts = new Map()
   /** What is committed; null where nobody tells of that. */
-  let there: Counts | null = null
-  let least = new WeakMap<Read, number>()
+  let stored: Counts | null = null
+  let lowerBounds = new WeakMap<Read, number>()
   return {
-    answered: ({ key }, n) => known.set(key, Math.max(known.get(key) ?? 0, n)),
-    asks: (read) => least.set(read, countOf(known, read.key)),
-    read(read, n) {
-      const before = least.get(read)
+    resultReturned: ({ key }, n) => known.set(key, Math.max(known.get(key) ?? 0, n)),
+    readStarted: (read) => lowerBounds.set(read, countOf(known, read.key)),
+    readFinished(read, n) {
+      const before = lowerBounds.get(read)
       // It was asked before a failover.
       if (before === undefined) return
-      const says = `${read.node} says ${n} for ${read.key ?? 'all'}`
-      if (n < before) violated(`${says}, and ${before} was known before it was asked`)
-      if (there !== null && n > countOf(there, read.key)) violated(`${says}, and the database has ${countOf(there, read.key)}`)
+      const description = `${read.node} says ${n} for ${read.key ?? 'all'}`
+      if (n < before) violated(`${description}, and ${before} was known before it was asked`)
+      if (stored !== null && n > countOf(stored, read.key)) violated(`${description}, and the database has ${countOf(stored, read.key)}`)
     },
     committed({ changes }) {
-      there ??= new Map()
-      for (const [key, row] of changes.get('counter') ?? []) there.set(String(key), Number(row?.['n'] ?? 0))
+      stored ??= new Map()
+      for (const [key, row] of changes.get('counter') ?? []) stored.set(String(key), Number(row?.['n'] ?? 0))
     },
     lost({ counters }) {
-      least = new WeakMap()
-      there = new Map(counters)
+      lowerBounds = new WeakMap()
+      stored = new Map(counters)
       for (const [key, n] of known) known.set(key, Math.min(n, counters.get(key) ?? 0))
     },
   }

@@ -2,24 +2,24 @@
 import type { MakeRule } from './rule.ts'
 
 export const once: MakeRule = (violated) => {
-  const places = new Map<unknown, unknown>()
+  const numbers = new Map<unknown, unknown>()
   return {
     committed({ changes }) {
       for (const step of changes.get('step')?.values() ?? []) {
         if (step === null) continue
         const { id, n } = step
-        if (places.has(id)) violated(`${id} was applied as number ${places.get(id)}, and as ${n}`)
-        places.set(id, n)
+        if (numbers.has(id)) violated(`${id} was applied as number ${numbers.get(id)}, and as ${n}`)
+        numbers.set(id, n)
       }
     },
     lost({ ids }) {
-      for (const id of ids) places.delete(id)
+      for (const id of ids) numbers.delete(id)
     },
     ended({ steps }) {
-      const known = new Set<string>()
+      const seen = new Set<string>()
       for (const { id } of steps) {
-        if (known.has(id)) violated(`${id} was applied twice`)
-        known.add(id)
+        if (seen.has(id)) violated(`${id} was applied twice`)
+        seen.add(id)
       }
     },
   }

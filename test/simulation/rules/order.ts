@@ -9,16 +9,16 @@ export const order: MakeRule = (violated) => {
       accepted = accepted.filter(({ id }) => !ids.has(id))
     },
     ended({ steps }) {
-      const places = new Map(steps.map(({ id, n }) => [id, n]))
+      const numbers = new Map(steps.map(({ id, n }) => [id, n]))
       const last = new Map<string, { readonly id: string; readonly n: number }>()
       for (const { id, caller, key } of accepted) {
-        const n = places.get(id)
+        const n = numbers.get(id)
         if (n === undefined) continue
-        const of = `${caller}/${key}`
-        const before = last.get(of)
+        const callerKey = `${caller}/${key}`
+        const before = last.get(callerKey)
         if (before !== undefined && n < before.n)
           violated(`${id} is ${n}, and ${before.id}, which was accepted before it was sent, is ${before.n}`)
-        last.set(of, { id, n })
+        last.set(callerKey, { id, n })
       }
     },
   }

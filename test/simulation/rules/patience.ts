@@ -1,12 +1,12 @@
 /** While one node is away, requests to the others wait two or three seconds at most (docs/operate/nodes.md). */
-import { drift } from '../world.ts'
+import { clockDriftMax } from '../world.ts'
 import type { MakeRule } from './rule.ts'
 
 /** Three seconds of the slowest clock, in milliseconds. */
-const waitMsMax = 3_000 / (1 - drift)
+const waitMsMax = 3_000 / (1 - clockDriftMax)
 
-export const patience: MakeRule = (violated) => ({
-  waitedBeside(what, ms) {
+export const boundedWait: MakeRule = (violated) => ({
+  waitedDuringOutage(what, ms) {
     if (ms > waitMsMax) violated(`${what} waits for ${Math.round(ms)} ms while another node is away`)
   },
 })

@@ -18,7 +18,7 @@ export interface Read {
 }
 
 /** An event, as a program hears it: the command counted its key up to `n`. */
-export interface Heard {
+export interface ReceivedEvent {
   /** Its id. */
   readonly event: string
   readonly key: string
@@ -34,11 +34,11 @@ export interface Run {
   readonly id: string
   readonly name: string
   readonly status: string
-  readonly did: readonly { readonly branch: string; readonly operations: readonly string[] }[]
+  readonly effects: readonly { readonly branch: string; readonly operations: readonly string[] }[]
 }
 
 /** What the database has in the end: the rows that each command left, and what the counters say. */
-export interface Final {
+export interface FinalState {
   readonly steps: readonly { readonly id: string; readonly key: string; readonly n: number }[]
   readonly counters: ReadonlyMap<string, number>
   /** Whether each command emits an event. */
@@ -47,11 +47,11 @@ export interface Final {
 }
 
 /** What a failover of home has undone. */
-export interface Lost {
+export interface FailoverLoss {
   /** Commands that were accepted or applied since. */
   readonly ids: ReadonlySet<string>
   /** Those of them that home has still, and applies again. */
-  readonly kept: ReadonlySet<string>
+  readonly survivingIds: ReadonlySet<string>
   /** As they are now. */
   readonly counters: ReadonlyMap<string, number>
   readonly epoch: number
@@ -62,22 +62,22 @@ export interface Rule {
   /** The caller was told 200 or 202, and sends its next command after that. */
   accepted?(command: Command): void
   /** An outcome says what the counter was then. */
-  answered?(command: Command, n: number): void
+  resultReturned?(command: Command, n: number): void
   /** After `accepted` somebody was told that no such command was ever accepted. */
-  denied?(command: Command, answer: string): void
+  reportedUnknown?(command: Command, response: string): void
   /** A client said that nothing of the command was written, and sends it no more. */
   refused?(command: Command, code: string): void
-  asks?(read: Read): void
-  read?(read: Read, n: number): void
-  heard?(event: Heard): void
+  readStarted?(read: Read): void
+  readFinished?(read: Read, n: number): void
+  eventReceived?(event: ReceivedEvent): void
   /** A request had waited for so long while nothing failed, or waits still. */
-  waited?(what: string, calmMs: number): void
+  waited?(what: string, faultFreeMs: number): void
   /** A request to a node that works has waited for so long while another one does not. */
-  waitedBeside?(what: string, ms: number): void
+  waitedDuringOutage?(what: string, ms: number): void
   committed?(commit: Commit): void
   /** Of these commands nothing is promised any more; what is told of them later is not heard. */
-  lost?(lost: Lost): void
-  ended?(final: Final): void
+  lost?(lost: FailoverLoss): void
+  ended?(final: FinalState): void
 }
 
 export type MakeRule = (violated: (what: string) => void) => Rule

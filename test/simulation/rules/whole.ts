@@ -2,17 +2,17 @@
 import type { MakeRule } from './rule.ts'
 
 /** What a service may have done, by the end of the run. */
-const ends: Readonly<Record<string, readonly string[]>> = {
+const allowedOperations: Readonly<Record<string, readonly string[]>> = {
   completed: ['do', 'try confirm'],
   undone: ['', 'do undo', 'try cancel'],
 }
 
-export const whole: MakeRule = (violated) => ({
+export const sagaAtomicity: MakeRule = (violated) => ({
   ended({ runs }) {
-    for (const { id, name, status, did } of runs) {
-      const allowed = ends[status]
+    for (const { id, name, status, effects } of runs) {
+      const allowed = allowedOperations[status]
       if (allowed === undefined) violated(`${name} ${id} is ${status}`)
-      for (const { branch, operations } of did)
+      for (const { branch, operations } of effects)
         if (allowed?.includes(operations.join(' ')) === false)
           violated(`${name} ${id} is ${status}, and ${branch} did '${operations.join(' ')}'`)
     }

@@ -2,7 +2,7 @@
 import { type CallReply, StepRefused } from 'headrace/transaction'
 import { network } from '../net/network.ts'
 import type { Program } from '../programs.ts'
-import { running, world } from '../world.ts'
+import { currentProcess, world } from '../world.ts'
 
 /** What a service is called with: headers, as `receiveCall` reads them, and whether it is to say no. */
 export interface Call {
@@ -24,11 +24,11 @@ export interface Step {
 }
 
 /** How late a copy of a call may come, in milliseconds. */
-export const copyMsMax = 4_000
+export const duplicateDelayMsMax = 4_000
 
 /** Rejects as `httpStep` does. Without an answer it never ends: the time limit of the step does. */
 export function callService({ program, receive }: Service, step: Step, refuses: boolean): Promise<unknown> {
-  const from = running()
+  const from = currentProcess()
   const { gid, branch, operation, attempt } = step
   const headers = {
     'headrace-gid': gid,
@@ -37,22 +37,22 @@ export function callService({ program, receive }: Service, step: Step, refuses: 
     'headrace-attempt': String(attempt),
   }
   return new Promise((resolve, reject) => {
-    const late = (): number => network.delayMs(from.host, program.host)
-    const deliver = (afterMs: number, answer: (reply: CallReply) => void): void => {
-      if (network.blocked(from.host, program.host)) return
+    const latencyMs = (): number => network.delayMs(from.host, program.host)
+    const deliver = (afterMs: number, onReply: (reply: CallReply) => void): void => {
+      if (network.isBlocked(from.host, program.host)) return
       const { process } = program
-      world.after(afterMs, process, () => {
+      world.schedule(afterMs, process, () => {
         void receive({ headers, refuses }).then((reply) => {
-          if (!network.blocked(from.host, program.host)) world.after(late(), from, () => answer(reply))
+          if (!network.isBlocked(from.host, program.host)) world.schedule(latencyMs(), from, () => onReply(reply))
         })
       })
     }
-    deliver(late(), ({ status, body }) => {
+    deliver(latencyMs(), ({ status, body }) => {
       if (status === 200) return resolve(body)
       const { code, message } = body as { readonly code: string; readonly message: string }
-      const mayPass = status >= 500 || [408, 425, 429].includes(status)
-      reject(mayPass ? new Error(`${status} ${code}: ${message}`) : new StepRefused(code, message))
+      const isRetryable = status >= 500 || [408, 425, 429].includes(status)
+      reject(isRetryable ? new Error(`${status} ${code}: ${message}`) : new StepRefused(code, message))
     })
-    if (from.random.chance(0.1)) deliver(from.random.int(copyMsMax), () => {})
+    if (from.random.chance(0.1)) deliver(from.random.int(duplicateDelayMsMax), () => {})
   })
 }

@@ -12,9 +12,9 @@ const finishLimits = { ...limits, retriesMax: 10, retryMaxMs: 1_000 }
 
 export function definitionsOf(services: readonly Service[]) {
   const call = (step: Step & { readonly input: z.infer<typeof input> }): Promise<unknown> => {
-    const place = branches.indexOf(step.branch as Name)
+    const index = branches.indexOf(step.branch as Name)
     // The last step has no service of its own.
-    const service = services[place < 0 ? 0 : place] as Service
+    const service = services[index < 0 ? 0 : index] as Service
     return callService(service, step, step.input.refuses === step.branch)
   }
   const step = { ...limits, do: call, undo: call, undoLimits: finishLimits }

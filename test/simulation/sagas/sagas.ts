@@ -3,10 +3,10 @@ import { postgres } from 'headrace/postgres'
 import { createOrchestrator, type Orchestrator, participantSagaLog } from 'headrace/transaction'
 import { sagaSchema } from '../postgres/saga-statements.ts'
 import { Postgres } from '../postgres/server.ts'
-import { type Beside, Program } from '../programs.ts'
+import { type Component, Program } from '../programs.ts'
 import type { Run } from '../rules/rule.ts'
 import type { Process, World } from '../world.ts'
-import { copyMsMax } from './calls.ts'
+import { duplicateDelayMsMax } from './calls.ts'
 import { branches, definitionsOf } from './definitions.ts'
 import { SimulatedService } from './service.ts'
 
@@ -15,7 +15,7 @@ const startEveryMsMax = 3_000
 /** How soon runs are free when their coordinator died, and how often it shows that it lives, in milliseconds. */
 const times = { pollMs: 500, beatMs: 500, leaseMs: 2_000 }
 
-export class Sagas implements Beside {
+export class Sagas implements Component {
   readonly server = new Postgres('sagas', sagaSchema)
   readonly programs: readonly Program[]
   readonly #world: World
@@ -51,14 +51,14 @@ export class Sagas implements Beside {
     const world = this.#world
     for (let n = 1; !this.#ended; n++) {
       const random = world.fork(`saga ${n}`)
-      await this.#pause(random.int(startEveryMsMax))
+      await this.#sleep(random.int(startEveryMsMax))
       const definition = random.pick(Object.values(this.#definitions))
       const input = { refuses: random.chance(0.3) ? random.pick(branches) : '' }
       const id = `s${n}`
-      if (!world.may(id)) continue
+      if (!world.shouldRun(id)) continue
       while (!this.#started.has(id) && !this.#ended) {
         const { process } = random.pick(this.#coordinators)
-        world.after(0, process, () => {
+        world.schedule(0, process, () => {
           this.#orchestrators
             .get(process)
             ?.start(definition, id, input)
@@ -67,27 +67,27 @@ export class Sagas implements Beside {
               (error: unknown) => world.log(`${process.name} cannot start ${id}: ${String(error)}`),
             )
         })
-        await this.#pause(500)
+        await this.#sleep(500)
       }
       world.log(`${definition.name} ${id} was started${input.refuses === '' ? '' : `; ${input.refuses} will refuse`}`)
     }
   }
 
-  #pause(ms: number): Promise<void> {
-    return new Promise((resolve) => this.#world.after(ms, this.#outside, resolve))
+  #sleep(ms: number): Promise<void> {
+    return new Promise((resolve) => this.#world.schedule(ms, this.#outside, resolve))
   }
 
   /** Starts nothing more, and resolves when all runs have ended, or the time is over. Those that were parked go on. */
-  async end(withinMs: number): Promise<void> {
+  async end(timeoutMs: number): Promise<void> {
     this.#ended = true
     const rows = () => [...this.server.table('saga_run').values()]
-    for (const since = this.#world.now; this.#world.now - since < withinMs; await this.#pause(500)) {
+    for (const since = this.#world.now; this.#world.now - since < timeoutMs; await this.#sleep(500)) {
       if (rows().every(({ status }) => status === 'completed' || status === 'undone'))
         // The last copies have come by then.
-        return this.#pause(copyMsMax)
+        return this.#sleep(duplicateDelayMsMax)
       for (const { id } of rows().filter(({ status }) => status === 'parked')) {
         const process = this.#coordinators[0]?.process as Process
-        this.#world.after(
+        this.#world.schedule(
           0,
           process,
           () =>
@@ -103,9 +103,9 @@ export class Sagas implements Beside {
   /** How each ended, and what the services did for it. */
   runs(): Run[] {
     const effects = [...this.server.table('effect').values()]
-    const known = new Map([...this.server.table('saga_run').values()].map((row) => [String(row['id']), row]))
-    return [...new Set([...this.#started, ...known.keys()])].map((id) => {
-      const row = known.get(id)
+    const rowsById = new Map([...this.server.table('saga_run').values()].map((row) => [String(row['id']), row]))
+    return [...new Set([...this.#started, ...rowsById.keys()])].map((id) => {
+      const row = rowsById.get(id)
       const own = effects.filter(({ gid }) => gid === row?.['gid'])
       const did = [...branches, ...(row?.['name'] === 'saga/trip' ? ['last'] : [])].map((branch) => ({
         branch,
@@ -113,7 +113,7 @@ export class Sagas implements Beside {
       }))
       const status = row === undefined ? 'lost' : String(row['status'])
       this.#world.log(`${id} is ${status}: ${did.map(({ branch, operations }) => `${branch} ${operations.join(' ')}`).join(', ')}`)
-      return { id, name: String(row?.['name']), status, did }
+      return { id, name: String(row?.['name']), status, effects: did }
     })
   }
 }

@@ -30,8 +30,8 @@ export class SimulatedService implements Service {
     if (database === null) return unavailable
     const { random } = this.program.process
     // Now and then it takes longer than its caller waits.
-    await this.#world.pause(random.int(random.chance(0.05) ? 3_000 : 10))
-    const act = async (effects: Database): Promise<string> => {
+    await this.#world.sleep(random.int(random.chance(0.05) ? 3_000 : 10))
+    const handle = async (effects: Database): Promise<string> => {
       const { gid, branch, operation } = branchCall(headers)
       if (refuses && (operation === 'do' || operation === 'try')) throw new StepRefused('not-today')
       await effects.insertMany('effect', [{ gid, branch, operation }])
@@ -40,7 +40,7 @@ export class SimulatedService implements Service {
     return receiveCall({
       headers,
       transaction: (use) => this.#transaction(database, use),
-      handlers: { do: act, undo: act, try: act, confirm: act, cancel: act },
+      handlers: { do: handle, undo: handle, try: handle, confirm: handle, cancel: handle },
     })
   }
 
@@ -49,9 +49,9 @@ export class SimulatedService implements Service {
     const { name, process } = this.program
     const branch = await database.begin({ gid: `${name}_${process.random.int(2 ** 40).toString(36)}_${this.#calls}`, statementTimeoutMs })
     try {
-      const answer = await use(branch.database)
+      const result = await use(branch.database)
       await branch.commit()
-      return answer
+      return result
     } finally {
       await branch.abort()
     }

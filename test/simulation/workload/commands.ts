@@ -2,18 +2,18 @@
 import type { Random } from '../../../dist/std/random.js'
 import { keys, tallyKey } from '../app.ts'
 
-type Verb = 'add' | 'raise' | 'bump' | 'tally'
+type Method = 'add' | 'raise' | 'bump' | 'tally'
 
-export interface Choice {
+export interface CommandChoice {
   /** The command's name without `counter.`. */
-  readonly verb: Verb
+  readonly method: Method
   readonly key: string
 }
 
 /** Half of the commands use tables. */
-const anyVerb: readonly Verb[] = ['add', 'add', 'raise', 'bump', 'bump', 'tally']
+const weightedMethods: readonly Method[] = ['add', 'add', 'raise', 'bump', 'bump', 'tally']
 
-export function chooseCommand(random: Random, verbs = anyVerb): Choice {
-  const verb = random.pick(verbs)
-  return { verb, key: verb === 'tally' ? tallyKey : (keys[random.zipf(keys.length)] as string) }
+export function chooseCommand(random: Random, methods = weightedMethods): CommandChoice {
+  const method = random.pick(methods)
+  return { method, key: method === 'tally' ? tallyKey : (keys[random.zipf(keys.length)] as string) }
 }

@@ -2,9 +2,9 @@
 import { createQueue, type Queue } from 'headrace/queue'
 import { commandTopic, openEngine } from '../queue/queues.ts'
 import type { Command } from '../rules/rule.ts'
-import type { Act, Caller } from './caller.ts'
+import type { Action, Caller } from './caller.ts'
 import { chooseCommand } from './commands.ts'
-import { outcomeOf } from './requests.ts'
+import { pollOutcome } from './requests.ts'
 
 const queues = new WeakMap<Caller, Queue>()
 
@@ -18,10 +18,10 @@ function queueOf(caller: Caller): Queue {
 }
 
 /** Under its key a command has its place among those of callers over HTTP. Without one, the node finds it. */
-export const publish: Act = async (caller, id, random) => {
+export const publish: Action = async (caller, id, random) => {
   const { world } = caller
-  const { verb, key } = chooseCommand(random)
-  const name = `counter.${verb}`
+  const { method, key } = chooseCommand(random)
+  const name = `counter.${method}`
   const isKeyed = random.chance(0.7)
   const command: Command = { id, caller: isKeyed ? caller.name : id, key }
   world.log(`${caller.name} publishes ${id} for '${key}'${isKeyed ? '' : ', and names no key'}`)
@@ -32,10 +32,10 @@ export const publish: Act = async (caller, id, random) => {
       break
     } catch (error) {
       world.log(`the queue does not take ${id} of ${caller.name}: ${String(error)}`)
-      await world.pause(100 + random.int(500))
+      await world.sleep(100 + random.int(500))
     }
   }
   world.log(`${caller.name} hears that the queue has ${id}`)
   caller.rules.accepted(command)
-  caller.aside(outcomeOf(caller, command, name, false))
+  caller.trackBackground(pollOutcome(caller, command, name, false))
 }

@@ -1,31 +1,31 @@
 /** Queries, by HTTP. A node that has not heard of the last changes shows itself beside the others. */
 import { keys } from '../app.ts'
 import type { Node } from '../node.ts'
-import type { Act, Caller } from './caller.ts'
+import type { Action, Caller } from './caller.ts'
 
 /** Returns whether the node has answered. A key of null asks for the sum of all counters. */
 async function read(caller: Caller, node: Node, query: string, key: string | null): Promise<boolean> {
-  const asked = { node: node.name, key }
-  caller.rules.asks(asked)
-  const answer = await caller.send({ method: 'GET', url: `/queries/${query}${key === null ? '' : `?name=${key}`}` }, node, 10_000)
-  if (answer?.status !== 200) return false
-  caller.world.log(`${caller.name} reads ${answer.body} for ${query} '${key ?? ''}' at ${node.name}`)
-  caller.rules.read(asked, Number(answer.body))
+  const request = { node: node.name, key }
+  caller.rules.readStarted(request)
+  const response = await caller.send({ method: 'GET', url: `/queries/${query}${key === null ? '' : `?name=${key}`}` }, node, 10_000)
+  if (response?.status !== 200) return false
+  caller.world.log(`${caller.name} reads ${response.body} for ${query} '${key ?? ''}' at ${node.name}`)
+  caller.rules.readFinished(request, Number(response.body))
   return true
 }
 
 /** All that a change of a counter makes old, at every node. */
-export async function everywhere(caller: Caller, key: string): Promise<void> {
+export async function readOnAllNodes(caller: Caller, key: string): Promise<void> {
   await Promise.all(caller.nodes.flatMap((node) => [read(caller, node, 'counter.count', key), read(caller, node, 'counter.total', null)]))
 }
 
-export const query: Act = async (caller, _, random) => {
+export const query: Action = async (caller, _, random) => {
   const key = keys[random.zipf(keys.length)] as string
   const name = random.pick(['counter.count', 'counter.count', 'counter.now'])
   caller.waitsFor = `the counter '${key}'`
-  if (random.chance(0.3)) await everywhere(caller, key)
+  if (random.chance(0.3)) await readOnAllNodes(caller, key)
   while (!(await read(caller, caller.node, name, key))) {
     if (random.chance(0.7)) caller.node = random.pick(caller.nodes)
-    await caller.world.pause(20 + random.int(200))
+    await caller.world.sleep(20 + random.int(200))
   }
 }

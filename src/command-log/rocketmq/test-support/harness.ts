@@ -1,14 +1,14 @@
 /** For the tests of the bridge: apps of their own on one broker, and commands as other programs send them. */
-import { brokerSkipped } from '../../../../test/support/java-brokers.ts'
+import { brokerSkipSuffix } from '../../../../test/support/java-brokers.ts'
 import { afterTest } from '../../../../test/support/apps.ts'
 import { type RocketmqServer, rocketmqArtifacts, rocketmqMissing } from '../../../dev-servers/test-support/rocketmq.ts'
 import type { LogEngine, LogEntry, LogEvent, LogReader } from '../../contract.ts'
 import { type RocketmqLogOptions, rocketmqLog } from '../engine.ts'
 
 /** For the name of a test. */
-export const skipped = await brokerSkipped(rocketmqMissing(), rocketmqArtifacts)
+export const skipped = await brokerSkipSuffix(rocketmqMissing(), rocketmqArtifacts)
 
-const patienceMs = 90_000
+const maxElapsedMs = 90_000
 let apps = 0
 
 /** The name of a new app, which has its group, its topic of commands, and the topic `<app>.events` with a group `<app>-events`. */
@@ -59,7 +59,7 @@ export const idOf = ({ message }: LogEntry): string => message?.headers['id'] ??
 /** Reads until so many different ids have come. Acknowledges them unless it `keeps` them. */
 export async function take(reader: LogReader, count: number, { keeps = false } = {}): Promise<LogEntry[]> {
   const taken: LogEntry[] = []
-  for (const until = performance.now() + patienceMs; new Set(taken.map(idOf)).size < count; ) {
+  for (const until = performance.now() + maxElapsedMs; new Set(taken.map(idOf)).size < count; ) {
     if (performance.now() > until) throw new Error(`${taken.length} of ${count} messages have come; trouble: ${reader.trouble?.message}`)
     const entries = await reader.read()
     taken.push(...entries)

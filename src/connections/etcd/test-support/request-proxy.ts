@@ -4,17 +4,17 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { onFinished } from '../../../../test/support/concurrent.ts'
 import { type Deferred, deferred } from '../../../std/async/deferred.ts'
 
-export interface Caught {
+export interface InterceptedRequest {
   /** Hands the request to etcd, and resolves when etcd has answered. The sender hears nothing. */
   deliver(): Promise<void>
   /** Cuts the connection of the sender. */
   cut(): void
 }
 
-export interface Relay {
+export interface RequestProxy {
   readonly url: string
   /** Catches the next request that has this text in it. */
-  catch(text: string): Promise<Caught>
+  intercept(text: string): Promise<InterceptedRequest>
   /** From now on, all that etcd sends takes this long. Only ever raise it: pieces must keep their order. */
   delay(ms: number): void
   /** The connections there are go on. */
@@ -22,8 +22,8 @@ export interface Relay {
 }
 
 /** Ends with the test. */
-export async function relayTo(port: number): Promise<Relay> {
-  let wanted: { readonly text: string; readonly caught: Deferred<Caught> } | null = null
+export async function startRequestProxy(port: number): Promise<RequestProxy> {
+  let wanted: { readonly text: string; readonly caught: Deferred<InterceptedRequest> } | null = null
   let delayMs = 0
   let refuses = false
   const sockets: Socket[] = []
@@ -38,16 +38,16 @@ export async function relayTo(port: number): Promise<Relay> {
       sockets.push(socket.setNoDelay(true).on('error', () => {}))
       socket.on('close', () => isCaught || [sender.destroy(), etcd.destroy()])
     }
-    etcd.on('data', (piece) => {
+    etcd.on('data', (chunk) => {
       if (isCaught) return
-      if (delayMs === 0) sender.write(piece)
-      else setTimeout(() => sender.write(piece), delayMs).unref()
+      if (delayMs === 0) sender.write(chunk)
+      else setTimeout(() => sender.write(chunk), delayMs).unref()
     })
-    sender.on('data', (piece) => {
+    sender.on('data', (chunk) => {
       if (isCaught) return
-      if (wanted === null || !piece.includes(wanted.text)) return etcd.write(piece)
+      if (wanted === null || !chunk.includes(wanted.text)) return etcd.write(chunk)
       isCaught = true
-      wanted.caught.resolve({ deliver: () => answered(etcd, piece), cut: () => sender.destroy() })
+      wanted.caught.resolve({ deliver: () => sendAndAwaitResponse(etcd, chunk), cut: () => sender.destroy() })
       wanted = null
     })
   }).listen(0, '127.0.0.1')
@@ -58,7 +58,7 @@ export async function relayTo(port: number): Promise<Relay> {
   })
   return {
     url: `etcd://127.0.0.1:${(server.address() as AddressInfo).port}`,
-    catch(text) {
+    intercept(text) {
       wanted = { text, caught: deferred() }
       return wanted.caught.promise
     },
@@ -72,12 +72,12 @@ export async function relayTo(port: number): Promise<Relay> {
 }
 
 /** Until a frame of HTTP/2 with headers ends a stream. */
-function answered(etcd: Socket, request: Buffer): Promise<void> {
+function sendAndAwaitResponse(etcd: Socket, request: Buffer): Promise<void> {
   return new Promise((resolve) => {
     let bytes = Buffer.alloc(0)
     etcd.write(request)
-    etcd.on('data', (piece) => {
-      bytes = Buffer.concat([bytes, piece])
+    etcd.on('data', (chunk) => {
+      bytes = Buffer.concat([bytes, chunk])
       for (let at = 0; at + 9 <= bytes.length; at += 9 + bytes.readUIntBE(at, 3))
         if (bytes[at + 3] === 1 && bytes.readUInt8(at + 4) % 2 === 1) resolve()
     })

@@ -1,61 +1,61 @@
 /** Describes the tables that an app declares with `table()`, mostly from SHOW CREATE TABLE, which prints one column, index or constraint per line. */
 import type { ReadDatabase, Row } from '../../contract.ts'
-import { schemaAndTable } from '../../sql/validation.ts'
-import { ask, columnsOf, idsAfter, tableChanged } from '../../sql/table-schema.ts'
+import { splitTableName } from '../../sql/validation.ts'
+import { runQuery, columnSchemasOf, idsAfter, tableChangedError } from '../../sql/table-schema.ts'
 import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
 import { definitionOf, definitionQuery, quoted } from './table-metadata.ts'
-import { byBytes, byLetters, usualCharset } from '../methods/columns.ts'
+import { binaryCollation, caseOnlyCollation, asciiCompatibleCharset } from '../methods/columns.ts'
 
 /** A condition on information_schema. Declared names are plain, so they need no escaping. */
-function isTable(name: string, schemaColumn = 'table_schema', tableColumn = 'table_name'): string {
-  const [schema, table] = schemaAndTable(name)
+function tableCondition(name: string, schemaColumn = 'table_schema', tableColumn = 'table_name'): string {
+  const [schema, table] = splitTableName(name)
   return `${schemaColumn} = ${schema === null ? 'database()' : `'${schema}'`} and ${tableColumn} = '${table}'`
 }
 
-const hasTriggers = (name: string): string =>
-  `exists (select 1 from information_schema.triggers where ${isTable(name, 'event_object_schema', 'event_object_table')})`
+const hasTriggersSql = (name: string): string =>
+  `exists (select 1 from information_schema.triggers where ${tableCondition(name, 'event_object_schema', 'event_object_table')})`
 
 /** MariaDB opens every table that it searches, so the search covers only the table's own schema. */
-const hasCascadingChild = (name: string): string => `exists (select 1 from information_schema.referential_constraints
-  where ${isTable(name, 'constraint_schema', 'referenced_table_name')}
+const hasCascadingChildSql = (name: string): string => `exists (select 1 from information_schema.referential_constraints
+  where ${tableCondition(name, 'constraint_schema', 'referenced_table_name')}
     and (delete_rule not in ('NO ACTION', 'RESTRICT') or update_rule not in ('NO ACTION', 'RESTRICT')))`
 
-const isGranted = `privilege_type = 'TRIGGER' and replace(grantee, char(39), '') = current_user()`
+const triggerGrantedSql = `privilege_type = 'TRIGGER' and replace(grantee, char(39), '') = current_user()`
 
 /** The server hides triggers from an account that lacks the TRIGGER privilege. These views omit what a role grants. */
 const tableQuery = (
   name: string,
-): string => `select concat(table_schema, '.', table_name) as identity, ${hasTriggers(name)} as has_triggers,
-  exists (select 1 from information_schema.user_privileges where ${isGranted})
-    or exists (select 1 from information_schema.schema_privileges where ${isGranted} and t.table_schema like table_schema)
-    or exists (select 1 from information_schema.table_privileges where ${isGranted} and ${isTable(name)}) as sees_triggers,
-  ${hasCascadingChild(name)} as has_cascading_child, table_type as kind
-from information_schema.tables t where ${isTable(name)}`
+): string => `select concat(table_schema, '.', table_name) as identity, ${hasTriggersSql(name)} as has_triggers,
+  exists (select 1 from information_schema.user_privileges where ${triggerGrantedSql})
+    or exists (select 1 from information_schema.schema_privileges where ${triggerGrantedSql} and t.table_schema like table_schema)
+    or exists (select 1 from information_schema.table_privileges where ${triggerGrantedSql} and ${tableCondition(name)}) as sees_triggers,
+  ${hasCascadingChildSql(name)} as has_cascading_child, table_type as kind
+from information_schema.tables t where ${tableCondition(name)}`
 
 /** In a transaction, MariaDB's information_schema omits a table that is being altered. A list of names opens no table, and omits none. */
 const listedQuery = (name: string): string =>
-  `select table_name from information_schema.tables where ${isTable(name, 'table_schema', 'cast(table_name as binary)')}`
+  `select table_name from information_schema.tables where ${tableCondition(name, 'table_schema', 'cast(table_name as binary)')}`
 
 const columnsQuery = (name: string): string => `select column_name as name, column_type as type, is_nullable as nullable, extra as extra,
   character_maximum_length as length, character_set_name as charset, collation_name as collation
-from information_schema.columns where ${isTable(name)} order by ordinal_position`
+from information_schema.columns where ${tableCondition(name)} order by ordinal_position`
 
 const versionOf = (definition: string | null, triggers: unknown): string => `${Number(triggers)} ${definition}`
 
 export const tableCatalog: TableCatalog = {
   async describe(database, name) {
-    const [table] = await ask(database, tableQuery(name))
-    if (table === undefined && (await ask(database, listedQuery(name))).length === 0) return null
+    const [table] = await runQuery(database, tableQuery(name))
+    if (table === undefined && (await runQuery(database, listedQuery(name))).length === 0) return null
     // The definition is read first, so that `verify` notices a change during the other statements.
-    const definition = definitionOf(await ask(database, definitionQuery(name)))
-    const columns = (await ask(database, columnsQuery(name))).filter(({ extra }) => !/invisible/i.test(textOf(extra)))
-    if (table === undefined || columns.length === 0) throw tableChanged(name)
+    const definition = definitionOf(await runQuery(database, definitionQuery(name)))
+    const columns = (await runQuery(database, columnsQuery(name))).filter(({ extra }) => !/invisible/i.test(textOf(extra)))
+    if (table === undefined || columns.length === 0) throw tableChangedError(name)
     const lines = (definition ?? '').split('\n').map((line) => line.trim().replace(/( COMMENT '([^'\\]|''|\\.)*')?,?$/, ''))
     const unique = lines.filter((line) => /^(PRIMARY|UNIQUE) KEY/.test(line)).map((line) => line.slice(line.indexOf('(')))
-    const links = lines.filter((line) => /^CONSTRAINT \S+ FOREIGN KEY/.test(line))
-    const foreignKeys = links.map(foreignKeyOf)
-    const facts = columns.map((column) => {
+    const foreignKeyLines = lines.filter((line) => /^CONSTRAINT \S+ FOREIGN KEY/.test(line))
+    const foreignKeys = foreignKeyLines.map(foreignKeyOf)
+    const columnMetadata = columns.map((column) => {
       const extra = textOf(column['extra'])
       const line = lines.find((each) => each.startsWith(`${quoted(String(column['name']))} `))
       return {
@@ -71,31 +71,31 @@ export const tableCatalog: TableCatalog = {
       name,
       identity: textOf(table['identity']),
       version: versionOf(definition, table['has_triggers']),
-      columns: columnsOf(facts, checks, [...unique, ...foreignKeys.flatMap((key) => key.columns)]),
+      columns: columnSchemasOf(columnMetadata, checks, [...unique, ...foreignKeys.flatMap((key) => key.columns)]),
       primaryKey: namesIn(lines.find((line) => line.startsWith('PRIMARY KEY'))),
       uniqueKeys: unique.filter((key) => /^\((`[^`]+`( DESC)?,?)+\)/.test(key)).map(namesIn),
       foreignKeys,
       sideEffects: sideEffectsOf(table),
-      cascades: cascadesOf(table, links),
+      cascades: cascadesOf(table, foreignKeyLines),
       sequences: null,
     }
   },
 
   async verify(database, tables) {
     const [[triggers], ...definitions] = await Promise.all([
-      ask(database, `select ${tables.map(({ name }, index) => `${hasTriggers(name)} as t${index}`).join(', ')}`),
-      ...tables.map(({ name }) => ask(database, definitionQuery(name))),
+      runQuery(database, `select ${tables.map(({ name }, index) => `${hasTriggersSql(name)} as t${index}`).join(', ')}`),
+      ...tables.map(({ name }) => runQuery(database, definitionQuery(name))),
     ])
     const changed = tables.find(
       ({ version }, index) => version !== versionOf(definitionOf(definitions[index] ?? []), triggers?.[`t${index}`]),
     )
-    if (changed !== undefined) throw tableChanged(changed.name)
+    if (changed !== undefined) throw tableChangedError(changed.name)
   },
 
   async nextIds(database: ReadDatabase, { name }, column, count, above) {
     const [[highest], [table]] = await Promise.all([
-      ask(database, `select max(${quoted(column)}) as id from ${quoted(name).replace('.', '`.`')}`),
-      ask(database, definitionQuery(name)),
+      runQuery(database, `select max(${quoted(column)}) as id from ${quoted(name).replace('.', '`.`')}`),
+      runQuery(database, definitionQuery(name)),
     ])
     // AUTO_INCREMENT does not reuse the id of a deleted row.
     const next = /^\)[^']*? AUTO_INCREMENT=(\d+)/m.exec(String(table?.['Create Table']))?.[1] ?? '1'
@@ -122,8 +122,8 @@ function foreignKeyOf(line: string): ForeignKey {
  * The child's side shows every cascade that changes rows which commands read. The parent's side adds cascades into
  * undeclared tables, whose foreign keys may decide whether a later write is refused.
  */
-function cascadesOf({ has_cascading_child }: Row, links: readonly string[]): 'parent' | 'child' | null {
-  if (links.some((line) => / ON (DELETE|UPDATE) (CASCADE|SET)/.test(line))) return 'child'
+function cascadesOf({ has_cascading_child }: Row, foreignKeyLines: readonly string[]): 'parent' | 'child' | null {
+  if (foreignKeyLines.some((line) => / ON (DELETE|UPDATE) (CASCADE|SET)/.test(line))) return 'child'
   return Number(has_cascading_child) === 1 ? 'parent' : null
 }
 
@@ -145,7 +145,7 @@ function valueTypeOf(column: Row): ValueType {
     const max = 2n ** BigInt(flags.includes('unsigned') ? bits : bits - 1) - 1n
     // An AUTO_INCREMENT column replaces 0 with its next value.
     const min = /auto_increment/i.test(textOf(column['extra'])) ? 1n : flags.includes('unsigned') ? 0n : -max - 1n
-    return types.converting(types.integer(min, max), types.booleanAsNumber)
+    return types.withConversion(types.integer(min, max), types.booleanAsNumber)
   }
   if (flags !== '') return types.opaque
   if (/^(var)?char$/.test(name)) return textTypeOf(column, length)
@@ -174,10 +174,10 @@ function valueTypeOf(column: Row): ValueType {
 
 function textTypeOf(column: Row, lengthMax: number): ValueType {
   const [charset, collation] = [textOf(column['charset']), textOf(column['collation'])]
-  if (!usualCharset.test(charset)) return types.opaque
+  if (!asciiCompatibleCharset.test(charset)) return types.opaque
   const { store, fold } = types.text(lengthMax, (stored) => {
-    if (byBytes.test(collation)) return stored
-    if (!byLetters.test(collation) || !/^[ -~]*$/.test(stored)) return null
+    if (binaryCollation.test(collation)) return stored
+    if (!caseOnlyCollation.test(collation) || !/^[ -~]*$/.test(stored)) return null
     return collation.endsWith('_ci') ? stored.toLowerCase() : stored
   })
   // CHAR drops spaces at the end, and most collations ignore them. Other character sets may lack a letter.

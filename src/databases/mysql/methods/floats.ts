@@ -11,22 +11,22 @@ import type { Row, SqlValue } from '../../contract.ts'
 /** How far six digits can be from their number, as a part of it. */
 const printedErrorMax = 5.1e-6
 
-export const lackDigits = (rows: Row[]): boolean => shortFloatsOf(rows).some((name) => rows.some((row) => Boolean(row[name])))
+export const hasLossyFloats = (rows: Row[]): boolean => shortFloatsOf(rows).some((name) => rows.some((row) => Boolean(row[name])))
 
 /** Takes nothing but digits from the second read: a value that has changed since stays as it was printed. */
-export async function addDigits(rows: Row[], connection: Connection, text: string, options: RunOptions): Promise<void> {
-  let again: Row[]
+export async function restoreFloatPrecision(rows: Row[], connection: Connection, text: string, options: RunOptions): Promise<void> {
+  let rereadRows: Row[]
   try {
-    again = rowsOf((await connection.run(text, { ...options, prepared: true }))[0])
+    rereadRows = rowsOf((await connection.run(text, { ...options, prepared: true }))[0])
   } catch (error) {
     // A server may prepare no statements, or not this one.
     if (HeadraceError.is(error) && error.code === 'sql-failed') return
     throw error
   }
-  if (again.length !== rows.length) return
+  if (rereadRows.length !== rows.length) return
   for (const name of shortFloatsOf(rows)) {
-    for (const [place, row] of (rows as Record<string, SqlValue>[]).entries()) {
-      const [printed, stored] = [row[name], again[place]?.[name]]
+    for (const [index, row] of (rows as Record<string, SqlValue>[]).entries()) {
+      const [printed, stored] = [row[name], rereadRows[index]?.[name]]
       if (typeof printed === 'number' && typeof stored === 'number' && Math.abs(stored - printed) <= Math.abs(printed) * printedErrorMax)
         row[name] = shortestFloat(stored)
     }

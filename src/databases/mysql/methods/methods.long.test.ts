@@ -71,7 +71,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
     const empty = (...catalog: string[]): Promise<unknown> => admin.query(catalog.map((table) => `delete from ${table}`).join('; '))
     const all = async (table: string, order = 'id'): Promise<Row[]> =>
       (await admin.query<mysql2.RowDataPacket[]>(`select * from ${table} order by ${order}`))[0]
-    const asked = (text: string): TemplateStringsArray => Object.assign([text], { raw: [text] })
+    const template = (text: string): TemplateStringsArray => Object.assign([text], { raw: [text] })
 
     it('a time finds its row however it is written, in a key of two columns and beside a time that no row can have', async () => {
       await admin.query("insert into odd (id, tm) values (70, '07:00:00')")
@@ -375,9 +375,9 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
         ['tm', '10:00:00.6', '12:00:00'],
         ['at', '2024-01-01T10:00:00.000Z', '2020-01-01'],
       ] as const) {
-        const tried = (run: (database: Database) => Promise<number>) => within(run).catch(({ code }) => code)
+        const resultOrCode = (run: (database: Database) => Promise<number>) => within(run).catch(({ code }) => code)
         const update = (...keys: string[]) =>
-          tried((database) =>
+          resultOrCode((database) =>
             database.updateMany(
               'odd',
               by,
@@ -463,11 +463,11 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
 
     it('send a large statement once max_allowed_packet has been raised, without a restart', async () => {
       const length = 2 * 1024 ** 2
-      const ask = () => one.reader.sql`select length(${'x'.repeat(length)}) as n`
-      await expect(ask()).rejects.toThrow('max_allowed_packet')
+      const query = () => one.reader.sql`select length(${'x'.repeat(length)}) as n`
+      await expect(query()).rejects.toThrow('max_allowed_packet')
       await admin.query(`set global max_allowed_packet = ${2 * length}`)
       try {
-        await expect.poll(ask, { timeout: 10_000 }).toEqual([{ n: length }])
+        await expect.poll(query, { timeout: 10_000 }).toEqual([{ n: length }])
       } finally {
         await admin.query(`set global max_allowed_packet = ${1024 ** 2}`)
       }
@@ -500,9 +500,9 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
     ])('refuse a statement that is not for a handler: %j', async (text) => {
       await empty('item')
       const branch = await begin()
-      expect(await codeOf(branch.database.sql(asked(text)))).toBe('statement-refused')
+      expect(await codeOf(branch.database.sql(template(text)))).toBe('statement-refused')
       await branch.abort()
-      expect(await codeOf(one.reader.sql(asked(text)))).toBe('statement-refused')
+      expect(await codeOf(one.reader.sql(template(text)))).toBe('statement-refused')
       expect(await all('item')).toEqual([])
     })
 
@@ -514,7 +514,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       "insert into item (id, n) values ('a;b', 1) /* ; */",
     ])('let a statement end as it likes: %j', async (text) => {
       await empty('item')
-      await within((database) => database.sql(asked(text)))
+      await within((database) => database.sql(template(text)))
       expect((await all('item')).map(({ id }) => id)).toEqual(['a;b'])
     })
 
@@ -547,7 +547,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       ]
       for (const [text, wrote] of cases) {
         const branch = await begin()
-        await branch.database.sql(asked(text)).catch(() => undefined)
+        await branch.database.sql(template(text)).catch(() => undefined)
         expect(branch.wrote, text).toBe(wrote)
         await branch.abort()
       }
@@ -606,7 +606,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
           'select * from flags union select * from flags',
           'select * from (select max(active) as active, max(mask) as mask from flags) as most',
         ])
-          expect.soft(await database.sql(asked(text)), text).toEqual([{ active: 0, mask: 305 }])
+          expect.soft(await database.sql(template(text)), text).toEqual([{ active: 0, mask: 305 }])
       })
     })
   })

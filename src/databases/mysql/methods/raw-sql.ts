@@ -6,9 +6,9 @@
  */
 import type { SqlParameter } from '../../contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { callsOf, isPlainRead } from '../../../std/text/sql-text.ts'
-import { type Spreading, spreadLists } from '../../sql/list-parameters.ts'
-import { refuseOwnTables, statementRefused } from '../../sql/validation.ts'
+import { functionCallPattern, isPlainRead } from '../../../std/text/sql-text.ts'
+import { type ListExpansionOptions, expandLists } from '../../sql/list-parameters.ts'
+import { refuseSystemTables, statementRefusedError } from '../../sql/validation.ts'
 import { hexLiteral, literal, type Quote } from './values.ts'
 
 const refusedStatement =
@@ -19,14 +19,14 @@ export interface Statement {
   /** With question marks for values: for messages. */
   readonly shape: string
   /** Nothing but a read: no locks for others to wait on, no function that might write. */
-  readonly plainRead: boolean
+  readonly isPlainRead: boolean
   /** Whether it may be sent twice: a plain read, or one that locks what it reads. */
   isRepeatable(): boolean
   /** The tables that it changes, as far as its first words tell. */
-  readonly changes: string | null
+  readonly changedTable: string | null
 }
 
-const locking = /\b(?:for\s+(?:update|share)|lock\s+in\s+share\s+mode)(?:\s+nowait)?[\s;]*$/i
+const lockingClause = /\b(?:for\s+(?:update|share)|lock\s+in\s+share\s+mode)(?:\s+nowait)?[\s;]*$/i
 /** Such as `_binary`: a literal takes only one. */
 const introducer = /\b_\w+\s*$/
 
@@ -34,26 +34,26 @@ const columnIn = /(?:\b(?:where|on|and|or)\s|\()\s*[\w$.`]+\s+in\s*\(\s*$/i
 const endOfCondition = /^\s*\)\s*(?:$|[);]|(?:and|or|group|order|limit|for|lock|returning)\b)/i
 
 /** For a subquery MariaDB may read and lock every row. `id in (null) and (false)` reads none, but needs a place where AND may stand. */
-const lists: Spreading = {
+const listExpansion: ListExpansionOptions = {
   empty: (before, after) =>
     columnIn.test(before) && endOfCondition.test(after) ? 'null) and (false' : 'select null from dual where false',
 }
 
 /** The one statement of a tagged template, checked. It is meant in `sqlMode`, which the session had before it was pinned. */
 export function statementOf(
-  given: readonly string[],
+  templateParts: readonly string[],
   parameters: readonly SqlParameter[],
   database: string,
   quote: Quote,
   sqlMode: ReadonlySet<string>,
 ): Statement {
-  const shape = given.join('?')
-  const { parts: between, values } = spreadLists({ parts: given, values: parameters }, lists)
-  const { words, parts } = scan(between, database, sqlMode)
+  const shape = templateParts.join('?')
+  const { parts: expandedParts, values } = expandLists({ parts: templateParts, values: parameters }, listExpansion)
+  const { words, parts } = scan(expandedParts, database, sqlMode)
   const first = /^[\s;(]*([a-z]+)/i.exec(words)?.[1] ?? ''
-  if (refusedStatement.test(first)) throw statementRefused(first, database)
+  if (refusedStatement.test(first)) throw statementRefusedError(first, database)
   if (first === '') throw new HeadraceError('sql-failed', `The statement for '${database}' is empty.`)
-  refuseOwnTables(shape, database)
+  refuseSystemTables(shape, database)
   let text = parts[0] ?? ''
   for (const [index, value] of values.entries()) {
     const isIntroduced = value instanceof Uint8Array && introducer.test(parts[index] ?? '')
@@ -64,9 +64,9 @@ export function statementOf(
   return {
     text,
     shape,
-    plainRead: onlyReads(words),
-    isRepeatable: () => onlyReads(words.replace(locking, '')),
-    changes: changedTable(words),
+    isPlainRead: onlyReads(words),
+    isRepeatable: () => onlyReads(words.replace(lockingClause, '')),
+    changedTable: changedTable(words),
   }
 }
 
@@ -79,7 +79,7 @@ export function statementOf(
 function scan(parts: readonly string[], database: string, sqlMode: ReadonlySet<string>): { words: string; parts: string[] } {
   const nameQuotes = sqlMode.has('ANSI_QUOTES') ? '`"' : '`'
   const escapes = !sqlMode.has('NO_BACKSLASH_ESCAPES')
-  const sent: string[] = []
+  const rewrittenParts: string[] = []
   let words = ''
   let ended = false
   for (const [index, part] of parts.entries()) {
@@ -116,13 +116,13 @@ function scan(parts: readonly string[], database: string, sqlMode: ReadonlySet<s
       text += escapes || isName || comment ? piece : piece.replaceAll('\\', '\\\\')
       at += skipped.length
     }
-    sent.push(text)
+    rewrittenParts.push(text)
     if (index < parts.length - 1) {
       if (ended) throw new HeadraceError('statement-refused', `Pass one statement at a time to sql on '${database}'.`)
       words += ' ? '
     }
   }
-  return { words, parts: sent }
+  return { words, parts: rewrittenParts }
 }
 
 /** What starts here and is no word: its length, and whether it is still open at the end. */
@@ -150,7 +150,7 @@ function quotedOrComment(text: string, escapes: boolean): { readonly length: num
 }
 
 /** Further words before a bracket that change nothing here; any other may be a function of the user's that writes. */
-const builtIns = callsOf(
+const builtInCalls = functionCallPattern(
   `some case join limit offset except intersect partition like regexp between is interval if ifnull ceiling mod truncate sign sqrt power pow
   concat_ws trim ltrim rtrim left right char_length substr replace lpad rpad instr locate reverse repeat hex unhex md5 sha1 sha2
   convert binary char date time year month day hour minute second curdate current_timestamp utc_timestamp unix_timestamp from_unixtime
@@ -163,14 +163,14 @@ const builtIns = callsOf(
 function onlyReads(words: string): boolean {
   if (/\block\s+in\b|:=/i.test(words)) return false
   return isPlainRead([
-    words.replace(/^[\s(]*(show|explain|describe|desc)?\b/i, (_, word) => (word ? 'select' : '')).replace(builtIns, ',('),
+    words.replace(/^[\s(]*(show|explain|describe|desc)?\b/i, (_, word) => (word ? 'select' : '')).replace(builtInCalls, ',('),
   ])
 }
 
-const changing =
+const writeTargetPattern =
   /^[\s(;]*(?:(?:insert|replace)\s+(?:(?:low_priority|delayed|high_priority|ignore|into)\s+)*|update\s+(?:(?:low_priority|ignore)\s+)*|delete\s+(?:(?:low_priority|quick|ignore)\s+)*from\s+)(`[^`]+`|[\w$]+)(?:\s*\.\s*(`[^`]+`|[\w$]+))?/i
 
 function changedTable(words: string): string | null {
-  const [, first, second] = changing.exec(words) ?? []
+  const [, first, second] = writeTargetPattern.exec(words) ?? []
   return first === undefined ? null : (second === undefined ? first : `${first}.${second}`).replaceAll('`', '')
 }

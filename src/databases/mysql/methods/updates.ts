@@ -11,12 +11,12 @@
  * summed, and of assignments the last counts. The groups keep the order of the rows,
  * which is the order of the locks.
  */
-import { areDistinct, type Column, compared, constant, isOddMoment } from './columns.ts'
+import { areDistinct, type Column, inColumnCollation, keyConstant, isNonstandardDatetime } from './columns.ts'
 
 /** A literal for each column: first those of the key. */
 export type Literals = readonly string[]
 
-interface Keyed {
+interface KeyedTable {
   /** The name of the table, quoted. */
   readonly target: string
   readonly key: readonly Column[]
@@ -25,13 +25,13 @@ interface Keyed {
   readonly mariadb: boolean
 }
 
-export interface Change extends Keyed {
-  readonly how: 'set' | 'add'
+export interface Change extends KeyedTable {
+  readonly mode: 'set' | 'add'
 }
 
 /** `count`, where keys may be given twice: how many rows of the table are `reached`, and how often one is found `again`. */
 export function changeStatements(change: Change, rows: readonly Literals[]): [update: string] | [update: string, count: string] {
-  const { how, target, key, names } = change
+  const { mode, target, key, names } = change
   const keyOf = (row: Literals): Literals => row.slice(0, key.length)
   const last = new Map<string, Literals>()
   for (const row of rows) {
@@ -42,15 +42,15 @@ export function changeStatements(change: Change, rows: readonly Literals[]): [up
   }
   const distinct = areDistinct(key, [...last.values()])
   if (distinct && last.size === rows.length) return [update(change, rows)]
-  const keys = grouped(change, ['count(*) - 1 as headrace_again'], given(change, names.slice(0, key.length), rows.map(keyOf)))
-  const count = `select count(*) as reached, sum(headrace_given.headrace_again) as again from (${keys}) as headrace_given straight_join ${target} on ${joined(change)}`
-  if (how === 'add') return [updateFrom(change, sums(change, rows)), count]
-  return [distinct ? update(change, [...last.values()]) : updateFrom(change, lastOnes(change, [...last.values()])), count]
+  const keys = groupByKey(change, ['count(*) - 1 as headrace_again'], derivedTable(change, names.slice(0, key.length), rows.map(keyOf)))
+  const count = `select count(*) as reached, sum(headrace_given.headrace_again) as again from (${keys}) as headrace_given straight_join ${target} on ${joinCondition(change)}`
+  if (mode === 'add') return [updateFrom(change, sumsByKey(change, rows)), count]
+  return [distinct ? update(change, [...last.values()]) : updateFrom(change, lastRowsByKey(change, [...last.values()])), count]
 }
 
 /** Selects `wanted` of the row that each of `rows` finds. Their own columns are those of `headrace_given`. */
-export const lookUp = (by: Keyed, rows: readonly Literals[], wanted: string): string =>
-  `select ${wanted} from (${given(by, by.names, rows)}) as headrace_given straight_join ${by.target} on ${joined(by)}`
+export const lookupStatement = (table: KeyedTable, rows: readonly Literals[], wanted: string): string =>
+  `select ${wanted} from (${derivedTable(table, table.names, rows)}) as headrace_given straight_join ${table.target} on ${joinCondition(table)}`
 
 /** For messages. */
 export const changeShape = (change: Change): string => `update ${change.target} set ${assignments(change, () => '?')}`
@@ -59,60 +59,61 @@ export const changeShape = (change: Change): string => `update ${change.target} 
 function update(change: Change, rows: readonly Literals[]): string {
   const { target, key, names } = change
   const [row] = rows
-  if (row === undefined || rows.length > 1 || key.some((column, place) => isOddMoment(column, row[place] as string)))
-    return updateFrom(change, given(change, names, rows))
-  const where = key.map((column, place) => `${target}.${names[place]} = ${constant(column, row[place] as string)}`)
-  return `update ${target} set ${assignments(change, (place) => row[place] as string)} where ${where.join(' and ')}`
+  if (row === undefined || rows.length > 1 || key.some((column, index) => isNonstandardDatetime(column, row[index] as string)))
+    return updateFrom(change, derivedTable(change, names, rows))
+  const where = key.map((column, index) => `${target}.${names[index]} = ${keyConstant(column, row[index] as string)}`)
+  return `update ${target} set ${assignments(change, (index) => row[index] as string)} where ${where.join(' and ')}`
 }
 
 function updateFrom(change: Change, rows: string): string {
-  const set = assignments(change, (place) => `headrace_given.${change.names[place]}`)
-  return `update (${rows}) as headrace_given straight_join ${change.target} on ${joined(change)} set ${set}`
+  const set = assignments(change, (index) => `headrace_given.${change.names[index]}`)
+  return `update (${rows}) as headrace_given straight_join ${change.target} on ${joinCondition(change)} set ${set}`
 }
 
-function assignments({ how, target, key, names }: Change, value: (place: number) => string): string {
+function assignments({ mode, target, key, names }: Change, value: (index: number) => string): string {
   return names
-    .map((name, place) => `${target}.${name} = ${how === 'add' ? `${target}.${name} + ` : ''}${value(place)}`)
+    .map((name, index) => `${target}.${name} = ${mode === 'add' ? `${target}.${name} + ` : ''}${value(index)}`)
     .slice(key.length)
     .join(', ')
 }
 
-const keysOf = ({ key, names }: Keyed, from: string): string[] => key.map((column, place) => compared(column, `${from}.${names[place]}`))
+const keysOf = ({ key, names }: KeyedTable, from: string): string[] =>
+  key.map((column, index) => inColumnCollation(column, `${from}.${names[index]}`))
 
-function joined(change: Keyed): string {
+function joinCondition(change: KeyedTable): string {
   return keysOf(change, 'headrace_given')
-    .map((key, place) => `${change.target}.${change.names[place]} = ${key}`)
+    .map((key, index) => `${change.target}.${change.names[index]} = ${key}`)
     .join(' and ')
 }
 
 /** Rows as a select. MySQL has no list of rows that both old and new versions take, so there it is a union. */
-function given({ mariadb }: Keyed, names: readonly string[], [first = [], ...others]: readonly Literals[]): string {
-  const head = `select ${first.map((value, place) => `${value} as ${names[place]}`).join(', ')}`
+function derivedTable({ mariadb }: KeyedTable, names: readonly string[], [first = [], ...others]: readonly Literals[]): string {
+  const head = `select ${first.map((value, index) => `${value} as ${names[index]}`).join(', ')}`
   if (others.length === 0) return head
   if (!mariadb) return [head, ...others.map((values) => `select ${values.join(', ')}`)].join(' union all ')
   return `${head} union all values ${others.map((values) => `(${values.join(', ')})`).join(', ')}`
 }
 
-function numbered(change: Change, rows: readonly Literals[]): string {
-  const withPlaces = rows.map((row, place) => [...row, String(place)])
-  return given(change, [...change.names, 'headrace_place'], withPlaces)
+function numberedRows(change: Change, rows: readonly Literals[]): string {
+  const withPositions = rows.map((row, index) => [...row, String(index)])
+  return derivedTable(change, [...change.names, 'headrace_place'], withPositions)
 }
 
-/** A row for each key of the select `rows`, with the columns `more`. */
-function grouped(change: Change, more: readonly string[], rows: string): string {
-  const keys = keysOf(change, 'each_row').map((key, place) => `${key} as ${change.names[place]}`)
-  return `select ${[...keys, ...more].join(', ')} from (${rows}) as each_row group by ${keys.map((_, place) => place + 1).join(', ')}`
+/** A row for each key of the select `rows`, with the columns `aggregates`. */
+function groupByKey(change: Change, aggregates: readonly string[], rows: string): string {
+  const keys = keysOf(change, 'each_row').map((key, index) => `${key} as ${change.names[index]}`)
+  return `select ${[...keys, ...aggregates].join(', ')} from (${rows}) as each_row group by ${keys.map((_, index) => index + 1).join(', ')}`
 }
 
-function sums(change: Change, rows: readonly Literals[]): string {
+function sumsByKey(change: Change, rows: readonly Literals[]): string {
   // To add null gives null, and SUM passes it over.
   const sum = (name: string): string => `if(count(each_row.${name}) = count(*), sum(each_row.${name}), null) as ${name}`
-  const groups = grouped(change, change.names.slice(change.key.length).map(sum), numbered(change, rows))
+  const groups = groupByKey(change, change.names.slice(change.key.length).map(sum), numberedRows(change, rows))
   // A derived table keeps its order only with a limit.
   return `${groups} order by min(headrace_place) limit ${rows.length}`
 }
 
-function lastOnes(change: Change, rows: readonly Literals[]): string {
+function lastRowsByKey(change: Change, rows: readonly Literals[]): string {
   const last = `select max(headrace_place) as headrace_last from each_row group by ${keysOf(change, 'each_row').join(', ')}`
-  return `with each_row as (${numbered(change, rows)}) select each_row.* from each_row straight_join (${last}) as last_rows on headrace_last = headrace_place`
+  return `with each_row as (${numberedRows(change, rows)}) select each_row.* from each_row straight_join (${last}) as last_rows on headrace_last = headrace_place`
 }

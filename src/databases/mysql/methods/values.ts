@@ -7,8 +7,8 @@
  */
 import type { SqlValue } from '../../contract.ts'
 import { isDate } from '../../../std/date.ts'
-import { unfitValue } from '../../../connections/constraint-violation.ts'
-import { valueRefused } from '../../sql/validation.ts'
+import { invalidValueError } from '../../../connections/constraint-violation.ts'
+import { valueRefusedError } from '../../sql/validation.ts'
 
 /** Escapes a text and puts it in quotes; of the client library. */
 export type Quote = (text: string) => string
@@ -28,7 +28,7 @@ export function literal(value: SqlValue | undefined, where: string, quote: Quote
       if (value === null) return 'null'
       if (value instanceof Uint8Array) return value.byteLength > bitBytesMax ? bytesLiteral(value) : hexLiteral(value)
       if (isDate(value)) return quote(dateText(value, where))
-      throw valueRefused(value, where)
+      throw valueRefusedError(value, where)
   }
 }
 
@@ -44,33 +44,33 @@ export const bytesLiteral = (bytes: Uint8Array): string => `_binary ${hexLiteral
 
 export function checkText(text: string, where: string): string {
   if (!(text as string & { isWellFormed(): boolean }).isWellFormed())
-    throw unfitValue(`The string for '${where}' has half a surrogate pair, which MySQL cannot store.`)
+    throw invalidValueError(`The string for '${where}' has half a surrogate pair, which MySQL cannot store.`)
   return text
 }
 
 /** A moment as DATETIME takes it, in UTC like the session. */
 export function dateText(date: Date, where: string): string {
-  if (Number.isNaN(date.getTime())) throw valueRefused(date, where)
+  if (Number.isNaN(date.getTime())) throw valueRefusedError(date, where)
   return date.toISOString().slice(0, -1).replace('T', ' ')
 }
 
 /** The digits of the longest exact number, and those of them that may stand behind its point. */
 export const digitsMax = 65
-export const placesMax = 30
+export const scaleMax = 30
 
 /** An exact number to the server, where it has one that long; else a double, by its exponent. */
 function numberLiteral(value: number, where: string): string {
-  if (!Number.isFinite(value)) throw valueRefused(value, where)
+  if (!Number.isFinite(value)) throw valueRefusedError(value, where)
   return Math.abs(value) < 1e65 ? numberText(value) : String(value)
 }
 
-/** Written out, but for a number that needs more than `placesMax` places. */
+/** Written out, but for a number that needs more than `scaleMax` places. */
 export function numberText(value: number): string {
   if (Number.isInteger(value)) return Math.abs(value) < 1e21 ? String(value) : String(BigInt(value))
   const text = String(value)
-  const [, sign = '', whole = '', fraction = '', exponent] = /^(-?)(\d+)(?:\.(\d+))?(?:e(-\d+))?$/.exec(text) ?? []
+  const [, sign = '', integerPart = '', fraction = '', exponent] = /^(-?)(\d+)(?:\.(\d+))?(?:e(-\d+))?$/.exec(text) ?? []
   if (exponent === undefined) return text
   const zeros = -Number(exponent) - 1
-  if (zeros + fraction.length + 1 > placesMax) return text
-  return `${sign}0.${'0'.repeat(zeros)}${whole}${fraction}`
+  if (zeros + fraction.length + 1 > scaleMax) return text
+  return `${sign}0.${'0'.repeat(zeros)}${integerPart}${fraction}`
 }

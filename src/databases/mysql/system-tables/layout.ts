@@ -6,7 +6,7 @@
  * every prepared branch, and recovery needs the markers to end those.
  */
 import type { BranchEnd } from '../../participant-contract.ts'
-import { placeText, tableIn } from './location.ts'
+import { databaseNameSql, qualifyTable } from './location.ts'
 
 export interface Layout {
   /** The tables as statements name them: with their database, unless it is the user's (`location.ts`). */
@@ -15,10 +15,10 @@ export interface Layout {
   readonly epochs: string
   readonly meta: string
   /** The column of `epochs` with the number of the partition. */
-  readonly part: string
+  readonly partitionColumn: string
   /** The column of a marker that tells how its branch ended, and what stands in it. */
-  readonly end: string
-  readonly ends: Readonly<Record<BranchEnd, string>>
+  readonly endColumn: string
+  readonly endValues: Readonly<Record<BranchEnd, string>>
 }
 
 export interface Layouts {
@@ -26,37 +26,37 @@ export interface Layouts {
   readonly first: Layout
 }
 
-export function layoutsIn(place: string | null): Layouts {
-  const alike = {
-    branches: tableIn(place, 'headrace_branch'),
-    decisions: tableIn(place, 'headrace_decision'),
-    meta: tableIn(place, 'headrace_meta'),
+export function layoutsIn(systemDatabase: string | null): Layouts {
+  const common = {
+    branches: qualifyTable(systemDatabase, 'headrace_branch'),
+    decisions: qualifyTable(systemDatabase, 'headrace_decision'),
+    meta: qualifyTable(systemDatabase, 'headrace_meta'),
   }
   return {
     current: {
-      ...alike,
-      epochs: tableIn(place, 'headrace_epoch'),
-      part: 'part',
-      end: 'committed',
-      ends: { committed: 'true', aborted: 'false' },
+      ...common,
+      epochs: qualifyTable(systemDatabase, 'headrace_epoch'),
+      partitionColumn: 'part',
+      endColumn: 'committed',
+      endValues: { committed: 'true', aborted: 'false' },
     },
     first: {
-      ...alike,
-      epochs: tableIn(place, 'headrace_partition'),
-      part: '`partition`',
-      end: 'ending',
-      ends: { committed: "'committed'", aborted: "'aborted'" },
+      ...common,
+      epochs: qualifyTable(systemDatabase, 'headrace_partition'),
+      partitionColumn: '`partition`',
+      endColumn: 'ending',
+      endValues: { committed: "'committed'", aborted: "'aborted'" },
     },
   }
 }
 
 /** The names of its tables, without their database. */
-export const tablesOf = ({ branches, decisions, epochs, meta }: Layout): string[] =>
+export const tableNamesOf = ({ branches, decisions, epochs, meta }: Layout): string[] =>
   [branches, decisions, epochs, meta].map((table) => table.slice(table.lastIndexOf('.') + 1))
 
 /** A column of a select, for `layoutOf`. */
-export const layoutColumn = (place: string | null): string => `(select count(*) from information_schema.columns
-  where table_schema = ${placeText(place)} and table_name = 'headrace_branch' and column_name = 'ending') as is_first`
+export const layoutColumn = (systemDatabase: string | null): string => `(select count(*) from information_schema.columns
+  where table_schema = ${databaseNameSql(systemDatabase)} and table_name = 'headrace_branch' and column_name = 'ending') as is_first`
 
 export const layoutOf = (row: Readonly<Record<string, unknown>> | undefined, { current, first }: Layouts): Layout =>
   Number(row?.['is_first']) > 0 ? first : current

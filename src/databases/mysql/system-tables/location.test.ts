@@ -47,13 +47,13 @@ describe.skipIf(missing !== null)(`headraceSchema of MySQL${missing === null ? '
     await (await open(own)).migrate()
     expect([await tablesIn(database), await tablesIn(own)]).toEqual([0, 4])
     const account = `'${database}'@'127.0.0.1'`
-    const rights = 'grant select, insert, update, delete on'
-    await sql(`create user ${account}; ${rights} ${database}.* to ${account}`)
+    const grant = 'grant select, insert, update, delete on'
+    await sql(`create user ${account}; ${grant} ${database}.* to ${account}`)
     await sql(`grant xa_recover_admin on *.* to ${account}`).catch(() => 'MariaDB has no such right')
     const wallet = await open(own, Object.assign(new URL(url), { username: database }).href)
-    expect(await errorsOf(wallet)).toContain(`${rights} \`${own}\`.*`)
-    await expect(wallet.marker('none')).rejects.toMatchObject({ code: 'tables-missing', message: expect.stringContaining(rights) })
-    await sql(`${rights} \`${own}\`.* to ${account}`)
+    expect(await errorsOf(wallet)).toContain(`${grant} \`${own}\`.*`)
+    await expect(wallet.marker('none')).rejects.toMatchObject({ code: 'tables-missing', message: expect.stringContaining(grant) })
+    await sql(`${grant} \`${own}\`.* to ${account}`)
     expect(await errorsOf(wallet)).toBe('')
     const [first, second] = [`${database}_1`, `${database}_2`]
     const branch = await begin(wallet, first, database)
@@ -71,9 +71,9 @@ describe.skipIf(missing !== null)(`headraceSchema of MySQL${missing === null ? '
     await original.sql((await original.open(original.own)).migration())
     expect(await errorsOf(await original.open(original.own))).toBe('')
     const wallet = await copy.open(original.own)
-    const told = `they belong to the database ${original.database}.`
+    const expectedMessage = `they belong to the database ${original.database}.`
     for (const call of [() => wallet.migrate(), () => wallet.decideAbort('a', []), () => begin(wallet, copy.database)])
-      await expect(call()).rejects.toThrow(told)
+      await expect(call()).rejects.toThrow(expectedMessage)
     await expect(copy.sql(wallet.migration())).rejects.toThrow('of another database')
     const [remedy = ''] = /alter table .*;/.exec(await errorsOf(wallet)) ?? []
     await copy.sql(remedy)

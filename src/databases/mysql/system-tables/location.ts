@@ -9,10 +9,10 @@
  *
  * An account sees only the tables on which it has a right.
  */
-import { sqlText } from '../../../connections/migration-steps.ts'
+import { sqlLiteral } from '../../../connections/migration-steps.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 
-export type Ask = (text: string) => Promise<readonly Readonly<Record<string, unknown>>[]>
+export type QueryFunction = (text: string) => Promise<readonly Readonly<Record<string, unknown>>[]>
 
 /** Throws 'option-invalid'. */
 export function checkDatabaseName(what: string, name: unknown): asserts name is string {
@@ -22,90 +22,94 @@ export function checkDatabaseName(what: string, name: unknown): asserts name is 
 
 export const quoted = (name: string): string => `\`${name.replaceAll('`', '``')}\``
 
-/** Here and below, a `place` of null is the user's database. */
-export const tableIn = (place: string | null, table: string): string => (place === null ? table : `${quoted(place)}.${table}`)
+/** Here and below, a `location` of null is the user's database. */
+export const qualifyTable = (location: string | null, table: string): string => (location === null ? table : `${quoted(location)}.${table}`)
 
 /** Its name, as an expression in SQL. */
-export const placeText = (place: string | null): string => (place === null ? 'database()' : sqlText(place))
+export const databaseNameSql = (location: string | null): string => (location === null ? 'database()' : sqlLiteral(location))
 
 const noteStart = 'headrace: in '
 const noteMiddle = ' for the database '
-const notePrefix = (places: readonly string[]): string => noteStart + places.map(quoted).join(' or ') + noteMiddle
+const notePrefix = (locations: readonly string[]): string => noteStart + locations.map(quoted).join(' or ') + noteMiddle
 
-/** A statement as an expression in SQL: `statement` with the comment that names the user's database, and holds in `places`. */
-export const withNote = (statement: string, places: readonly string[]): string =>
-  `concat(${sqlText(`${statement} comment = `)}, quote(concat(${sqlText(notePrefix(places))}, database())))`
+/** A statement as an expression in SQL: `statement` with the comment that names the user's database, and holds in `locations`. */
+export const withNote = (statement: string, locations: readonly string[]): string =>
+  `concat(${sqlLiteral(`${statement} comment = `)}, quote(concat(${sqlLiteral(notePrefix(locations))}, database())))`
 
 /** As the server compares names of databases, whatever the collations are. */
 const comparable = (name: string): string => `if(@@lower_case_table_names, cast(lower(${name}) as binary), cast(${name} as binary))`
-const isSame = (a: string, b: string): string => `(${comparable(a)} = ${comparable(b)})`
+const sameNameSql = (a: string, b: string): string => `(${comparable(a)} = ${comparable(b)})`
 
-const notedPlaces = `substring_index(table_comment, '${noteMiddle}', 1)`
-const servedDatabase = `if(table_comment like '${noteStart}%' and locate(${comparable("concat('`', table_schema, '`')")}, ${comparable(notedPlaces)}) > 0,
-  substring(table_comment, char_length(${notedPlaces}) + ${noteMiddle.length + 1}), table_schema)`
+const notedLocations = `substring_index(table_comment, '${noteMiddle}', 1)`
+const servedDatabase = `if(table_comment like '${noteStart}%' and locate(${comparable("concat('`', table_schema, '`')")}, ${comparable(notedLocations)}) > 0,
+  substring(table_comment, char_length(${notedLocations}) + ${noteMiddle.length + 1}), table_schema)`
 
-const isOurs = isSame(servedDatabase, 'database()')
-const isIn = (place: string | null): string => isSame('table_schema', placeText(place))
-const allSets = "information_schema.tables where table_name = 'headrace_meta'"
+const isOursSql = sameNameSql(servedDatabase, 'database()')
+const isInSql = (location: string | null): string => sameNameSql('table_schema', databaseNameSql(location))
+const metaTablesSql = "information_schema.tables where table_name = 'headrace_meta'"
 
-/** A condition in SQL: tables in `place` would be a second set, or those of another database. */
-export const isMisplaced = (place: string | null): string => `exists (select 1 from ${allSets} and ${isOurs} <> ${isIn(place)})`
+/** A condition in SQL: tables in `location` would be a second set, or those of another database. */
+export const isMisplacedSql = (location: string | null): string =>
+  `exists (select 1 from ${metaTablesSql} and ${isOursSql} <> ${isInSql(location)})`
 
-export interface Sets {
+export interface TableLocations {
   /** The user's database. */
   readonly database: string
-  readonly place: string
+  readonly location: string
   /** The database whose tables are in the place; null when none are. */
-  readonly served: string | null
+  readonly servedDatabase: string | null
   readonly isForeign: boolean
   /** Other databases that have tables for the user's. */
-  readonly elsewhere: readonly string[]
+  readonly otherLocations: readonly string[]
 }
 
-export async function findSets(ask: Ask, place: string | null): Promise<Sets> {
-  const database = String((await ask('select database() as name'))[0]?.['name'])
-  const rows = await ask(
-    `select table_schema as place, ${servedDatabase} as served, ${isOurs} as is_ours, ${isIn(place)} as is_there
-    from ${allSets} and (${isOurs} or ${isIn(place)})`,
+export async function findTableLocations(query: QueryFunction, location: string | null): Promise<TableLocations> {
+  const database = String((await query('select database() as name'))[0]?.['name'])
+  const rows = await query(
+    `select table_schema as place, ${servedDatabase} as served, ${isOursSql} as is_ours, ${isInSql(location)} as is_there
+    from ${metaTablesSql} and (${isOursSql} or ${isInSql(location)})`,
   )
-  const there = rows.find((row) => Number(row['is_there']) === 1)
+  const configuredRow = rows.find((row) => Number(row['is_there']) === 1)
   return {
     database,
-    place: place ?? database,
-    served: there === undefined ? null : String(there['served']),
-    isForeign: there !== undefined && Number(there['is_ours']) !== 1,
-    elsewhere: rows.filter((row) => row !== there).map((row) => String(row['place'])),
+    location: location ?? database,
+    servedDatabase: configuredRow === undefined ? null : String(configuredRow['served']),
+    isForeign: configuredRow !== undefined && Number(configuredRow['is_ours']) !== 1,
+    otherLocations: rows.filter((row) => row !== configuredRow).map((row) => String(row['place'])),
   }
 }
 
 /** Why the place cannot be used, nor tables be made there; null when it can. */
-export function placeRefusal(name: string, { database, place, served, isForeign, elsewhere }: Sets): HeadraceError | null {
+export function locationError(
+  name: string,
+  { database, location, servedDatabase, isForeign, otherLocations }: TableLocations,
+): HeadraceError | null {
   const refusal = (message: string) => new HeadraceError('tables-outdated', `MySQL '${name}' ${message}`, { details: { database: name } })
-  const [other] = elsewhere
+  const [other] = otherLocations
   if (isForeign)
     return refusal(
-      `cannot use Headrace's tables in ${place}: they ${served === place ? 'are a copy, or belong to that database itself' : `belong to the database ${served}`}. Give ${database} a headraceSchema of its own. If the tables do belong to ${database}, after a rename or as a copy made for it, run: alter table ${tableIn(place, 'headrace_meta')} comment = ${sqlText(notePrefix([place]) + database)};`,
+      `cannot use Headrace's tables in ${location}: they ${servedDatabase === location ? 'are a copy, or belong to that database itself' : `belong to the database ${servedDatabase}`}. Give ${database} a headraceSchema of its own. If the tables do belong to ${database}, after a rename or as a copy made for it, run: alter table ${qualifyTable(location, 'headrace_meta')} comment = ${sqlLiteral(notePrefix([location]) + database)};`,
     )
   if (other === undefined) return null
-  if (served !== null || elsewhere.length > 1)
+  if (servedDatabase !== null || otherLocations.length > 1)
     return refusal(
-      `has Headrace's tables twice, in ${[...(served === null ? [] : [place]), ...elsewhere].join(' and ')}. An older Headrace may have recreated them after a move. Drop the headrace_ tables that no node has used.`,
+      `has Headrace's tables twice, in ${[...(servedDatabase === null ? [] : [location]), ...otherLocations].join(' and ')}. An older Headrace may have recreated them after a move. Drop the headrace_ tables that no node has used.`,
     )
   const option = other === database ? 'Leave headraceSchema out' : `Set headraceSchema to '${other}'`
-  return refusal(`has Headrace's tables in ${other}, not in ${place}. ${option}, or move them: headrace migrate --schema ${place}.`)
+  return refusal(`has Headrace's tables in ${other}, not in ${location}. ${option}, or move them: headrace migrate --schema ${location}.`)
 }
 
-export const rightsIn = (place: string): string => `grant select, insert, update, delete on ${quoted(place)}.* to the account`
+export const grantRemedy = (location: string): string => `grant select, insert, update, delete on ${quoted(location)}.* to the account`
 
-/** Throws 'tables-outdated' and 'tables-missing' unless the tables of the user's database are in `place`. */
-export async function mustBeIn(ask: Ask, name: string, place: string): Promise<void> {
-  const sets = await findSets(ask, place)
-  const refusal = placeRefusal(name, sets)
+/** Throws 'tables-outdated' and 'tables-missing' unless the tables of the user's database are in `location`. */
+export async function assertTablesIn(query: QueryFunction, name: string, location: string): Promise<void> {
+  const locations = await findTableLocations(query, location)
+  const refusal = locationError(name, locations)
   if (refusal !== null) throw refusal
-  if (sets.served === null)
+  if (locations.servedDatabase === null)
     throw new HeadraceError(
       'tables-missing',
-      `MySQL '${name}' cannot find Headrace's tables in ${place}. Run headrace migrate, and ${rightsIn(place)}.`,
+      `MySQL '${name}' cannot find Headrace's tables in ${location}. Run headrace migrate, and ${grantRemedy(location)}.`,
       { details: { database: name } },
     )
 }

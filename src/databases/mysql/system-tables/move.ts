@@ -5,93 +5,94 @@
  */
 import { errno, errnoOf } from '../../../connections/mysql/errors.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { layoutColumn, layoutsIn, layoutOf, tablesOf } from './layout.ts'
-import { sessionsOf } from '../orphaned-sessions.ts'
-import { type Ask, findSets, placeRefusal, quoted, tableIn, withNote } from './location.ts'
-import { preparedOn } from '../prepared-branches.ts'
+import { layoutColumn, layoutsIn, layoutOf, tableNamesOf } from './layout.ts'
+import { ownerSessionsQuery } from '../orphaned-sessions.ts'
+import { type QueryFunction, findTableLocations, locationError, quoted, qualifyTable, withNote } from './location.ts'
+import { parseXaRecover } from '../prepared-branches.ts'
 
 /** Names that a refusal lists. */
 const namesMax = 10
 
 /** The error of the server for an account that may not. */
-const databaseDenied = 1044
+const databaseDeniedErrno = 1044
 
 /** Only when it is missing: the statement needs the right to create it even when it exists. */
-export async function makeDatabase(ask: Ask, name: string, place: string): Promise<void> {
-  if ((await ask(`select 1 from information_schema.schemata where schema_name = '${place}'`)).length > 0) return
+export async function createDatabaseIfMissing(query: QueryFunction, name: string, location: string): Promise<void> {
+  if ((await query(`select 1 from information_schema.schemata where schema_name = '${location}'`)).length > 0) return
   try {
-    await ask(`create database if not exists ${quoted(place)}`)
+    await query(`create database if not exists ${quoted(location)}`)
   } catch (error) {
-    if (errnoOf(error) !== databaseDenied) throw error
+    if (errnoOf(error) !== databaseDeniedErrno) throw error
     throw new HeadraceError(
       'engine-refused',
-      `The account of MySQL '${name}' may not create the database ${place}. Migrate with an account that has this privilege, or run: grant all on ${quoted(place)}.* to the account.`,
+      `The account of MySQL '${name}' may not create the database ${location}. Migrate with an account that has this privilege, or run: grant all on ${quoted(location)}.* to the account.`,
     )
   }
 }
 
 /** Runs the statement that an expression in SQL gives. */
-export const runText = async (ask: Ask, text: string): Promise<unknown> => ask(String((await ask(`select ${text} as text`))[0]?.['text']))
+export const runDynamicSql = async (query: QueryFunction, text: string): Promise<unknown> =>
+  query(String((await query(`select ${text} as text`))[0]?.['text']))
 
 /**
- * Only to the `place` in which the handle looks for them. Gives what was done: nothing when they are there, or nowhere.
+ * Only to the `location` in which the handle looks for them. Gives what was done: nothing when they are there, or nowhere.
  * Throws 'option-invalid', 'tables-outdated', and 'engine-refused' while they are in use.
  */
-export async function moveTables(ask: Ask, name: string, place: string | null, to: string): Promise<string[]> {
-  const sets = await findSets(ask, place)
-  if (to !== sets.place)
+export async function moveTables(query: QueryFunction, name: string, location: string | null, to: string): Promise<string[]> {
+  const locations = await findTableLocations(query, location)
+  if (to !== locations.location)
     throw new HeadraceError(
       'option-invalid',
       `MySQL '${name}' would not find Headrace's tables in ${to}, so they were not moved. First set headraceSchema: '${to}' for this database, or use --only to skip the database.`,
     )
-  const [from] = sets.elsewhere
-  if (sets.served !== null || sets.elsewhere.length > 1) {
-    const refusal = placeRefusal(name, sets)
+  const [from] = locations.otherLocations
+  if (locations.servedDatabase !== null || locations.otherLocations.length > 1) {
+    const refusal = locationError(name, locations)
     if (refusal !== null) throw refusal
   }
   if (from === undefined) return []
-  const layout = layoutOf((await ask(`select ${layoutColumn(from)}`))[0], layoutsIn(from))
+  const layout = layoutOf((await query(`select ${layoutColumn(from)}`))[0], layoutsIn(from))
   const refuse = (what: string, names: readonly string[], remedy: string): void => {
     if (names.length === 0) return
-    const some = names.slice(0, namesMax).join(', ')
-    throw new HeadraceError('engine-refused', `Headrace's tables in MySQL '${name}' were not moved: ${what} (${some}). ${remedy}`)
+    const examples = names.slice(0, namesMax).join(', ')
+    throw new HeadraceError('engine-refused', `Headrace's tables in MySQL '${name}' were not moved: ${what} (${examples}). ${remedy}`)
   }
   // What a prepared branch has written is not committed.
-  await ask('set session transaction isolation level read uncommitted')
-  refuse('nodes use them', await runningOwners(ask, layout.epochs), 'Stop the nodes first.')
+  await query('set session transaction isolation level read uncommitted')
+  refuse('nodes use them', await findRunningOwners(query, layout.epochs), 'Stop the nodes first.')
   refuse(
     'branches are prepared',
-    await preparedIn(ask, layout.branches),
+    await findPreparedGids(query, layout.branches),
     'Let a node finish them, or resolve them by hand: headrace tx ls.',
   )
-  if (place !== null) await makeDatabase(ask, name, place)
-  const places = [from, to].filter((each) => each !== sets.database)
-  await runText(ask, withNote(`alter table ${tableIn(from, 'headrace_meta')}`, places))
-  const renames = tablesOf(layout).map((table) => `${tableIn(from, table)} to ${tableIn(to, table)}`)
-  await ask(`rename table ${renames.join(', ')}`)
+  if (location !== null) await createDatabaseIfMissing(query, name, location)
+  const notedLocations = [from, to].filter((each) => each !== locations.database)
+  await runDynamicSql(query, withNote(`alter table ${qualifyTable(from, 'headrace_meta')}`, notedLocations))
+  const renames = tableNamesOf(layout).map((table) => `${qualifyTable(from, table)} to ${qualifyTable(to, table)}`)
+  await query(`rename table ${renames.join(', ')}`)
   return [`Moved the tables of Headrace from ${from} to ${to}.`]
 }
 
 /** The deployments whose owner has a session that this account can see. */
-async function runningOwners(ask: Ask, epochs: string): Promise<string[]> {
-  const rows = await ask(`select distinct cast(deployment as char) as deployment from ${epochs}`)
+async function findRunningOwners(query: QueryFunction, epochs: string): Promise<string[]> {
+  const rows = await query(`select distinct cast(deployment as char) as deployment from ${epochs}`)
   const running: string[] = []
   for (const deployment of new Set(rows.map((row) => String(row['deployment']).replace(/\/[^/]*$/, ''))))
-    if ((await ask(sessionsOf(deployment))).length > 0) running.push(deployment)
+    if ((await query(ownerSessionsQuery(deployment))).length > 0) running.push(deployment)
   return running
 }
 
 /** The server lists the branches of all its databases: ours are those with a marker here. */
-async function preparedIn(ask: Ask, branches: string): Promise<string[]> {
-  const listed = await ask('xa recover').catch((error: unknown) => {
+async function findPreparedGids(query: QueryFunction, branches: string): Promise<string[]> {
+  const listed = await query('xa recover').catch((error: unknown) => {
     // MySQL, for an account that may not list them. There RENAME TABLE waits for a prepared branch.
     if (errnoOf(error) === errno.xaFailed) return []
     throw error
   })
-  const plain = preparedOn(listed).filter(({ gid, participant }) => /^[\w-]+$/.test(gid + participant))
+  const plain = parseXaRecover(listed).filter(({ gid, participant }) => /^[\w-]+$/.test(gid + participant))
   if (plain.length === 0) return []
   const keys = plain.map(({ gid, participant }) => `('${gid}', '${participant}')`).join(', ')
-  return (await ask(`select cast(gid as char) as gid from ${branches} where (gid, participant) in (${keys})`)).map((row) =>
+  return (await query(`select cast(gid as char) as gid from ${branches} where (gid, participant) in (${keys})`)).map((row) =>
     String(row['gid']),
   )
 }

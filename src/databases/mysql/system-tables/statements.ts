@@ -1,9 +1,9 @@
 /** The statements on Headrace's own tables in MySQL and MariaDB (`tables.ts`). */
-import { checkWhole } from '../../../std/options/bounds.ts'
+import { checkInteger } from '../../../std/options/bounds.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { BranchEnd, Decision, PartitionEpoch } from '../../participant-contract.ts'
 import type { Row } from '../../contract.ts'
-import { checkGid, decisionColumns, epochOutdated } from '../../sql/system-tables.ts'
+import { checkGid, decisionColumns, epochOutdatedError } from '../../sql/system-tables.ts'
 import type { Layout } from './layout.ts'
 import type { Quote } from '../methods/values.ts'
 
@@ -16,18 +16,18 @@ const deploymentLengthMax = 160
 export const xidOf = (gid: string, participant: string): string => `'${gid}','${participant}'`
 
 export const markerInsert = (layout: Layout, gid: string, participant: string, end: BranchEnd): string =>
-  `insert into ${layout.branches} (gid, participant, ${layout.end}, session) values (${xidOf(gid, participant)}, ${layout.ends[end]}, connection_id())`
+  `insert into ${layout.branches} (gid, participant, ${layout.endColumn}, session) values (${xidOf(gid, participant)}, ${layout.endValues[end]}, connection_id())`
 
 /** Takes the marker as aborted unless there is one; waits for a branch that has written it and not ended. */
 export const markerSettle = (layout: Layout, gid: string, participant: string): string =>
-  `insert into ${layout.branches} (gid, participant, ${layout.end}, session) values (${xidOf(gid, participant)}, ${layout.ends.aborted}, 0) on duplicate key update gid = gid`
+  `insert into ${layout.branches} (gid, participant, ${layout.endColumn}, session) values (${xidOf(gid, participant)}, ${layout.endValues.aborted}, 0) on duplicate key update gid = gid`
 
 export const markerRead = (layout: Layout, gid: string, participant: string): string =>
-  `select ${layout.end} = ${layout.ends.committed} as committed, session from ${layout.branches} where gid = '${gid}' and participant = '${participant}'`
+  `select ${layout.endColumn} = ${layout.endValues.committed} as committed, session from ${layout.branches} where gid = '${gid}' and participant = '${participant}'`
 
 /** The gids of a list that the participant has committed. */
 export const markedRead = (layout: Layout, list: string, participant: string): string =>
-  `select gid from ${layout.branches} where participant = '${participant}' and ${layout.end} = ${layout.ends.committed} and gid in (${list})`
+  `select gid from ${layout.branches} where participant = '${participant}' and ${layout.endColumn} = ${layout.endValues.committed} and gid in (${list})`
 
 /**
  * Deletes the rows of these quoted gids, each by its key; the table is called `kept`. With `gid in (…)`
@@ -38,7 +38,7 @@ export const deleteByGid = (table: string, gids: readonly string[]): string =>
     straight_join ${table} as kept force index (primary) on kept.gid = asked.gid`
 
 /** The marker, and whether the session that wrote it is there, for a look at what is not committed. */
-export const markerLook = (layout: Layout, gid: string, participant: string): string =>
+export const markerWriterQuery = (layout: Layout, gid: string, participant: string): string =>
   `select session, (select count(*) from information_schema.processlist where id = session) as connected
     from ${layout.branches} where gid = '${gid}' and participant = '${participant}'`
 
@@ -60,21 +60,21 @@ export function decisionInsert(layout: Layout, { gid, verdict, participants, dec
  * - In order of key, so that two branches do not wait for each other.
  */
 export function epochStatements(
-  { epochs: table, part }: Layout,
+  { epochs: table, partitionColumn }: Layout,
   epochs: readonly PartitionEpoch[],
   name: string,
   quote: Quote,
 ): [raise: string, read: string] {
   checkEpochNumbers(epochs)
   const rows = epochs
-    .map(({ partition, epoch, ...asked }) => ({ deployment: storedDeployment(asked, name), partition, epoch }))
+    .map(({ partition, epoch, ...requested }) => ({ deployment: storedDeployment(requested, name), partition, epoch }))
     .sort((a, b) => (a.deployment === b.deployment ? a.partition - b.partition : a.deployment < b.deployment ? -1 : 1))
   const keys = rows.map(({ deployment, partition }) => `${quote(deployment)}, ${partition}`)
   return [
-    `insert into ${table} (deployment, ${part}, epoch) values ${rows
+    `insert into ${table} (deployment, ${partitionColumn}, epoch) values ${rows
       .map(({ epoch }, index) => `(${keys[index]}, ${epoch})`)
       .join(', ')} on duplicate key update epoch = greatest(epoch, values(epoch))`,
-    `select cast(deployment as char) as deployment, ${part} as part, epoch from ${table} where (deployment, ${part}) in (${keys.map((key) => `(${key})`).join(', ')})`,
+    `select cast(deployment as char) as deployment, ${partitionColumn} as part, epoch from ${table} where (deployment, ${partitionColumn}) in (${keys.map((key) => `(${key})`).join(', ')})`,
   ]
 }
 
@@ -95,10 +95,10 @@ function refuseWhere(
   isOutdated: (highest: number | undefined, epoch: number) => boolean,
 ): void {
   const keyOf = (deployment: unknown, partition: unknown): string => `${String(partition)} ${String(deployment)}`
-  const seen = new Map(rows.map(({ deployment, part, epoch }) => [keyOf(deployment, part), Number(epoch)]))
-  for (const asked of epochs) {
-    const highest = seen.get(keyOf(storedDeployment(asked, name), asked.partition))
-    if (isOutdated(highest, asked.epoch)) throw epochOutdated(`MySQL '${name}'`, asked, highest)
+  const highestEpochs = new Map(rows.map(({ deployment, part, epoch }) => [keyOf(deployment, part), Number(epoch)]))
+  for (const requested of epochs) {
+    const highest = highestEpochs.get(keyOf(storedDeployment(requested, name), requested.partition))
+    if (isOutdated(highest, requested.epoch)) throw epochOutdatedError(`MySQL '${name}'`, requested, highest)
   }
 }
 
@@ -108,8 +108,8 @@ function checkEpochNumbers(epochs: readonly PartitionEpoch[]): void {
   if (epochs.length > epochsMax)
     throw new HeadraceError('option-invalid', `A branch takes at most ${epochsMax} epochs, not ${epochs.length}.`)
   for (const { deployment, partition, epoch } of epochs) {
-    checkWhole('partition', partition, 0, 2_147_483_647)
-    checkWhole('epoch', epoch, 0, Number.MAX_SAFE_INTEGER)
+    checkInteger('partition', partition, 0, 2_147_483_647)
+    checkInteger('epoch', epoch, 0, Number.MAX_SAFE_INTEGER)
     if (deployment.length > deploymentLengthMax)
       throw new HeadraceError('option-invalid', `A deployment has at most ${deploymentLengthMax} letters, not ${deployment.length}.`)
   }

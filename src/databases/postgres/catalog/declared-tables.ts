@@ -1,6 +1,6 @@
 /** Describes the tables that an app declares with `table()`, from PostgreSQL's catalog. */
 import { versionCheck } from '../../../connections/postgres/errors.ts'
-import { ask, columnsOf } from '../../sql/table-schema.ts'
+import { runQuery, columnSchemasOf } from '../../sql/table-schema.ts'
 import * as types from '../../sql/value-types.ts'
 import type { ForeignKey, TableCatalog, ValueType } from '../../table-contract.ts'
 import { literal } from '../methods/values.ts'
@@ -50,7 +50,7 @@ const describeQuery = (name: string): string => `select json_build_object(
       then 'has a default or a check that calls a function of your own' end)::text as facts
 from pg_class t where t.oid = ${oidOf(name)}`
 
-interface Facts {
+interface TableDescription {
   readonly identity: string
   readonly version: string
   readonly columns: readonly {
@@ -74,16 +74,16 @@ interface Facts {
 
 export const tableCatalog: TableCatalog = {
   async describe(database, name) {
-    const [row] = await ask(database, describeQuery(name))
+    const [row] = await runQuery(database, describeQuery(name))
     if (row === undefined) return null
     const { identity, version, columns, keys, checks, indexes, foreignKeys, cascades, sideEffects } = JSON.parse(
       String(row['facts']),
-    ) as Facts
+    ) as TableDescription
     return {
       name,
       identity,
       version,
-      columns: columnsOf(
+      columns: columnSchemasOf(
         columns.map((column) => ({ ...column, type: valueTypeOf(column) })),
         checks,
         [...indexes, ...foreignKeys.flatMap((key) => key.columns)],
@@ -99,8 +99,10 @@ export const tableCatalog: TableCatalog = {
 
   // The statement may travel with COMMIT, so a difference must make it fail on the server.
   verify(database, tables) {
-    const same = tables.map(({ name, identity, version }) => `${oidOf(name)} = ${identity}::oid and ${versionOf(identity)} = '${version}'`)
-    return ask(database, `${versionCheck} ${same.join(' and ')} then '1' else 'changed' end)::int`)
+    const conditions = tables.map(
+      ({ name, identity, version }) => `${oidOf(name)} = ${identity}::oid and ${versionOf(identity)} = '${version}'`,
+    )
+    return runQuery(database, `${versionCheck} ${conditions.join(' and ')} then '1' else 'changed' end)::int`)
   },
 
   async nextIds(database, { sequences }, column, count) {
@@ -117,7 +119,7 @@ const timestampMsMax = Date.UTC(10_000, 0, 1)
 /** Outside of printable ASCII, case depends on the locale. In Turkish, even the lower case of I does. */
 const foldCase = (stored: string): string | null => (/^[ -HJ-~]*$/.test(stored) ? stored.toLowerCase() : null)
 
-function valueTypeOf({ type, labels, isExact, isIndexed }: Facts['columns'][number]): ValueType {
+function valueTypeOf({ type, labels, isExact, isIndexed }: TableDescription['columns'][number]): ValueType {
   if (labels.length > 0) return types.oneOf(labels)
   const [first, second] = /\((.*)\)/.exec(type)?.[1]?.split(',').map(Number) ?? []
   const lengthMax = isIndexed ? indexedLengthMax : 1_000_000

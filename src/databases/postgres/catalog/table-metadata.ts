@@ -13,13 +13,13 @@ export interface ColumnType {
   /** As it is written after COLLATE, with "C" for that of the database; null: the type has none. */
   readonly collation: string | null
   /** Its type brings another collation than the column has. */
-  readonly overrides: boolean
+  readonly overridesCollation: boolean
   /** The expression that a new row gets where the column is not given. */
-  readonly otherwise: string
+  readonly defaultSql: string
   /** `otherwise` is made of other columns. */
   readonly isGenerated: boolean
   /** It may be set to itself, and neither a unique index nor a trigger names it. */
-  readonly isSpare: boolean
+  readonly allowsNoopUpdate: boolean
 }
 
 export type TableTypes = ReadonlyMap<string, ColumnType>
@@ -31,7 +31,7 @@ export interface UniqueKey {
   readonly isPrimary: boolean
 }
 
-export interface Table {
+export interface TableMetadata {
   readonly types: TableTypes
   /** Those that are made of columns alone. */
   readonly uniqueKeys: readonly UniqueKey[]
@@ -61,40 +61,41 @@ where a.attrelid = to_regclass($1) and a.attnum > 0 and not a.attisdropped`
 const tablesMax = 1_000
 
 /** SQLSTATEs of statements that may have been made for other types, or for another table: 22 is a value that does not fit. */
-const typeTrouble = /^(22...|3F000|42703|42704|42804|42883|42P01|42P10|42P21|XX000)$/
+const staleTypeStates = /^(22...|3F000|42703|42704|42804|42883|42P01|42P10|42P21|XX000)$/
 
 /** A row that was changed twice, and a duplicate key: an upsert may have been made for other partial indexes. */
-const indexTrouble = /^(21000|23505)$/
+const staleIndexStates = /^(21000|23505)$/
 
-export class Catalog {
-  readonly #known = new Map<string, Table>()
+export class TableMetadataCache {
+  readonly #tables = new Map<string, TableMetadata>()
 
   /**
    * `table` is quoted. Looked up when one of `columns` is not known: it may have
    * been added since. Asked through the connection of the branch, which may be the
    * only one there is.
    */
-  async of(table: string, columns: readonly string[], connection: PostgresConnection, deadlineMs: number): Promise<Table> {
-    const known = this.#known.get(table)
-    if (known !== undefined && columns.every((column) => known.types.has(column))) return known
+  async get(table: string, columns: readonly string[], connection: PostgresConnection, deadlineMs: number): Promise<TableMetadata> {
+    const cached = this.#tables.get(table)
+    if (cached !== undefined && columns.every((column) => cached.types.has(column))) return cached
     const { rows } = await connection.query(typesQuery, [table], 'statement', deadlineMs)
     const types = new Map(rows.map((row) => [String(row['name']), typeOf(row)]))
-    const found: Table = { types, uniqueKeys: JSON.parse(String(rows[0]?.['unique_keys'] ?? '[]')) as UniqueKey[] }
+    const found: TableMetadata = { types, uniqueKeys: JSON.parse(String(rows[0]?.['unique_keys'] ?? '[]')) as UniqueKey[] }
     if (types.size > 0) {
-      if (this.#known.size >= tablesMax) this.#known.clear()
-      this.#known.set(table, found)
+      if (this.#tables.size >= tablesMax) this.#tables.clear()
+      this.#tables.set(table, found)
     }
     return found
   }
 
   /** Forgets a table if its statement may have failed by what was remembered of it, and says whether it may have. */
-  forgetAfter(error: unknown, table: string): boolean {
+  invalidateOnError(error: unknown, table: string): boolean {
     if (!HeadraceError.is(error)) return false
     const quoted = `"${table.replace('.', '"."')}"`
     const state = String(error.details?.['sqlState'])
-    const isOfIndex = indexTrouble.test(state) && this.#known.get(quoted)?.uniqueKeys.some(({ predicate }) => predicate !== null) === true
-    const mayBeOutdated = isOfIndex || typeTrouble.test(state) || error.details?.['table'] !== undefined
-    if (mayBeOutdated) this.#known.delete(quoted)
+    const isIndexError =
+      staleIndexStates.test(state) && this.#tables.get(quoted)?.uniqueKeys.some(({ predicate }) => predicate !== null) === true
+    const mayBeOutdated = isIndexError || staleTypeStates.test(state) || error.details?.['table'] !== undefined
+    if (mayBeOutdated) this.#tables.delete(quoted)
     return mayBeOutdated
   }
 }
@@ -105,9 +106,9 @@ function typeOf({ type, is_array, is_exact, collation, overrides, otherwise, is_
     viaText: is_array === true,
     isExact: is_exact === true,
     collation: typeof collation === 'string' ? collation : null,
-    overrides: overrides === true,
-    otherwise: String(otherwise ?? 'null'),
+    overridesCollation: overrides === true,
+    defaultSql: String(otherwise ?? 'null'),
     isGenerated: is_generated === true,
-    isSpare: is_spare === true,
+    allowsNoopUpdate: is_spare === true,
   }
 }

@@ -9,14 +9,14 @@ import type { Row } from '../../contract.ts'
 import type { ColumnType, TableTypes } from '../catalog/table-metadata.ts'
 
 /** False only when it is sure without the server that no two rows are for one key. */
-export function mayRepeat(key: readonly string[], rows: readonly Row[], types: TableTypes): boolean {
+export function mayHaveDuplicateKeys(key: readonly string[], rows: readonly Row[], types: TableTypes): boolean {
   if (rows.length < 2) return false
   for (const column of key) {
-    const known = types.get(column)
-    if (known?.isExact !== true) return true
+    const columnType = types.get(column)
+    if (columnType?.isExact !== true) return true
     // The text '01' and the number 1 are one key of a column of integers, a date and its text one of a column of texts.
-    const spelled = known.type.includes('int') ? 'string' : 'object'
-    if (rows.some((row) => typeof row[column] === spelled)) return true
+    const ambiguousType = columnType.type.includes('int') ? 'string' : 'object'
+    if (rows.some((row) => typeof row[column] === ambiguousType)) return true
   }
   const seen = new Set<string>()
   for (const row of rows) seen.add(key.map((column) => String(row[column])).join('\0'))
@@ -24,7 +24,7 @@ export function mayRepeat(key: readonly string[], rows: readonly Row[], types: T
 }
 
 /** Rows as a statement unnests them, numbered by `nth`. */
-export interface GivenRows {
+export interface InputRows {
   /** Quoted. */
   readonly table: string
   /** Plain names. */
@@ -32,21 +32,21 @@ export interface GivenRows {
   readonly rows: readonly Row[]
   readonly types: TableTypes
   /** The name of a column among the unnested ones. */
-  place(column: string): string
+  aliasOf(column: string): string
 }
 
-export interface Groups {
+export interface KeyGroups {
   /** What follows GROUP BY. */
-  readonly by: string
+  readonly groupBy: string
   /** What is selected for each column of the key. */
   readonly keys: ReadonlyMap<string, string>
 }
 
 /** Types of which equal values cannot be told apart, unlike 'Ann' and 'ann', or 1.5 and 1.50. */
-const oneSpelling = new Set(['uuid', 'date', 'bytea', 'boolean'])
+const canonicalTypes = new Set(['uuid', 'date', 'bytea', 'boolean'])
 
 /** By type, the function that rounds a value as a column of some precision does. */
-const rounding: ReadonlyMap<string, string> = new Map([
+const roundingFunctions: ReadonlyMap<string, string> = new Map([
   ['numeric', 'numeric'],
   ['timestamp without time zone', 'timestamp'],
   ['timestamp with time zone', 'timestamptz'],
@@ -56,41 +56,41 @@ const rounding: ReadonlyMap<string, string> = new Map([
 ])
 
 /** Keys that are 'found' are compared as they are given. Those that are 'stored' are rounded first, and the first spelling stays. */
-export function groupsOf(given: GivenRows, use: 'found' | 'stored'): Groups {
-  const by: string[] = []
+export function groupsOf(input: InputRows, use: 'found' | 'stored'): KeyGroups {
+  const groupBy: string[] = []
   const keys = new Map<string, string>()
-  for (const column of given.key) {
-    const known = given.types.get(column) as ColumnType
-    const place = given.place(column)
-    const compared = asInColumn(given, column, known, use)
-    const isAny = compared === place && (use === 'found' || known.isExact || oneSpelling.has(known.type))
-    by.push(compared)
-    keys.set(column, isAny ? place : `(array_agg(${place} order by nth))[1] as ${place}`)
+  for (const column of input.key) {
+    const columnType = input.types.get(column) as ColumnType
+    const alias = input.aliasOf(column)
+    const compared = asInColumn(input, column, columnType, use)
+    const isGroupValue = compared === alias && (use === 'found' || columnType.isExact || canonicalTypes.has(columnType.type))
+    groupBy.push(compared)
+    keys.set(column, isGroupValue ? alias : `(array_agg(${alias} order by nth))[1] as ${alias}`)
   }
-  if (use === 'stored' && given.rows.some((row) => given.key.some((column) => row[column] === null))) by.push(nullsApart(given))
-  return { by: by.join(', '), keys }
+  if (use === 'stored' && input.rows.some((row) => input.key.some((column) => row[column] === null))) groupBy.push(nullsDistinctSql(input))
+  return { groupBy: groupBy.join(', '), keys }
 }
 
 /** Follows a value whose type brings another collation than its column has: the server would not choose between them. */
-export const overriding = ({ overrides, collation }: ColumnType): string => (overrides ? ` collate ${collation}` : '')
+export const collateClause = ({ overridesCollation, collation }: ColumnType): string => (overridesCollation ? ` collate ${collation}` : '')
 
 /** A value in the collation of its column, where that may matter. An expression has the collation of its part that has one. */
-export function collated(value: string, table: string, column: string, known: ColumnType): string {
-  if (known.overrides) return `${value}${overriding(known)}`
-  return known.collation === null || known.isExact ? value : `coalesce(${value}, (select "${column}" from ${table} where false))`
+export function inColumnCollation(value: string, table: string, column: string, columnType: ColumnType): string {
+  if (columnType.overridesCollation) return `${value}${collateClause(columnType)}`
+  return columnType.collation === null || columnType.isExact ? value : `coalesce(${value}, (select "${column}" from ${table} where false))`
 }
 
-function asInColumn({ table, place }: GivenRows, column: string, known: ColumnType, use: 'found' | 'stored'): string {
-  const value = known.viaText ? `${place(column)}::${known.type}` : place(column)
-  const round = rounding.get(known.type)
-  if (use === 'found' || round === undefined) return collated(value, table, column, known)
+function asInColumn({ table, aliasOf }: InputRows, column: string, columnType: ColumnType, use: 'found' | 'stored'): string {
+  const value = columnType.viaText ? `${aliasOf(column)}::${columnType.type}` : aliasOf(column)
+  const round = roundingFunctions.get(columnType.type)
+  if (use === 'found' || round === undefined) return inColumnCollation(value, table, column, columnType)
   return `pg_catalog.${round}(${value}, (select atttypmod from pg_attribute where attrelid = '${table}'::regclass and attname = '${column}'))`
 }
 
 /** GROUP BY takes nulls for equal. A unique key does not, unless it is NULLS NOT DISTINCT, which servers before 15 do not know. */
-function nullsApart({ table, key, place }: GivenRows): string {
+function nullsDistinctSql({ table, key, aliasOf }: InputRows): string {
   const numbers = `select attnum from pg_attribute where attrelid = indrelid and attname in ('${key.join("', '")}')`
   const notDistinct = `select from pg_index i where indrelid = '${table}'::regclass and to_jsonb(i) ->> 'indnullsnotdistinct' = 'true'
     and (indkey::int2[])[:indnkeyatts - 1] operator(pg_catalog.<@) array(${numbers})`
-  return `case when num_nulls(${key.map(place).join(', ')}) > 0 and not exists (${notDistinct}) then nth end`
+  return `case when num_nulls(${key.map(aliasOf).join(', ')}) > 0 and not exists (${notDistinct}) then nth end`
 }

@@ -10,18 +10,18 @@
  */
 import type { Result } from '../../../connections/postgres/pipeline.ts'
 import type { Row } from '../../contract.ts'
-import { placesColumn } from '../../sql/returning.ts'
+import { positionsColumn } from '../../sql/returning.ts'
 import type { ColumnType, TableTypes, UniqueKey } from '../catalog/table-metadata.ts'
-import type { GivenRows } from './duplicate-keys.ts'
+import type { InputRows } from './duplicate-keys.ts'
 
-export const isOn = ({ columns }: UniqueKey, key: readonly string[]): boolean =>
+export const isOnColumns = ({ columns }: UniqueKey, key: readonly string[]): boolean =>
   columns.every((column) => key.includes(column)) && key.every((column) => columns.includes(column))
 
 /** Of the partial indexes on these columns. None where an index on them has all rows. */
 export function predicatesOf(uniqueKeys: readonly UniqueKey[], key: readonly string[]): readonly string[] {
   const predicates: string[] = []
   for (const each of uniqueKeys) {
-    if (!isOn(each, key)) continue
+    if (!isOnColumns(each, key)) continue
     if (each.predicate === null) return []
     predicates.push(`(${each.predicate})`)
   }
@@ -29,11 +29,11 @@ export function predicatesOf(uniqueKeys: readonly UniqueKey[], key: readonly str
 }
 
 /** `added`: the columns that are summed. */
-export function mustGoInTurn(types: TableTypes, predicates: readonly string[], added: readonly string[]): boolean {
+export function mustRunRowByRow(types: TableTypes, predicates: readonly string[], added: readonly string[]): boolean {
   const [predicate] = predicates
   if (predicate === undefined) return false
   const generated = [...types].filter(([name, { isGenerated }]) => isGenerated && mentions(predicate, name))
-  const needed = [predicate, ...generated.map(([, { otherwise }]) => otherwise)].join(' ')
+  const needed = [predicate, ...generated.map(([, { defaultSql }]) => defaultSql)].join(' ')
   return predicates.length > 1 || added.some((name) => mentions(needed, name))
 }
 
@@ -44,32 +44,32 @@ export function identityOf(uniqueKeys: readonly UniqueKey[]): string {
 }
 
 /** The results of the statements of single rows, as one. Each has returned `identityOf` its row, and not its place. */
-export function inTurn(results: readonly Result[]): Result {
+export function mergeRowResults(results: readonly Result[]): Result {
   const written = new Map<unknown, Row>()
   for (const [at, { rows }] of results.entries()) {
     for (const row of rows) {
-      const same = row[placesColumn] ?? at
-      const before = written.get(same)?.[placesColumn]
-      written.set(same, { ...row, [placesColumn]: before === undefined ? at + 1 : `${before},${at + 1}` })
+      const identity = row[positionsColumn] ?? at
+      const before = written.get(identity)?.[positionsColumn]
+      written.set(identity, { ...row, [positionsColumn]: before === undefined ? at + 1 : `${before},${at + 1}` })
     }
   }
   return { command: 'INSERT', rows: [...written.values()], rowCount: results.reduce((sum, { rowCount }) => sum + (rowCount ?? 0), 0) }
 }
 
 /** What follows GROUP BY beside the key. `columns`: those that are given. */
-export function apartByIndex(given: GivenRows, columns: readonly string[], predicate: string): string {
-  return `case when (select ${predicate} is not true from ${rowToInsert(given, columns, predicate)}) then nth end`
+export function outsideIndexSql(input: InputRows, columns: readonly string[], predicate: string): string {
+  return `case when (select ${predicate} is not true from ${rowToInsert(input, columns, predicate)}) then nth end`
 }
 
 /** With only the defaults that `predicate` needs: another one may take a number from a sequence. */
-function rowToInsert({ types, place }: GivenRows, columns: readonly string[], predicate: string): string {
-  const lacking = [...types].filter(([name]) => !columns.includes(name))
-  const generated = lacking.filter(([name, { isGenerated }]) => isGenerated && mentions(predicate, name))
-  const needed = [predicate, ...generated.map(([, { otherwise }]) => otherwise)].join(' ')
-  const defaults = lacking.filter(([name, { isGenerated }]) => !isGenerated && mentions(needed, name))
-  const made = ([name, { otherwise, type }]: [string, ColumnType]): string => `(${otherwise})::${type} as ${quoted(name)}`
-  const values = columns.map((name) => `${place(name)}::${types.get(name)?.type} as ${quoted(name)}`)
-  return `(select ${['*', ...generated.map(made)].join(', ')} from (select ${[...values, ...defaults.map(made)].join(', ')}) as given) as whole`
+function rowToInsert({ types, aliasOf }: InputRows, columns: readonly string[], predicate: string): string {
+  const omitted = [...types].filter(([name]) => !columns.includes(name))
+  const generated = omitted.filter(([name, { isGenerated }]) => isGenerated && mentions(predicate, name))
+  const needed = [predicate, ...generated.map(([, { defaultSql }]) => defaultSql)].join(' ')
+  const defaults = omitted.filter(([name, { isGenerated }]) => !isGenerated && mentions(needed, name))
+  const defaultExpression = ([name, { defaultSql, type }]: [string, ColumnType]): string => `(${defaultSql})::${type} as ${quoted(name)}`
+  const values = columns.map((name) => `${aliasOf(name)}::${types.get(name)?.type} as ${quoted(name)}`)
+  return `(select ${['*', ...generated.map(defaultExpression)].join(', ')} from (select ${[...values, ...defaults.map(defaultExpression)].join(', ')}) as given) as whole`
 }
 
 export const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"`

@@ -1,15 +1,15 @@
 /** The `sql` templates of an app on PostgreSQL: which are allowed. */
-import { leadingBlank } from '../../../std/text/sql-text.ts'
-import { refuseOwnTables, statementRefused } from '../../sql/validation.ts'
+import { firstWordIndex } from '../../../std/text/sql-text.ts'
+import { refuseSystemTables, statementRefusedError } from '../../sql/validation.ts'
 
 const refusedWord =
   /^(begin|start|commit|end|rollback|abort|savepoint|release|prepare|deallocate|set|reset|discard|create|alter|drop|truncate|vacuum|analyze|reindex|cluster|refresh|listen|unlisten|notify|copy|grant|revoke|comment|reassign|security|declare|checkpoint|load|import)\b/i
 
 /** The text with `$1`, `$2` … for the values. Throws 'statement-refused'. */
 export function statementText(parts: readonly string[], database: string): string {
-  const text = parts.reduce((whole, part, index) => (index === 0 ? part : `${whole}$${index}${part}`), '')
-  const refused = refusedWord.exec(text.slice(leadingBlank(text)))
-  if (refused !== null) throw statementRefused(refused[0], database)
-  refuseOwnTables(text, database)
+  const text = parts.reduce((joined, part, index) => (index === 0 ? part : `${joined}$${index}${part}`), '')
+  const refused = refusedWord.exec(text.slice(firstWordIndex(text)))
+  if (refused !== null) throw statementRefusedError(refused[0], database)
+  refuseSystemTables(text, database)
   return text
 }

@@ -9,8 +9,8 @@
  */
 import type { SqlValue } from '../../contract.ts'
 import { isDate } from '../../../std/date.ts'
-import { unfitValue } from '../../../connections/constraint-violation.ts'
-import { valueRefused } from '../../sql/validation.ts'
+import { invalidValueError } from '../../../connections/constraint-violation.ts'
+import { valueRefusedError } from '../../sql/validation.ts'
 import { isStorable } from '../../../std/text/storable-text.ts'
 
 const oid = { bool: 16, bytea: 17, int8: 20, int2: 21, int4: 23, oid: 26, float4: 700, float8: 701, timestamp: 1114, timestamptz: 1184 }
@@ -18,37 +18,37 @@ const oid = { bool: 16, bytea: 17, int8: 20, int2: 21, int4: 23, oid: 26, float4
 const text = (value: string): string => value
 const parsers: Readonly<Record<number, (value: string) => SqlValue>> = {
   [oid.bool]: (value) => value === 't',
-  [oid.bytea]: bytes,
+  [oid.bytea]: parseBytea,
   [oid.int2]: Number,
   [oid.int4]: Number,
   [oid.oid]: Number,
-  [oid.int8]: whole,
+  [oid.int8]: parseInt8,
   [oid.float4]: Number,
   [oid.float8]: Number,
-  [oid.timestamp]: (value) => time(`${value}Z`, value),
-  [oid.timestamptz]: (value) => time(value, value),
+  [oid.timestamp]: (value) => parseTimestamp(`${value}Z`, value),
+  [oid.timestamptz]: (value) => parseTimestamp(value, value),
 }
 
 /** For the `types` of a query: independent of what the app has set for its own queries. */
 export const columnTypes = { getTypeParser: (type: number) => parsers[type] ?? text } as never
 
-function whole(value: string): number | bigint {
+function parseInt8(value: string): number | bigint {
   const number = Number(value)
   return Number.isSafeInteger(number) ? number : BigInt(value)
 }
 
-function bytes(value: string): Uint8Array {
+function parseBytea(value: string): Uint8Array {
   return Uint8Array.from(Buffer.from(value.slice(2), 'hex'))
 }
 
 /** `2026-01-31 12:00:00.123456+00` is ISO 8601 but for the blank and the short zone. Before Christ and infinity stay text. */
-function time(value: string, raw: string): SqlValue {
+function parseTimestamp(value: string, raw: string): SqlValue {
   const date = new Date(value.replace(' ', 'T').replace(/([+-]\d\d)$/, '$1:00'))
   return Number.isNaN(date.getTime()) ? raw : date
 }
 
 /** A value as the client takes it. What it would bind as something else is refused. */
-export function bound(value: SqlValue | undefined, column: string): string | Buffer | null {
+export function toParameter(value: SqlValue | undefined, column: string): string | Buffer | null {
   if (value instanceof Uint8Array) return Buffer.from(value.buffer, value.byteOffset, value.byteLength)
   return asText(value, column)
 }
@@ -58,35 +58,36 @@ export function asText(value: SqlValue | undefined, column: string): string | nu
   switch (typeof value) {
     case 'string':
       if (!isStorable(value))
-        throw unfitValue(`The string for '${column}' has a zero character or half a surrogate pair, which PostgreSQL cannot store.`)
+        throw invalidValueError(`The string for '${column}' has a zero character or half a surrogate pair, which PostgreSQL cannot store.`)
       return value
     case 'number':
-      if (Number.isNaN(value)) throw valueRefused(value, column)
+      if (Number.isNaN(value)) throw valueRefusedError(value, column)
       return String(value)
     case 'bigint':
     case 'boolean':
       return String(value)
     default:
       if (value === null) return null
-      if (isDate(value) && !Number.isNaN(value.getTime())) return momentText(value)
+      if (isDate(value) && !Number.isNaN(value.getTime())) return timestampText(value)
       if (value instanceof Uint8Array) return `\\x${Buffer.from(value.buffer, value.byteOffset, value.byteLength).toString('hex')}`
-      throw valueRefused(value, column)
+      throw valueRefusedError(value, column)
   }
 }
 
 // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for.
-const control = /[\x00-\x1f]/
-const special = /["\\]/g
+const controlCharacter = /[\x00-\x1f]/
+const escapedCharacters = /["\\]/g
 
 /** A text in double quotes. JSON quotes in the same way, but for control characters, and in one native call. */
-const quoted = (value: string): string => (control.test(value) ? `"${value.replace(special, '\\$&')}"` : JSON.stringify(value))
+const quoted = (value: string): string =>
+  controlCharacter.test(value) ? `"${value.replace(escapedCharacters, '\\$&')}"` : JSON.stringify(value)
 
 /** Values as one array in PostgreSQL's own notation. https://www.postgresql.org/docs/current/arrays.html#ARRAYS-IO */
 export function arrayOf(values: Iterable<SqlValue | undefined>, column: string): string {
   let list = ''
   for (const value of values) {
-    const as = asText(value, column)
-    const item = as === null ? 'NULL' : typeof value === 'number' || typeof value === 'bigint' ? as : quoted(as)
+    const valueText = asText(value, column)
+    const item = valueText === null ? 'NULL' : typeof value === 'number' || typeof value === 'bigint' ? valueText : quoted(valueText)
     list += list === '' ? item : `,${item}`
   }
   return `{${list}}`
@@ -100,7 +101,7 @@ export function literal(value: string): string {
 }
 
 /** PostgreSQL knows no sign before a year, and no year 0. */
-function momentText(date: Date): string {
+function timestampText(date: Date): string {
   const [year, text] = [date.getUTCFullYear(), date.toISOString()]
   if (year >= 1 && year <= 9_999) return text
   const rest = text.slice(text.indexOf('-', 1))

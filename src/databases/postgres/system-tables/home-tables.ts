@@ -20,24 +20,24 @@ export const idPageTable = 'headrace_id_page'
 
 const tablesOfVersion1 = outcomeTables.slice(0, firstLocatedTable)
 const locatedTables = outcomeTables.slice(firstLocatedTable)
-const outcomeRights = ['select', 'insert', 'delete', 'truncate'] as const
-const all = ['select', 'insert', 'update', 'delete'] as const
+const outcomePrivileges = ['select', 'insert', 'delete', 'truncate'] as const
+const readWritePrivileges = ['select', 'insert', 'update', 'delete'] as const
 
 /** What the account of the app needs on each table of version 1. */
-export const firstHomeTableRights: Readonly<Record<string, readonly string[]>> = {
+export const homeTablePrivilegesV1: Readonly<Record<string, readonly string[]>> = {
   headrace_home: ['select', 'insert', 'update'],
-  ...Object.fromEntries(tablesOfVersion1.map((table) => [table, outcomeRights])),
-  headrace_command: all,
-  headrace_blocked_key: all,
+  ...Object.fromEntries(tablesOfVersion1.map((table) => [table, outcomePrivileges])),
+  headrace_command: readWritePrivileges,
+  headrace_blocked_key: readWritePrivileges,
   headrace_dead_letter: ['select', 'insert', 'delete'],
   headrace_event: ['select', 'insert', 'delete'],
-  headrace_node: all,
+  headrace_node: readWritePrivileges,
   headrace_stale: ['select', 'insert', 'update'],
 }
 
-export const homeTableRights: Readonly<Record<string, readonly string[]>> = {
-  ...firstHomeTableRights,
-  ...Object.fromEntries(locatedTables.map((table) => [table, outcomeRights])),
+export const homeTablePrivileges: Readonly<Record<string, readonly string[]>> = {
+  ...homeTablePrivilegesV1,
+  ...Object.fromEntries(locatedTables.map((table) => [table, outcomePrivileges])),
   [idPageTable]: ['select', 'insert', 'delete'],
 }
 
@@ -139,7 +139,7 @@ const locatedTable = (name: string): string => `create table ${name} (
  * The first part of step 2: finds the few among the many that wait. With `+ 0` the planner cannot take
  * the primary key instead. It locks tables in the order in which a batch writes them, headrace_home last.
  */
-export const waitingIndexesSql = `
+export const backlogIndexesSql = `
 -- Commands that are not parked, dead letters that block their key, and events that are set aside.
 create index headrace_command_ready on headrace_command ((position + 0)) where not parked;
 create index headrace_dead_letter_blocking on headrace_dead_letter (key, position) where blocks;

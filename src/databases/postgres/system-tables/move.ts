@@ -2,49 +2,51 @@
  * Headrace's own tables as `headrace migrate --schema` moves them: not under nodes that
  * can be seen, since those of an older Headrace would not find them again.
  */
-import type { Movable, Run } from '../../../connections/postgres/move-tables.ts'
-import { hasTables, inSchema, nameText } from '../../../connections/postgres/schema.ts'
+import type { MovableTables, Run } from '../../../connections/postgres/move-tables.ts'
+import { hasTables, inSchema, nameLiteral } from '../../../connections/postgres/schema.ts'
 import { stepLocks } from '../../../connections/postgres/migration-steps.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { allRights, isClaimedSql, ownPlace } from './tables.ts'
+import { allPrivileges, isClaimedSql, systemTablesPlacement } from './tables.ts'
 
 /** A node whose last sign of life is older has ended, in seconds. */
-const silentSecondsMin = 5
+const heartbeatTimeoutS = 5
 
 /** `app`: whose tables they must be, where that is known. */
-export function ownMovable(name: string, app: string | undefined): Movable {
-  const refuse = (why: string): never => {
-    throw new HeadraceError('database-claimed', `PostgreSQL '${name}' ${why} Nothing was moved.`, { details: { database: name } })
+export function movableSystemTables(name: string, app: string | undefined): MovableTables {
+  const refuse = (reason: string): never => {
+    throw new HeadraceError('database-claimed', `PostgreSQL '${name}' ${reason} Nothing was moved.`, { details: { database: name } })
   }
   async function refuseInUse(run: Run, schema: string): Promise<void> {
-    const names = async (text: string): Promise<string> => (await run(text)).map(({ name }) => String(name)).join(', ')
-    const [{ has_home } = {}] = await run(`select ${hasTables({ ...ownPlace, table: 'headrace_node' }, nameText(schema))} as has_home`)
-    const owner = has_home === true ? await names(`select app as name from ${inSchema(schema, 'headrace_home')}`) : ''
+    const queryNames = async (text: string): Promise<string> => (await run(text)).map(({ name }) => String(name)).join(', ')
+    const [{ has_home } = {}] = await run(
+      `select ${hasTables({ ...systemTablesPlacement, table: 'headrace_node' }, nameLiteral(schema))} as has_home`,
+    )
+    const owner = has_home === true ? await queryNames(`select app as name from ${inSchema(schema, 'headrace_home')}`) : ''
     if (app !== undefined) {
       const remedy = `To give '${app}' its own tables, set its headraceSchema, and leave --schema out.`
       if (owner !== '' && owner !== app) refuse(`has the home of the app '${owner}' in ${schema}. ${remedy}`)
       const [{ is_ours } = {}] = await run(`select ${isClaimedSql(app, inSchema(schema, 'headrace_decision'))} as is_ours`)
       if (owner === '' && is_ours === false) refuse(`has the tables of another app in ${schema}. ${remedy}`)
     }
-    const signs = `select name from ${inSchema(schema, 'headrace_node')} where beat_at > clock_timestamp() - interval '${silentSecondsMin} s' order by name`
+    const liveNodesQuery = `select name from ${inSchema(schema, 'headrace_node')} where beat_at > clock_timestamp() - interval '${heartbeatTimeoutS} s' order by name`
     // Nodes whose home is elsewhere, and coordinators, show only by their sessions. Without the app, its name for the database is not known.
-    const sessions = `select 'session ' || pid || ' of ' || usename as name from pg_stat_activity
+    const sessionsQuery = `select 'session ' || pid || ' of ' || usename as name from pg_stat_activity
 where datname = current_database() and application_name ${app === undefined ? "like 'headrace:%:transactions'" : `= 'headrace:${name}:transactions'`} and pid <> pg_backend_pid() order by pid`
-    const running = (has_home === true ? await names(signs) : '') || (owner === '' ? await names(sessions) : '')
+    const running = (has_home === true ? await queryNames(liveNodesQuery) : '') || (owner === '' ? await queryNames(sessionsQuery) : '')
     if (running !== '') refuse(`is in use by nodes: ${running}. Stop them, and run this again.`)
-    const prepared = await names(
+    const prepared = await queryNames(
       `select distinct gid as name from pg_prepared_xacts join pg_locks own on own.transactionid = transaction and own.pid is null
 join pg_locks held on held.virtualtransaction = own.virtualtransaction and held.pid is null
-where pg_prepared_xacts.database = current_database() and held.relation = ${nameText(inSchema(schema, 'headrace_branch'))}::regclass order by 1`,
+where pg_prepared_xacts.database = current_database() and held.relation = ${nameLiteral(inSchema(schema, 'headrace_branch'))}::regclass order by 1`,
     )
     if (prepared !== '')
       refuse(`has prepared branches: ${prepared}. Start the app so that it resolves them, then stop the app again. Or see headrace tx ls.`)
   }
   return {
-    ...ownPlace,
+    ...systemTablesPlacement,
     lock: stepLocks.database,
-    relations: Object.keys(allRights),
-    telling: Object.keys(allRights).filter((table) => table !== ownPlace.table),
+    relations: Object.keys(allPrivileges),
+    usageTables: Object.keys(allPrivileges).filter((table) => table !== systemTablesPlacement.table),
     isExpected: true,
     refuseInUse,
   }

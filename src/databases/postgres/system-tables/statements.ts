@@ -1,42 +1,42 @@
 /** The statements of a branch on Headrace's own tables in PostgreSQL (`tables.ts`). */
 import { decisionColumns, type Exchange } from '../../sql/system-tables.ts'
 import type { Decision, PartitionEpoch } from '../../participant-contract.ts'
-import { lockOf, lockValues } from '../epoch-locks.ts'
-import type { Part } from '../../../connections/postgres/pipeline.ts'
+import { lockIdOf, lockValues } from '../epoch-locks.ts'
+import type { PipelineStatement } from '../../../connections/postgres/pipeline.ts'
 import { arrayOf, literal } from '../methods/values.ts'
 
 /** A statement without values, whose text comes again. */
-export const plain = (text: string): Part => ({ text, values: [], keep: true, rows: false })
+export const cachedPart = (text: string): PipelineStatement => ({ text, values: [], cacheable: true, rows: false })
 /** A statement whose text has values in it. */
-export const once = (text: string): Part => ({ text, values: [], keep: false, rows: false })
+export const uncachedPart = (text: string): PipelineStatement => ({ text, values: [], cacheable: false, rows: false })
 
 /** Lets the end of this transaction wait for the disk. Each one asks: a reload of the server's settings changes open sessions, too. */
-export const durably: Part = {
+export const syncCommitPart: PipelineStatement = {
   text: "select set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)",
   values: [],
-  keep: true,
+  cacheable: true,
   rows: true,
 }
 
 /** The name of a branch among all prepared transactions of the cluster: databases of one cluster share a gid, but not a name. */
 export const preparedName = (gid: string, participant: string): string => `${gid}.${participant}`
 
-export const markerPart = (gid: string, participant: string): Part => ({
+export const markerPart = (gid: string, participant: string): PipelineStatement => ({
   text: 'insert into headrace.headrace_branch (gid, participant, committed) values ($1, $2, true)',
   values: [gid, participant],
-  keep: true,
+  cacheable: true,
   rows: false,
 })
 
-export const decisionPart = ({ gid, verdict, participants, decidedAt }: Decision): Part => ({
+export const decisionPart = ({ gid, verdict, participants, decidedAt }: Decision): PipelineStatement => ({
   text: `insert into headrace.headrace_decision (${decisionColumns}) values ($1, $2, $3, $4)`,
   values: [gid, verdict, JSON.stringify(participants), String(Math.trunc(decidedAt))],
-  keep: true,
+  cacheable: true,
   rows: false,
 })
 
 /** Refuses a branch for good, unless it has its marker; answers with the marker that holds. */
-export function refuseBranch(gid: string, participant: string): string {
+export function markAbortedSql(gid: string, participant: string): string {
   return `insert into headrace.headrace_branch (gid, participant, committed) values ('${gid}', ${literal(participant)}, false) on conflict (gid, participant) do nothing; ${selectMarker(gid, participant)}`
 }
 
@@ -48,7 +48,7 @@ export function selectMarker(gid: string, participant: string): string {
 export const selectMarked = 'select gid from headrace.headrace_branch where gid = any($1::text[]) and participant = $2 and committed'
 
 /** One statement, since a pooler may send the next to another server. */
-export const exchangePart = ({ needs, adds, drops }: Exchange, participant: string): Part => ({
+export const exchangePart = ({ needs, adds, drops }: Exchange, participant: string): PipelineStatement => ({
   text: `with found as (select cardinality($1::text[]) = count(*) as whole from (
   select gid from headrace.headrace_branch where gid = any($1::text[]) and participant = $2 and committed
   union select gid from headrace.headrace_decision where gid = any($1::text[])) as each),
@@ -63,12 +63,12 @@ select whole from found`,
     arrayOf(drops, 'gid'),
     ...(adds === null ? [null, null, null, null] : decisionPart(adds).values),
   ],
-  keep: false,
+  cacheable: false,
   rows: true,
 })
 
 /** Inserts a decision unless there is one; answers with the one that holds. */
-export function decideFirst({ gid, verdict, participants, decidedAt }: Decision): string {
+export function insertDecisionIfAbsentSql({ gid, verdict, participants, decidedAt }: Decision): string {
   return `insert into headrace.headrace_decision (${decisionColumns}) values ('${gid}', '${verdict}', ${literal(JSON.stringify(participants))}, ${Math.trunc(decidedAt)}) on conflict (gid) do nothing; select ${decisionColumns} from headrace.headrace_decision where gid = '${gid}'`
 }
 
@@ -77,7 +77,7 @@ export function decideFirst({ gid, verdict, participants, decidedAt }: Decision)
  * so that several branches of one owner go side by side; whoever raises an epoch
  * waits for them, or finds them by the lock of their owner, and ends them.
  */
-export function heldEpochs(epochs: readonly PartitionEpoch[]): Part[] {
+export function lockEpochsParts(epochs: readonly PartitionEpoch[]): PipelineStatement[] {
   return [...new Set(epochs.map(({ deployment }) => deployment))].map((deployment) => {
     const owned = epochs.filter((each) => each.deployment === deployment)
     return {
@@ -87,16 +87,16 @@ order by part for share`,
       values: [
         deployment,
         `{${owned.map(({ partition }) => Math.trunc(partition)).join(',')}}`,
-        ...lockValues(lockOf(deployment), Math.max(...owned.map(({ epoch }) => epoch))),
+        ...lockValues(lockIdOf(deployment), Math.max(...owned.map(({ epoch }) => epoch))),
       ],
-      keep: true,
+      cacheable: true,
       rows: true,
     }
   })
 }
 
 /** Makes and raises epochs. Changes as many rows as there are epochs, or none when one of them is too low: that is told at once, whoever holds them. */
-export const raisedEpochs = (epochs: readonly PartitionEpoch[]): Part => ({
+export const raiseEpochsPart = (epochs: readonly PartitionEpoch[]): PipelineStatement => ({
   text: `insert into headrace.headrace_epoch as seen (deployment, part, epoch)
 with asked as (select * from unnest($1::text[], $2::bigint[], $3::bigint[]) as each (deployment, part, epoch))
 select deployment, part, epoch from asked
@@ -116,6 +116,6 @@ on conflict (deployment, part) do update set epoch = excluded.epoch where seen.e
       'epoch',
     ),
   ],
-  keep: true,
+  cacheable: true,
   rows: false,
 })

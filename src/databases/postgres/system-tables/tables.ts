@@ -1,24 +1,24 @@
 /** Headrace's own tables in PostgreSQL, those of home among them, as steps (`connections/migration-steps.ts`). */
-import { defaultSchema, type Placed, quoted, schemasFor } from '../../../connections/postgres/schema.ts'
+import { defaultSchema, type TableGroup, quoteIdentifier, schemasFor } from '../../../connections/postgres/schema.ts'
 import { postgresScript, raise, stepLocks } from '../../../connections/postgres/migration-steps.ts'
-import { sqlText, type Tables, type VersionRecord } from '../../../connections/migration-steps.ts'
-import { claimOf, claimPrefix } from '../../sql/database-claim.ts'
-import { ownTablesSql, tableRights, versionInMeta, withSchema } from '../../sql/system-tables.ts'
-import { homeTableRights, homeTablesSql, locatedOutcomesSql, waitingIndexesSql } from './home-tables.ts'
-import { forTransaction } from '../session-settings.ts'
-import { isFirstLayout, upgradeSql } from './upgrade.ts'
+import { sqlLiteral, type Tables, type VersionRecord } from '../../../connections/migration-steps.ts'
+import { claimGidOf, claimPrefix } from '../../sql/database-claim.ts'
+import { systemTablesSql, tablePrivileges, versionInMeta, withAppSchema } from '../../sql/system-tables.ts'
+import { homeTablePrivileges, homeTablesSql, locatedOutcomesSql, backlogIndexesSql } from './home-tables.ts'
+import { transactionSettings } from '../session-settings.ts'
+import { isFirstLayoutSql, upgradeSql } from './upgrade.ts'
 
-const participantTablesSql = ownTablesSql({
+const participantTablesSql = systemTablesSql({
   name: () => 'text collate "C"',
   text: 'text',
-  whole: 'bigint',
+  integer: 'bigint',
   flag: 'boolean',
   now: 'timestamptz not null default now()',
   // Room for the next version of a row on its page.
   options: ' with (fillfactor = 50)',
 })
 
-const ofHome: Readonly<Record<number, string>> = {
+const homeVersionWrites: Readonly<Record<number, string>> = {
   2: "insert into headrace_meta (name, value) values ('home', 2);",
   3: "update headrace_meta set value = 3 where name = 'home';",
 }
@@ -27,55 +27,61 @@ const ofHome: Readonly<Record<number, string>> = {
  * The steps of home are noted in a row of their own, which 0.2.0 does not read. So its nodes may start
  * and take over until a newer one has owned home; from then on a constraint of step 2 refuses them.
  */
-const inMeta: VersionRecord = {
+const versionRecord: VersionRecord = {
   ...versionInMeta,
   read: "(select max(value) from headrace_meta where name in ('tables', 'home'))",
-  write: (version) => ofHome[version] ?? versionInMeta.write(version),
+  write: (version) => homeVersionWrites[version] ?? versionInMeta.write(version),
 }
 
-export const ownTables: Tables = {
+export const systemTables: Tables = {
   name: 'the tables of Headrace',
-  fromFirstRelease: { found: isFirstLayout, sql: upgradeSql },
+  fromFirstRelease: { found: isFirstLayoutSql, sql: upgradeSql },
   steps: [
     { version: 1, sql: homeTablesSql + participantTablesSql },
-    { version: 2, sql: waitingIndexesSql + locatedOutcomesSql },
+    { version: 2, sql: backlogIndexesSql + locatedOutcomesSql },
     { version: 3, sql: 'alter table headrace_home add column positions text;' },
   ],
-  record: inMeta,
+  record: versionRecord,
 }
 
 /** By the row 'tables', which the steps of home leave at 1: a database that is not home works with and without them. */
-export const ownTablesFor = (found: number): Tables => (found === 1 ? { ...ownTables, steps: ownTables.steps.slice(0, 1) } : ownTables)
+export const systemTablesFor = (version: number): Tables =>
+  version === 1 ? { ...systemTables, steps: systemTables.steps.slice(0, 1) } : systemTables
 
-export const ownPlace: Placed = { name: ownTables.name, table: 'headrace_meta', column: 'name', option: 'headraceSchema' }
+export const systemTablesPlacement: TableGroup = {
+  name: systemTables.name,
+  table: 'headrace_meta',
+  column: 'name',
+  option: 'headraceSchema',
+}
 
 /** Of every table that there may be: headrace_partition is of the first layout. */
-export const allRights: Readonly<Record<string, readonly string[]>> = {
-  ...tableRights,
-  ...homeTableRights,
-  headrace_partition: tableRights.headrace_epoch,
+export const allPrivileges: Readonly<Record<string, readonly string[]>> = {
+  ...tablePrivileges,
+  ...homeTablePrivileges,
+  headrace_partition: tablePrivileges.headrace_epoch,
 }
 
 /** An expression: whether the claims in a table of decisions are those of `app`; null without any. */
 export const isClaimedSql = (app: string, decisions: string): string =>
-  `(select bool_or(gid = '${claimOf(app)}') from ${decisions} where starts_with(gid, '${claimPrefix}'))`
+  `(select bool_or(gid = '${claimGidOf(app)}') from ${decisions} where starts_with(gid, '${claimPrefix}'))`
 
 /** Statements that set `is_ours` for the tables in the schema `other`, by their home or their claims. It is null where nothing tells. */
-const askWhose = (app: string | undefined): string =>
+const ownershipCheckSql = (app: string | undefined): string =>
   app === undefined
     ? ''
     : `is_ours := null;
   begin
-    execute format(${sqlText(`select ${isClaimedSql(app, '%I.headrace_decision')}`)}, other) into is_ours;
-    execute format('select coalesce((select app = $1 from %I.headrace_home), $2)', other) into is_ours using ${sqlText(app)}, is_ours;
+    execute format(${sqlLiteral(`select ${isClaimedSql(app, '%I.headrace_decision')}`)}, other) into is_ours;
+    execute format('select coalesce((select app = $1 from %I.headrace_home), $2)', other) into is_ours using ${sqlLiteral(app)}, is_ours;
   exception when insufficient_privilege or undefined_table then null;
   end;`
 
 /** Nodes go down the search path. New tables for its first schema would hide those that the app has further down. */
 const refuseHidingHome = (app: string): string => `declare other text; is_ours boolean;
 begin
-  for other in select unnest(${schemasFor(ownPlace, 'base')}) from unnest(current_schemas(false)) as base loop
-    ${askWhose(app)}
+  for other in select unnest(${schemasFor(systemTablesPlacement, 'base')}) from unnest(current_schemas(false)) as base loop
+    ${ownershipCheckSql(app)}
     if is_ours then
       ${raise("The app has the tables of Headrace in the schema %, further down its search path. New tables would have no record of earlier commands and transactions. Set headraceSchema to '%'. For a separate installation, give the app another name, or a search path that does not include that schema.", 'other', 'other')}
     end if;
@@ -95,14 +101,14 @@ begin
     execute format('select exists (select from %1$I.headrace_decision) or exists (select from %1$I.headrace_epoch)', other) into is_used;
   exception when insufficient_privilege or undefined_table then null;
   end;
-  ${askWhose(app)}
+  ${ownershipCheckSql(app)}
   if headrace_schema = headrace_base or (coalesce(is_ours, true)
     and (other = headrace_base or (is_used${app === undefined ? ` and other = ${defaultSchema}` : ''}))) then
     ${raise('The tables of Headrace are in the schema %, but headraceSchema is set to %. New tables there would have no record of earlier commands and transactions. Stop the nodes and run headrace migrate --schema %, which moves the tables, or leave the option out.', 'other', 'headrace_schema', 'headrace_schema')}
   end if;
 end;`
 
-export interface MigrationOf {
+export interface MigrationOptions {
   /** SQL for the tables of the app. */
   readonly schema?: string | undefined
   readonly headraceSchema?: string | undefined
@@ -110,29 +116,29 @@ export interface MigrationOf {
 }
 
 /** What another migration has committed is seen once its lock is free. */
-export const inTurn = `set transaction isolation level read committed; select pg_advisory_xact_lock(${stepLocks.database});`
+export const migrationLockSql = `set transaction isolation level read committed; select pg_advisory_xact_lock(${stepLocks.database});`
 
 /** One transaction: all of it, or nothing. `lockWaitMs`: how long it waits for a table; nobody is queued behind its wait for another migration. */
-export function migrationSql({ schema, headraceSchema, app }: MigrationOf, lockWaitMs?: number): string {
-  const own = postgresScript(ownTables, stepLocks.database, {
-    ...ownPlace,
+export function migrationSql({ schema, headraceSchema, app }: MigrationOptions, lockWaitMs?: number): string {
+  const systemSql = postgresScript(systemTables, stepLocks.database, {
+    ...systemTablesPlacement,
     schema: headraceSchema,
-    rights: { headrace_meta: tableRights.headrace_meta },
+    privileges: { headrace_meta: tablePrivileges.headrace_meta },
     beforeSecond: refuseSecondHome(app),
     beforeFirst: app === undefined ? '' : refuseHidingHome(app),
   })
-  const impatient = lockWaitMs === undefined ? '' : `${inTurn}\nset local lock_timeout = ${lockWaitMs};\n`
-  return `begin;\n${forTransaction.join(';\n')};\n${impatient}${withSchema(own, schema)}commit;\n`
+  const lockTimeoutSql = lockWaitMs === undefined ? '' : `${migrationLockSql}\nset local lock_timeout = ${lockWaitMs};\n`
+  return `begin;\n${transactionSettings.join(';\n')};\n${lockTimeoutSql}${withAppSchema(systemSql, schema)}commit;\n`
 }
 
 /** The step from the first layout alone, which the account of the app can take: it needs no more than the right to create tables. */
 export const upgradeScript = (schema: string): string =>
-  `${inTurn} set local search_path = ${quoted(schema)}; do $steps$ begin if ${isFirstLayout} then ${upgradeSql} end if; end $steps$`
+  `${migrationLockSql} set local search_path = ${quoteIdentifier(schema)}; do $steps$ begin if ${isFirstLayoutSql} then ${upgradeSql} end if; end $steps$`
 
 /** All missing steps, without the schema of the app. The account must own the tables. */
 export const stepsScript = (schema: string, lockWaitMs: number): string =>
-  `begin; ${inTurn} set local lock_timeout = ${lockWaitMs}; set local search_path = ${quoted(schema)};
-${postgresScript(ownTables, stepLocks.database)}commit;`
+  `begin; ${migrationLockSql} set local lock_timeout = ${lockWaitMs}; set local search_path = ${quoteIdentifier(schema)};
+${postgresScript(systemTables, stepLocks.database)}commit;`
 
 export const homeStepsProblem = 'has the tables of an earlier Headrace, and its user may not upgrade them for a home.'
 export const homeStepsRemedy =

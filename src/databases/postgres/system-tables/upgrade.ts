@@ -6,21 +6,26 @@
  * - a prepared branch holds locks on that table, so a rename would wait for recovery;
  * - a process of the earlier Headrace reads that table, so a copy would not refuse it.
  */
-import { tableRights } from '../../sql/system-tables.ts'
-import { firstHomeTableRights, homeTablesSql } from './home-tables.ts'
+import { tablePrivileges } from '../../sql/system-tables.ts'
+import { homeTablePrivilegesV1, homeTablesSql } from './home-tables.ts'
 
 const hasTable = (name: string): string => `exists (select from pg_class where relname = '${name}' and pg_table_is_visible(oid))`
 
 /** A condition in SQL, where the search path is the schema of the tables. */
-export const isFirstLayout = `(${hasTable('headrace_partition')} and not ${hasTable('headrace_epoch')})`
+export const isFirstLayoutSql = `(${hasTable('headrace_partition')} and not ${hasTable('headrace_epoch')})`
 
 /** What the account of the app needs on the tables that the upgrade adds. */
-const addedRights: Readonly<Record<string, readonly string[]>> = { headrace_epoch: tableRights.headrace_epoch, ...firstHomeTableRights }
+const addedPrivileges: Readonly<Record<string, readonly string[]>> = {
+  headrace_epoch: tablePrivileges.headrace_epoch,
+  ...homeTablePrivilegesV1,
+}
 
 /** Whether the message of an error names one of them. */
-export const namesAddedTable = (message: string): boolean => message.split(/\W+/).some((word) => Object.hasOwn(addedRights, word))
+export const mentionsAddedTable = (message: string): boolean => message.split(/\W+/).some((word) => Object.hasOwn(addedPrivileges, word))
 
-const grants = Object.entries(addedRights).map(([table, rights]) => `    execute 'grant ${rights.join(', ')} on ${table} to ' || account;`)
+const grants = Object.entries(addedPrivileges).map(
+  ([table, privileges]) => `    execute 'grant ${privileges.join(', ')} on ${table} to ' || account;`,
+)
 
 export const upgradeSql = `${homeTablesSql}
 -- The epochs stay in headrace_partition. Accounts that may raise them get the new tables.

@@ -1,7 +1,7 @@
 /** Describes the tables that an app declares with `table()`. SQLite reports checks and collations only in the text of CREATE TABLE. */
 import { isDate } from '../../../std/date.ts'
 import type { ReadDatabase, Row } from '../../contract.ts'
-import { ask, columnsOf, idsAfter, tableChanged } from '../../sql/table-schema.ts'
+import { runQuery, columnSchemasOf, idsAfter, tableChangedError } from '../../sql/table-schema.ts'
 import * as types from '../../sql/value-types.ts'
 import type { TableCatalog, ValueType } from '../../table-contract.ts'
 
@@ -23,33 +23,33 @@ export const tableCatalog: TableCatalog = {
     const sqlOf = (type: string): string[] => objects.filter((each) => each['type'] === type).map(({ sql }) => String(sql))
     const [create = ''] = sqlOf('table')
     const definitions = definitionsIn(create)
-    const collations = new Map(columns.map((column, place) => [column['name'], collationIn(definitions[place]?.outer ?? '')]))
+    const collations = new Map(columns.map((column, index) => [column['name'], collationIn(definitions[index]?.outer ?? '')]))
     const primary = columns.filter(({ pk }) => pk !== 0).sort((a, b) => Number(a['pk']) - Number(b['pk']))
     const primaryKey = primary.map((column) => String(column['name']))
     const isRowid = primary.length === 1 && /^integer$/i.test(String(primary[0]?.['type']))
-    const unique = indexes.map(({ partial, parts }) => ({ partial, parts: listIn<[string | null, string]>(parts) }))
+    const unique = indexes.map(({ partial, parts }) => ({ partial, parts: parseList<[string | null, string]>(parts) }))
     // An index in another collation finds other rows than a comparison with the column does.
     const keys = unique.filter(
       ({ partial, parts }) => !partial && parts.every(([column, collation]) => collations.get(column) === collation),
     )
-    const foreignKeys = parents.map(({ parent, own, theirs }) => ({
+    const foreignKeys = parents.map(({ parent, own: childColumns, theirs: parentColumns }) => ({
       parent: String(parent),
-      columns: listIn<string>(own),
-      parentColumns: listIn(theirs).includes(null) ? null : listIn<string>(theirs),
+      columns: parseList<string>(childColumns),
+      parentColumns: parseList(parentColumns).includes(null) ? null : parseList<string>(parentColumns),
     }))
     const indexBodies = (sql: string): string => sql.slice(sql.indexOf('('))
-    const facts = columns.map((column) => {
-      const isCounter = isRowid && column['pk'] !== 0
+    const columnMetadata = columns.map((column) => {
+      const isRowidColumn = isRowid && column['pk'] !== 0
       return {
         name: String(column['name']),
         type: valueTypeOf(String(column['type']), collations.get(column['name'])),
         isNotNull: column['notnull'] === 1 || column['pk'] !== 0,
-        defaultSql: isCounter ? 'rowid' : (column['dflt_value'] as string | null),
+        defaultSql: isRowidColumn ? 'rowid' : (column['dflt_value'] as string | null),
         isComputed: column['hidden'] !== 0,
       }
     })
     const checks = [
-      ...definitions.flatMap(({ whole }) => /\b(?:check|as)\s*\(.*/is.exec(whole) ?? []),
+      ...definitions.flatMap(({ full }) => /\b(?:check|as)\s*\(.*/is.exec(full) ?? []),
       ...sqlOf('index')
         .map(indexBodies)
         .filter((body) => /\(.*\(|\bwhere\b/is.test(body)),
@@ -66,7 +66,7 @@ export const tableCatalog: TableCatalog = {
       name,
       identity: name.toLowerCase(),
       version,
-      columns: columnsOf(facts, checks, relations),
+      columns: columnSchemasOf(columnMetadata, checks, relations),
       primaryKey,
       uniqueKeys: [...(isRowid ? [primaryKey] : []), ...keys.map(({ parts }) => parts.map(([column]) => String(column)))],
       foreignKeys,
@@ -77,14 +77,14 @@ export const tableCatalog: TableCatalog = {
   },
 
   async verify(database, tables) {
-    const now = await versionOf(database)
-    const changed = tables.find(({ version }) => version !== now)
-    if (changed !== undefined) throw tableChanged(changed.name)
+    const currentVersion = await versionOf(database)
+    const changed = tables.find(({ version }) => version !== currentVersion)
+    if (changed !== undefined) throw tableChangedError(changed.name)
   },
 
   async nextIds(database, { name }, column, count, above) {
     const [[highest], counters] = await Promise.all([
-      ask(database, `select max("${column}") as id from "${name}"`),
+      runQuery(database, `select max("${column}") as id from "${name}"`),
       database.sql`select 1 from sqlite_master where name = 'sqlite_sequence'`,
     ])
     // AUTOINCREMENT promises not to reuse the id of a deleted row.
@@ -96,7 +96,7 @@ export const tableCatalog: TableCatalog = {
 const versionOf = async (database: ReadDatabase): Promise<string> =>
   String((await database.sql`select schema_version from pragma_schema_version`)[0]?.['schema_version'])
 
-const listIn = <T>(json: unknown): T[] => JSON.parse(String(json)) as T[]
+const parseList = <T>(json: unknown): T[] => JSON.parse(String(json)) as T[]
 
 function sideEffectsOf(objects: readonly Row[], create: string, definitions: readonly Definition[]): string | null {
   if (objects.some(({ type }) => type === 'trigger')) return 'has triggers'
@@ -106,7 +106,7 @@ function sideEffectsOf(objects: readonly Row[], create: string, definitions: rea
 
 /** A column or a constraint of CREATE TABLE, without comments. `outer` also lacks string literals and all that is in brackets. */
 interface Definition {
-  whole: string
+  full: string
   outer: string
 }
 
@@ -116,10 +116,10 @@ function definitionsIn(create: string): Definition[] {
   for (const [token] of create.matchAll(/'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|\/\*.*?\*\/|\w+|./gs)) {
     if (token === ')' && --depth === 0) break
     const last = definitions.at(-1)
-    if ((token === '(' && depth++ === 0) || (token === ',' && depth === 1)) definitions.push({ whole: '', outer: '' })
+    if ((token === '(' && depth++ === 0) || (token === ',' && depth === 1)) definitions.push({ full: '', outer: '' })
     else if (last !== undefined) {
       const text = /^(--|\/\*)/.test(token) ? ' ' : token
-      last.whole += text
+      last.full += text
       // A collation's name may be in any kind of quotes.
       if (depth === 1) last.outer += token.startsWith("'") && !/collate\s*$/i.test(last.outer) ? ' ' : text
     }
@@ -137,13 +137,13 @@ const folds = new Map<unknown, (stored: string) => string>([
 
 /** https://www.sqlite.org/datatype3.html#determination_of_column_affinity */
 function valueTypeOf(type: string, collation: string | undefined): ValueType {
-  const sent = (stored: ValueType): ValueType =>
-    types.converting(stored, (value) => (isDate(value) ? value.toISOString() : types.booleanAsNumber(value)))
-  if (/int/i.test(type)) return sent(types.signedInteger(64))
-  if (/char|clob|text/i.test(type)) return sent(types.text(lengthMax, folds.get(collation) ?? (() => null)))
+  const withSqliteConversion = (stored: ValueType): ValueType =>
+    types.withConversion(stored, (value) => (isDate(value) ? value.toISOString() : types.booleanAsNumber(value)))
+  if (/int/i.test(type)) return withSqliteConversion(types.signedInteger(64))
+  if (/char|clob|text/i.test(type)) return withSqliteConversion(types.text(lengthMax, folds.get(collation) ?? (() => null)))
   if (/blob|^$|^any$/i.test(type)) return types.bytes(1, lengthMax)
   if (/real|floa|doub/i.test(type)) return types.double
-  const whole = sent(types.signedInteger(64))
+  const integerType = withSqliteConversion(types.signedInteger(64))
   // SQLite stores a decimal with a fraction as a double, so each addition rounds.
-  return /dec|num|money/i.test(type) ? { store: whole.store, fold: whole.fold } : whole
+  return /dec|num|money/i.test(type) ? { store: integerType.store, fold: integerType.fold } : integerType
 }

@@ -12,7 +12,7 @@ interface UniqueKey {
   readonly predicate: string | null
 }
 
-export interface Keys {
+export interface TableKeyInfo {
   readonly primary: readonly string[]
   readonly unique: readonly UniqueKey[]
   /** The quoted columns that tell rows apart. None: a view. */
@@ -30,43 +30,43 @@ const rowidQuery = "select 1 from pragma_table_list(?) where type = 'table' and 
 const triggersQuery = "select 1 from sqlite_master where type = 'trigger' and tbl_name = ? collate nocase"
 
 /** What may hold the word, and the word. An index has no subquery, so the first one begins its predicate. */
-const wheres = /'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|\/\*[\s\S]*?\*\/|\b(where)\b/gi
+const wherePattern = /'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|\/\*[\s\S]*?\*\/|\b(where)\b/gi
 
 /** Tables kept; an app has fewer. */
 const tablesMax = 1_000
 
 export class TableKeys {
-  readonly #ask: (text: string, values: readonly string[]) => Row[]
-  readonly #known = new Map<string, Keys>()
+  readonly #query: (text: string, values: readonly string[]) => Row[]
+  readonly #cache = new Map<string, TableKeyInfo>()
 
-  constructor(ask: (text: string, values: readonly string[]) => Row[]) {
-    this.#ask = ask
+  constructor(query: (text: string, values: readonly string[]) => Row[]) {
+    this.#query = query
   }
 
   /** As they are now. */
-  of(table: string): Keys {
-    const known = this.#known.get(table)
-    const version = this.#ask('pragma schema_version', [])[0]?.['schema_version']
-    if (known !== undefined && known.version === version) return known
-    const primary = this.#ask(primaryQuery, [table]).map(({ name }) => String(name))
-    const keys: Keys = {
+  get(table: string): TableKeyInfo {
+    const cached = this.#cache.get(table)
+    const version = this.#query('pragma schema_version', [])[0]?.['schema_version']
+    if (cached !== undefined && cached.version === version) return cached
+    const primary = this.#query(primaryQuery, [table]).map(({ name }) => String(name))
+    const keys: TableKeyInfo = {
       primary,
-      unique: this.#ask(uniqueQuery, [table]).map(({ names, text }) => ({
+      unique: this.#query(uniqueQuery, [table]).map(({ names, text }) => ({
         columns: JSON.parse(String(names)) as string[],
         predicate: typeof text === 'string' ? predicateOf(text) : null,
       })),
-      identity: this.#ask(rowidQuery, [table]).length > 0 ? ['_rowid_'] : primary.map((name) => `"${name.replaceAll('"', '""')}"`),
-      hasTriggers: this.#ask(triggersQuery, [table]).length > 0,
+      identity: this.#query(rowidQuery, [table]).length > 0 ? ['_rowid_'] : primary.map((name) => `"${name.replaceAll('"', '""')}"`),
+      hasTriggers: this.#query(triggersQuery, [table]).length > 0,
       version,
     }
-    if (this.#known.size >= tablesMax) this.#known.clear()
-    this.#known.set(table, keys)
+    if (this.#cache.size >= tablesMax) this.#cache.clear()
+    this.#cache.set(table, keys)
     return keys
   }
 }
 
 /** Of the partial indexes on these columns. None where an index on them has all rows. */
-export function predicatesOf({ primary, unique }: Keys, key: readonly string[]): readonly string[] {
+export function predicatesOf({ primary, unique }: TableKeyInfo, key: readonly string[]): readonly string[] {
   if (areSame(primary, key)) return []
   const predicates = unique.filter(({ columns }) => areSame(columns, key)).map(({ predicate }) => predicate)
   return predicates.every((each) => each !== null) ? predicates : []
@@ -77,6 +77,6 @@ const areSame = (columns: readonly string[], key: readonly string[]): boolean =>
 
 /** With a line break, since it may end in a comment. */
 function predicateOf(createIndex: string): string {
-  const word = [...createIndex.matchAll(wheres)].find(([, where]) => where !== undefined)
+  const word = [...createIndex.matchAll(wherePattern)].find(([, where]) => where !== undefined)
   return `${createIndex.slice(word?.index)}\n`
 }

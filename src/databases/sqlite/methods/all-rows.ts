@@ -5,11 +5,11 @@
  * may raise any message, and a virtual table reports an inconsistent index in the words of a damaged file.
  */
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
-import { corruptVirtualTable, malformed } from '../../../connections/sqlite/errors.ts'
+import { corruptVirtualTable, malformedMessage } from '../../../connections/sqlite/errors.ts'
 import { errorMessage } from '../../../std/errors/thrown.ts'
 import type { Row } from '../../contract.ts'
 
-export type Bound = string | number | bigint | null | Uint8Array
+export type BindValue = string | number | bigint | null | Uint8Array
 
 /** Matches a semicolon that ends a statement. It also matches quoted text and comments, so that semicolons inside them are skipped. */
 export const semicolons = /'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|\[[^\]]*\]|--[^\n]*|\/\*[\s\S]*?\*\/|;/g
@@ -21,18 +21,18 @@ export const semicolons = /'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|\[[^\]]*
  * Only a code counts as proof of a damaged file. If the second run gives none, the statement alone fails. Nothing is
  * written over a damaged page that way, because SQLite refuses all further writes of a transaction that has met one.
  */
-export function allRows(database: DatabaseSyncInstance, statement: StatementSyncInstance, parameters: readonly Bound[]): Row[] {
+export function allRows(database: DatabaseSyncInstance, statement: StatementSyncInstance, parameters: readonly BindValue[]): Row[] {
   try {
     return statement.all(...parameters) as Row[]
   } catch (error) {
     const mayRepeatWrite = database.isTransaction
-    const isMalformed = errorMessage(error) === malformed
+    const isMalformed = errorMessage(error) === malformedMessage
     if (!(mayRepeatWrite || isMalformed) || isTooLarge(error)) throw error
-    const again = inOneStep(database, statement) ?? (mayRepeatWrite ? statement : null)
+    const retryStatement = wrapAsSingleStep(database, statement) ?? (mayRepeatWrite ? statement : null)
     try {
-      again?.run(...parameters)
-    } catch (coded) {
-      if (errorMessage(coded) === errorMessage(error) || (mayRepeatWrite && !database.isTransaction)) throw coded
+      retryStatement?.run(...parameters)
+    } catch (codedError) {
+      if (errorMessage(codedError) === errorMessage(error) || (mayRepeatWrite && !database.isTransaction)) throw codedError
     }
     throw isMalformed ? Object.assign(error as Error, { sqliteExtendedCode: corruptVirtualTable }) : error
   }
@@ -42,7 +42,7 @@ export function allRows(database: DatabaseSyncInstance, statement: StatementSync
 export const isTooLarge = (error: unknown): boolean => errorMessage(error).includes('too large to be represented')
 
 /** `run` stops at the first row. A write has made all its changes by then, but a read must be wrapped. Null if that is impossible, as for a write. */
-function inOneStep(database: DatabaseSyncInstance, statement: StatementSyncInstance): StatementSyncInstance | null {
+function wrapAsSingleStep(database: DatabaseSyncInstance, statement: StatementSyncInstance): StatementSyncInstance | null {
   const read = statement.sourceSQL.replace(semicolons, (found) => (found === ';' ? ' ' : found))
   try {
     // The line break and the empty comment end a comment that the read leaves open.

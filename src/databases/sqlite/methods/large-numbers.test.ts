@@ -3,7 +3,7 @@ import { DatabaseSync } from '@photostructure/sqlite'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { captureWarnings } from '../../../../test/support/warnings.ts'
 import { writeHandle } from '../handle.ts'
-import { Verbs } from './methods.ts'
+import { DatabaseMethods } from './methods.ts'
 
 const phone = 4915112345678
 let names = 0
@@ -17,8 +17,8 @@ function open() {
   file.prepare('insert into account values (?, 100)').run(phone)
   file.prepare('insert into call values (?, 1, 0)').run(phone)
   const name = `shop${names++}`
-  const verbs = new Verbs(name, file)
-  return { file, db: writeHandle(async (verb) => verbs.run(verb)) }
+  const methods = new DatabaseMethods(name, file)
+  return { file, db: writeHandle(async (call) => methods.run(call)) }
 }
 
 describe("a large number in the app's own statement", () => {

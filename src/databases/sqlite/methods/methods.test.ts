@@ -8,7 +8,7 @@ import type { Database, Row, SqlValue } from '../../contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { readHandle, writeHandle } from '../handle.ts'
 import { openDatabase } from '../../../connections/sqlite/file.ts'
-import { Verbs } from './methods.ts'
+import { DatabaseMethods } from './methods.ts'
 
 let folder: string
 let file: DatabaseSyncInstance
@@ -21,8 +21,8 @@ beforeEach(() => {
     create table item (sku text primary key not null, remaining integer, price real, picture blob, at text);
     create table part (a text not null, b integer not null, n integer not null default 0, note text, primary key (a, b)) without rowid;
     create table headrace_fence (scope text primary key not null)`)
-  const verbs = new Verbs('shop', file)
-  db = writeHandle(async (verb) => verbs.run(verb))
+  const methods = new DatabaseMethods('shop', file)
+  db = writeHandle(async (call) => methods.run(call))
 })
 
 afterEach(() => {
@@ -221,15 +221,15 @@ describe('selectIn and deleteIn', () => {
 
 describe('no rows at all', () => {
   it('cost nothing and change nothing', async () => {
-    const verbs = writeHandle(() => Promise.reject(new Error('asked')))
+    const methods = writeHandle(() => Promise.reject(new Error('asked')))
     expect(
       await Promise.all([
-        verbs.insertMany('item', []),
-        verbs.updateMany('item', 'sku', []),
-        verbs.addMany('item', 'sku', []),
-        verbs.upsertMany('item', 'sku', []),
-        verbs.deleteIn('item', 'sku', []),
-        verbs.selectIn('item', 'sku', []),
+        methods.insertMany('item', []),
+        methods.updateMany('item', 'sku', []),
+        methods.addMany('item', 'sku', []),
+        methods.upsertMany('item', 'sku', []),
+        methods.deleteIn('item', 'sku', []),
+        methods.selectIn('item', 'sku', []),
       ]),
     ).toEqual([0, 0, 0, 0, 0, []])
     expect(await readHandle(() => Promise.reject(new Error('asked'))).selectIn('item', 'sku', [])).toEqual([])
@@ -298,12 +298,12 @@ describe('values', () => {
       fc.constant(null),
     )
     await fc.assert(
-      fc.asyncProperty(value, async (given) => {
-        const [row] = await db.sql<{ v: SqlValue }>`select ${given} as v`
+      fc.asyncProperty(value, async (input) => {
+        const [row] = await db.sql<{ v: SqlValue }>`select ${input} as v`
         const expected =
-          typeof given === 'bigint' && given >= BigInt(Number.MIN_SAFE_INTEGER) && given <= BigInt(Number.MAX_SAFE_INTEGER)
-            ? Number(given)
-            : given
+          typeof input === 'bigint' && input >= BigInt(Number.MIN_SAFE_INTEGER) && input <= BigInt(Number.MAX_SAFE_INTEGER)
+            ? Number(input)
+            : input
         expect(row?.v).toEqual(expected)
       }),
     )
@@ -318,10 +318,10 @@ describe('values', () => {
     ['a function', () => 1],
     ['NaN, which would become null', Number.NaN],
     ['a date that is none', new Date(Number.NaN)],
-  ])('are refused rather than changed: %s', async (_what, given) => {
-    expect(await codeOf(db.insertMany('item', [{ sku: given as never }]))).toBe('sql-failed')
-    expect(await codeOf(db.selectIn('item', 'sku', [given as never]))).toBe('sql-failed')
-    expect(await codeOf(db.sql`select ${given as never} as v`)).toBe('sql-failed')
+  ])('are refused rather than changed: %s', async (_what, input) => {
+    expect(await codeOf(db.insertMany('item', [{ sku: input as never }]))).toBe('sql-failed')
+    expect(await codeOf(db.selectIn('item', 'sku', [input as never]))).toBe('sql-failed')
+    expect(await codeOf(db.sql`select ${input as never} as v`)).toBe('sql-failed')
     expect(items()).toEqual([])
   })
 })

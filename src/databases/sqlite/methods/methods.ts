@@ -13,24 +13,31 @@
  * a value is always compared with the column, and never with another value here.
  */
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
-import type { Row, Selecting, SqlValue } from '../../contract.ts'
+import type { Row, InternalSelectOptions, SqlValue } from '../../contract.ts'
 import { isDate } from '../../../std/date.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { isStorable } from '../../../std/text/storable-text.ts'
 import { sqliteError } from '../../../connections/sqlite/errors.ts'
-import type { Inserting, SqlVerb, Upserting, Verb as VerbOf } from '../../sql/method-calls.ts'
+import type { InternalInsertOptions, SqlCall, InternalUpsertOptions, MethodCall } from '../../sql/method-calls.ts'
 import { keyText } from '../../sql/key-text.ts'
-import { type Spreading, spreadLists } from '../../sql/list-parameters.ts'
-import { notReturned, placesColumn } from '../../sql/returning.ts'
-import { changedColumns, columnsBeside, Names, refuseOwnTables, statementRefused, valueRefused } from '../../sql/validation.ts'
-import { allRows, type Bound, isTooLarge, semicolons } from './all-rows.ts'
+import { type ListExpansionOptions, expandLists } from '../../sql/list-parameters.ts'
+import { notReturnedError, positionsColumn } from '../../sql/returning.ts'
+import {
+  changedColumns,
+  nonKeyColumns,
+  IdentifierQuoter,
+  refuseSystemTables,
+  statementRefusedError,
+  valueRefusedError,
+} from '../../sql/validation.ts'
+import { allRows, type BindValue, isTooLarge, semicolons } from './all-rows.ts'
 import { canGrow, asStatementFailure } from '../full-errors.ts'
-import { isLarge, OldKeys, operandsOf } from './large-numbers.ts'
-import { type RowSet, rowSetOf } from './packed-rows.ts'
+import { isLargeInteger, LegacyKeys, findArithmeticOperands } from './large-numbers.ts'
+import { type PackedRows, packRows } from './packed-rows.ts'
 import { predicatesOf, TableKeys } from '../catalog/table-keys.ts'
 
 /** A call with its arguments, whose rows are packed. */
-export type Verb = VerbOf<RowSet>
+export type PackedCall = MethodCall<PackedRows>
 
 /** Prepared statements kept per connection; the one unused for longest goes first. */
 const statementsMax = 256
@@ -43,114 +50,116 @@ const refusedStatement =
   /^(?:\s|--[^\n]*\n|\/\*[\s\S]*?\*\/|;)*(begin|commit|end|rollback|savepoint|release|attach|detach|pragma|vacuum|create|alter|drop|reindex|analyze)\b/i
 const onlyComments = /^(?:\s|;|--[^\n]*|\/\*[\s\S]*?\*\/)*$/
 
-const lists: Spreading = { pads: true }
+const listExpansion: ListExpansionOptions = { pads: true }
 
-export class Verbs {
+export class DatabaseMethods {
   readonly #name: string
-  readonly #names: Names
+  readonly #names: IdentifierQuoter
   readonly #database: DatabaseSyncInstance
   readonly #statements = new Map<string, StatementSyncInstance>()
   /** Of the app's statements that have had a large number. */
   readonly #operands = new WeakMap<StatementSyncInstance, readonly boolean[]>()
-  readonly #oldKeys: OldKeys
+  readonly #legacyKeys: LegacyKeys
   readonly #keys: TableKeys
   readonly #readOnly: boolean
 
   constructor(name: string, database: DatabaseSyncInstance, { readOnly = false } = {}) {
     this.#name = name
-    this.#names = new Names(name, { quote: '"', lengthMax: 128, hasSchemas: false })
+    this.#names = new IdentifierQuoter(name, { quote: '"', lengthMax: 128, hasSchemas: false })
     this.#database = database
     this.#readOnly = readOnly
-    const ask = (text: string, values: RowSet['values']): Row[] =>
-      this.#attempt(text, (statement) =>
+    const query = (text: string, values: PackedRows['values']): Row[] =>
+      this.#withStatement(text, (statement) =>
         allRows(
           database,
           statement,
-          values.map((value) => bound(value, 'a key')),
+          values.map((value) => toParameter(value, 'a key')),
         ),
       )
-    this.#oldKeys = new OldKeys(name, this.#names, ask)
-    this.#keys = new TableKeys(ask)
+    this.#legacyKeys = new LegacyKeys(name, this.#names, query)
+    this.#keys = new TableKeys(query)
   }
 
   /** Rows for reads, the number of rows changed for writes. */
-  run(verb: Verb): RowSet | number {
-    switch (verb.verb) {
+  run(call: PackedCall): PackedRows | number {
+    switch (call.method) {
       case 'sql':
-        return this.#sql(verb)
+        return this.#sql(call)
       case 'selectIn':
-        return this.#selectIn(verb.table, verb.column, verb.values, verb.options)
+        return this.#selectIn(call.table, call.column, call.values, call.options)
       case 'selectKeys':
-        return this.#selectEach(verb.table, this.#oldKeys.toFind(verb.table, verb.rows.columns, verb.rows), verb.options)
+        return this.#selectEach(call.table, this.#legacyKeys.forLookup(call.table, call.rows.columns, call.rows), call.options)
       case 'insertMany':
-        return this.#insertMany(verb.table, this.#oldKeys.toStore(verb.table, verb.rows), verb.options)
+        return this.#insertMany(call.table, this.#legacyKeys.forInsert(call.table, call.rows), call.options)
       case 'updateMany':
-        return this.#changeMany(verb.table, verb.key, verb.rows, (column) => `${column} = ?`)
+        return this.#changeMany(call.table, call.key, call.rows, (column) => `${column} = ?`)
       case 'addMany':
-        return this.#changeMany(verb.table, verb.key, verb.rows, (column) => `${column} = ${column} + ?`)
+        return this.#changeMany(call.table, call.key, call.rows, (column) => `${column} = ${column} + ?`)
       case 'upsertMany':
-        return this.#upsertMany(verb.table, verb.key, this.#oldKeys.toStore(verb.table, verb.rows), verb.options)
+        return this.#upsertMany(call.table, call.key, this.#legacyKeys.forInsert(call.table, call.rows), call.options)
       case 'deleteIn':
-        return this.#delete(verb.table, this.#keysIn(verb.table, verb.column, verb.values))
+        return this.#delete(call.table, this.#keysIn(call.table, call.column, call.values))
       case 'deleteKeys':
-        return this.#delete(verb.table, this.#oldKeys.toFind(verb.table, verb.rows.columns, verb.rows))
+        return this.#delete(call.table, this.#legacyKeys.forLookup(call.table, call.rows.columns, call.rows))
     }
   }
 
-  #sql(verb: SqlVerb): RowSet {
-    const { parts, values } = spreadLists(verb, lists)
-    const text = values.some(isTiny) ? withTinyNumbers(parts, values) : parts.join('?')
+  #sql(call: SqlCall): PackedRows {
+    const { parts, values } = expandLists(call, listExpansion)
+    const text = values.some(hasTinyFraction) ? withTinyNumbers(parts, values) : parts.join('?')
     const refused = refusedStatement.exec(text)?.[1]
-    if (refused !== undefined) throw statementRefused(refused, this.#name)
-    refuseOwnTables(text, this.#name)
+    if (refused !== undefined) throw statementRefusedError(refused, this.#name)
+    refuseSystemTables(text, this.#name)
     if (!isOneStatement(text))
       throw new HeadraceError(
         'statement-refused',
         `Only the first of several statements would run on '${this.#name}'. Pass one statement at a time to sql.`,
       )
-    return this.#attempt(text, (statement) =>
+    return this.#withStatement(text, (statement) =>
       rowsOf(
         this.#database,
         statement,
         values.map((value, index) =>
-          isLarge(value) && this.#operandsOf(statement, parts)[index] ? value : bound(value, `parameter ${index + 1}`),
+          isLargeInteger(value) && this.#operandsOf(statement, parts)[index] ? value : toParameter(value, `parameter ${index + 1}`),
         ),
       ),
     )
   }
 
   #operandsOf(statement: StatementSyncInstance, parts: readonly string[]): readonly boolean[] {
-    const operands = this.#operands.get(statement) ?? operandsOf(parts)
+    const operands = this.#operands.get(statement) ?? findArithmeticOperands(parts)
     this.#operands.set(statement, operands)
     return operands
   }
 
   /** The values that a verb looks for in one column, each once. */
-  #keysIn(table: string, column: string, values: readonly SqlValue[]): RowSet {
+  #keysIn(table: string, column: string, values: readonly SqlValue[]): PackedRows {
     const columns = [column]
-    return this.#oldKeys.toFind(table, columns, { columns, values: [...new Set(values)], even: true })
+    return this.#legacyKeys.forLookup(table, columns, { columns, values: [...new Set(values)], isUniform: true })
   }
 
-  #selectIn(table: string, column: string, given: readonly SqlValue[], options: Selecting): RowSet {
-    const keys = this.#keysIn(table, column, given)
+  #selectIn(table: string, column: string, keyValues: readonly SqlValue[], options: InternalSelectOptions): PackedRows {
+    const keys = this.#keysIn(table, column, keyValues)
     const { values } = keys
-    const head = `select ${this.#wanted(options)} from ${this.#names.table(table)} where ${this.#names.column(column)}`
-    if (values.length === 1 && !isTiny(values[0]))
-      return this.#attempt(`${head} = ?${limitOf(options)}`, (statement) => rowsOf(this.#database, statement, [bound(values[0], column)]))
+    const head = `select ${this.#selectList(options)} from ${this.#names.table(table)} where ${this.#names.column(column)}`
+    if (values.length === 1 && !hasTinyFraction(values[0]))
+      return this.#withStatement(`${head} = ?${limitOf(options)}`, (statement) =>
+        rowsOf(this.#database, statement, [toParameter(values[0], column)]),
+      )
     const json = asJson(values, column)
     if (json === null) return this.#selectEach(table, keys, options)
     // The plus takes the affinity of json_each from the values, so that they get that of the column.
-    return this.#attempt(`${head} in (select +value from json_each(?))${limitOf(options)}`, (statement) =>
+    return this.#withStatement(`${head} in (select +value from json_each(?))${limitOf(options)}`, (statement) =>
       rowsOf(this.#database, statement, [json]),
     )
   }
 
   /** Key by key. Two keys find the same rows or no common one, so the first row that a key finds tells whether its rows are new. */
-  #selectEach(table: string, keys: RowSet, options: Selecting): RowSet {
+  #selectEach(table: string, keys: PackedRows, options: InternalSelectOptions): PackedRows {
     const by = keys.columns.map((column) => this.#names.column(column))
     const stored = `${by.map((column) => `quote(${column})`).join(" || ',' || ")} as headrace_key`
-    const text = `select ${this.#wanted(options)}, ${stored} from ${this.#names.table(table)} where ${by.map((column) => `${column} = ?`).join(' and ')}${limitOf(options)}`
-    return this.#attempt(text, (statement) => {
+    const text = `select ${this.#selectList(options)}, ${stored} from ${this.#names.table(table)} where ${by.map((column) => `${column} = ?`).join(' and ')}${limitOf(options)}`
+    return this.#withStatement(text, (statement) => {
       const seen = new Set<unknown>()
       const values: (SqlValue | undefined)[] = []
       let columns: readonly string[] = []
@@ -159,8 +168,8 @@ export class Verbs {
         const key = keys.values.slice(start, start + by.length)
         const found = rowsOf(
           this.#database,
-          key.some(isTiny) ? this.#prepared(withTinyNumbers(text.split('?'), key)) : statement,
-          keys.columns.map((column, place) => bound(key[place], column)),
+          key.some(hasTinyFraction) ? this.#prepared(withTinyNumbers(text.split('?'), key)) : statement,
+          keys.columns.map((column, position) => toParameter(key[position], column)),
         )
         const keyAt = found.columns.length - 1
         if (keyAt < 0 || seen.has(found.values[keyAt])) continue
@@ -169,36 +178,36 @@ export class Verbs {
         rowsLeft -= found.values.length / columns.length
         for (let at = 0; at < found.values.length; at++) if (at % columns.length !== keyAt) values.push(found.values[at])
       }
-      return { columns: columns.slice(0, -1), values, even: true }
+      return { columns: columns.slice(0, -1), values, isUniform: true }
     })
   }
 
-  #wanted({ columns }: Selecting): string {
+  #selectList({ columns }: InternalSelectOptions): string {
     return columns === undefined ? '*' : this.#names.columns(columns)
   }
 
-  #insertMany(table: string, rows: RowSet, { onConflict, returning }: Inserting): RowSet | number {
+  #insertMany(table: string, rows: PackedRows, { onConflict, returning }: InternalInsertOptions): PackedRows | number {
     const head = `insert into ${this.#names.table(table)} (${this.#names.columns(rows.columns)}) values `
     const tail = onConflict === 'ignore' ? ' on conflict do nothing' : ''
     return returning === undefined
-      ? this.#insertByMany(head, rows, tail)
+      ? this.#insertInChunks(head, rows, tail)
       : this.#insertReturning(table, head, rows, tail, returning, onConflict ?? 'fail')
   }
 
-  #changeMany(table: string, key: readonly string[], rows: RowSet, assignment: (column: string) => string): number {
-    const others = columnsBeside(key, rows.columns, this.#name)
+  #changeMany(table: string, key: readonly string[], rows: PackedRows, assignment: (column: string) => string): number {
+    const others = nonKeyColumns(key, rows.columns, this.#name)
     if (others.length === 0) return 0
     const text = `update ${this.#names.table(table)} set ${others.map((column) => assignment(this.#names.column(column))).join(', ')} where ${key.map((column) => `${this.#names.column(column)} = ?`).join(' and ')}`
-    return this.#eachRow(text, [...others, ...key], this.#oldKeys.toFind(table, key, rows))
+    return this.#runForEachRow(text, [...others, ...key], this.#legacyKeys.forLookup(table, key, rows))
   }
 
   /** Rows in the order given; one that meets an earlier one of the same statement sees it. */
-  #upsertMany(table: string, key: readonly string[], rows: RowSet, options: Upserting): RowSet | number {
+  #upsertMany(table: string, key: readonly string[], rows: PackedRows, options: InternalUpsertOptions): PackedRows | number {
     const { add, returning } = options
-    const keys = this.#keys.of(table)
+    const keys = this.#keys.get(table)
     const target = this.#names.table(table)
     const isPrimary = (name: string): boolean => keys.primary.includes(name.toLowerCase())
-    const changes = changedColumns(key, columnsBeside(key, rows.columns, this.#name), options, isPrimary).map((name) => {
+    const changes = changedColumns(key, nonKeyColumns(key, rows.columns, this.#name), options, isPrimary).map((name) => {
       const column = this.#names.column(name)
       return add?.includes(name) ? `${column} = ${target}.${column} + excluded.${column}` : `${column} = excluded.${column}`
     })
@@ -209,7 +218,7 @@ export class Verbs {
     const predicates = predicatesOf(keys, key)
     const head = `insert into ${target} (${this.#names.columns(rows.columns)}) values `
     const tail = predicates.length === 0 ? `${conflict}${action}` : predicates.map((where) => `${conflict} ${where}${action}`).join('')
-    if (returning === undefined) return this.#insertByMany(head, rows, tail)
+    if (returning === undefined) return this.#insertInChunks(head, rows, tail)
     return this.#insertReturning(table, head, rows, tail, returning, 'update')
   }
 
@@ -217,58 +226,61 @@ export class Verbs {
   #insertReturning(
     table: string,
     head: string,
-    { columns, values, even }: RowSet,
+    { columns, values, isUniform }: PackedRows,
     tail: string,
     returning: readonly string[],
     onConflict: 'fail' | 'ignore' | 'update',
-  ): RowSet {
-    const { identity, hasTriggers } = this.#keys.of(table)
+  ): PackedRows {
+    const { identity, hasTriggers } = this.#keys.get(table)
     const wanted = [...new Set(returning)]
     const selected = [...wanted.map((column) => this.#names.column(column)), ...identity]
-      .map((column, place) => `${column} as c${place}`)
+      .map((column, position) => `${column} as c${position}`)
       .join(', ')
     const parts = [`${head}(`, ...columns.slice(1).map(() => ', '), `)${tail} returning ${selected}`]
     const text = parts.join('?')
-    if (!even || columns.length === 0) throw this.#unevenRows(text)
+    if (!isUniform || columns.length === 0) throw this.#mismatchedColumnsError(text)
     const written = new Map<unknown, { row: SqlValue[]; places: number[] }>()
-    for (let start = 0, place = 1; start < values.length; start += columns.length, place++) {
-      const given = values.slice(start, start + columns.length)
-      const parameters = columns.map((column, index) => bound(given[index], column))
-      const row = this.#attempt(given.some(isTiny) ? withTinyNumbers(parts, given) : text, (statement) => onlyRow(statement, parameters))
-      if (row === null && onConflict !== 'ignore') throw notReturned(place, table)
+    for (let start = 0, position = 1; start < values.length; start += columns.length, position++) {
+      const rowValues = values.slice(start, start + columns.length)
+      const parameters = columns.map((column, index) => toParameter(rowValues[index], column))
+      const row = this.#withStatement(rowValues.some(hasTinyFraction) ? withTinyNumbers(parts, rowValues) : text, (statement) =>
+        singleRow(statement, parameters),
+      )
+      if (row === null && onConflict !== 'ignore') throw notReturnedError(position, table)
       if (row === null) continue
-      const same = onConflict === 'update' ? keyText(row.slice(wanted.length)) : place
-      const places = written.get(same)?.places ?? []
-      places.push(place)
-      written.set(same, { row, places })
+      const same = onConflict === 'update' ? keyText(row.slice(wanted.length)) : position
+      const positions = written.get(same)?.places ?? []
+      positions.push(position)
+      written.set(same, { row, places: positions })
     }
     // RETURNING does not see what AFTER triggers write, and only those can set a column.
     if (hasTriggers && identity.length > 0) {
-      const again = `select ${selected} from ${this.#names.table(table)} where ${identity.map((column) => `${column} = ?`).join(' and ')}`
+      const rereadSql = `select ${selected} from ${this.#names.table(table)} where ${identity.map((column) => `${column} = ?`).join(' and ')}`
       for (const each of written.values()) {
-        const key = each.row.slice(wanted.length).map((value) => bound(value, 'a key'))
-        each.row = this.#attempt(again, (statement) => onlyRow(statement, key)) ?? each.row
+        const key = each.row.slice(wanted.length).map((value) => toParameter(value, 'a key'))
+        each.row = this.#withStatement(rereadSql, (statement) => singleRow(statement, key)) ?? each.row
       }
     }
-    const answered = [...written.values()].flatMap(({ row, places }) => [...row.slice(0, wanted.length), places.join()])
-    return { columns: [...wanted, placesColumn], values: answered, even }
+    const returnedValues = [...written.values()].flatMap(({ row, places: positions }) => [...row.slice(0, wanted.length), positions.join()])
+    return { columns: [...wanted, positionsColumn], values: returnedValues, isUniform }
   }
 
-  #insertByMany(head: string, rows: RowSet, tail: string): number {
+  #insertInChunks(head: string, rows: PackedRows, tail: string): number {
     const { columns, values } = rows
     const one = `(${columns.map(() => '?').join(', ')})`
     const textOf = (count: number): string => `${head}${Array(count).fill(one).join(', ')}${tail}`
-    if (!rows.even) throw this.#unevenRows(textOf(1))
-    if (values.some(isTiny)) return this.#eachRow(textOf(1), columns, rows)
+    if (!rows.isUniform) throw this.#mismatchedColumnsError(textOf(1))
+    if (values.some(hasTinyFraction)) return this.#runForEachRow(textOf(1), columns, rows)
     let changed = 0
     let next = 0
     for (const count of insertSizes) {
       const size = count * columns.length
       if (values.length - next < size || (count > 1 && size > parametersMax)) continue
-      this.#attempt(textOf(count), (statement) => {
+      this.#withStatement(textOf(count), (statement) => {
         for (; values.length - next >= size; next += size) {
-          const parameters: Bound[] = []
-          for (let index = 0; index < size; index++) parameters.push(bound(values[next + index], columns[index % columns.length] as string))
+          const parameters: BindValue[] = []
+          for (let index = 0; index < size; index++)
+            parameters.push(toParameter(values[next + index], columns[index % columns.length] as string))
           changed += Number(statement.run(...parameters).changes)
         }
       })
@@ -277,54 +289,54 @@ export class Verbs {
   }
 
   /** Runs the statement for each row, with the values of `columns` in their order. */
-  #eachRow(text: string, columns: readonly string[], { columns: given, values, even }: RowSet): number {
-    if (!even) throw this.#unevenRows(text)
-    const places = columns.map((column) => given.indexOf(column))
-    const hasTiny = values.some(isTiny)
-    return this.#attempt(text, (statement) => {
+  #runForEachRow(text: string, columns: readonly string[], { columns: inputColumns, values, isUniform }: PackedRows): number {
+    if (!isUniform) throw this.#mismatchedColumnsError(text)
+    const positions = columns.map((column) => inputColumns.indexOf(column))
+    const hasTiny = values.some(hasTinyFraction)
+    return this.#withStatement(text, (statement) => {
       let changed = 0
-      const parameters: Bound[] = []
-      for (let start = 0; start < values.length; start += given.length) {
-        for (let index = 0; index < places.length; index++)
-          parameters[index] = bound(values[start + (places[index] as number)], columns[index] as string)
-        const fitting = hasTiny
+      const parameters: BindValue[] = []
+      for (let start = 0; start < values.length; start += inputColumns.length) {
+        for (let index = 0; index < positions.length; index++)
+          parameters[index] = toParameter(values[start + (positions[index] as number)], columns[index] as string)
+        const rowStatement = hasTiny
           ? this.#prepared(
               withTinyNumbers(
                 text.split('?'),
-                places.map((place) => values[start + place]),
+                positions.map((position) => values[start + position]),
               ),
             )
           : statement
-        changed += Number(fitting.run(...parameters).changes)
+        changed += Number(rowStatement.run(...parameters).changes)
       }
       return changed
     })
   }
 
-  #delete(table: string, keys: RowSet): number {
+  #delete(table: string, keys: PackedRows): number {
     const where = keys.columns.map((column) => `${this.#names.column(column)} = ?`).join(' and ')
-    return this.#eachRow(`delete from ${this.#names.table(table)} where ${where}`, keys.columns, keys)
+    return this.#runForEachRow(`delete from ${this.#names.table(table)} where ${where}`, keys.columns, keys)
   }
 
-  #attempt<T>(text: string, use: (statement: StatementSyncInstance) => T): T {
+  #withStatement<T>(text: string, use: (statement: StatementSyncInstance) => T): T {
     try {
       return use(this.#prepared(text))
     } catch (error) {
-      const known = sqliteError(this.#name, error, text)
-      if (this.#readOnly && known.code === 'data-unreadable')
+      const mapped = sqliteError(this.#name, error, text)
+      if (this.#readOnly && mapped.code === 'data-unreadable')
         throw new HeadraceError('statement-refused', `A query may only read, but this statement writes to '${this.#name}': ${text}`, {
           cause: error,
         })
-      throw known.code === 'disk-full' && canGrow(this.#database) ? asStatementFailure(known) : known
+      throw mapped.code === 'disk-full' && canGrow(this.#database) ? asStatementFailure(mapped) : mapped
     }
   }
 
   #prepared(text: string): StatementSyncInstance {
-    const known = this.#statements.get(text)
-    if (known !== undefined) {
+    const cached = this.#statements.get(text)
+    if (cached !== undefined) {
       this.#statements.delete(text)
-      this.#statements.set(text, known)
-      return known
+      this.#statements.set(text, cached)
+      return cached
     }
     const statement = this.#database.prepare(text)
     this.#statements.set(text, statement)
@@ -335,12 +347,12 @@ export class Verbs {
     return statement
   }
 
-  #unevenRows(text: string): HeadraceError {
+  #mismatchedColumnsError(text: string): HeadraceError {
     return new HeadraceError('sql-failed', `The rows given to '${this.#name}' do not all have the same columns: ${text}`)
   }
 }
 
-const limitOf = ({ limit }: Selecting): string => (limit === undefined ? '' : ` limit ${Math.trunc(limit)}`)
+const limitOf = ({ limit }: InternalSelectOptions): string => (limit === undefined ? '' : ` limit ${Math.trunc(limit)}`)
 
 /** SQLite runs the first statement of a text and says nothing of the rest. */
 function isOneStatement(text: string): boolean {
@@ -352,7 +364,7 @@ function isOneStatement(text: string): boolean {
 }
 
 /** A value as the driver takes it. What it would bind as something else is refused: the driver cuts texts at a zero character, and makes null of NaN. */
-function bound(value: SqlValue | undefined, column: string): Bound {
+function toParameter(value: SqlValue | undefined, column: string): BindValue {
   switch (typeof value) {
     case 'string':
       if (!isStorable(value))
@@ -365,8 +377,8 @@ function bound(value: SqlValue | undefined, column: string): Bound {
       if (value === (value | 0)) return value
       // The driver binds them as doubles: a text column would keep '4915112345678.0', and a sum beyond 2^53 be rounded.
       if (Number.isSafeInteger(value)) return BigInt(value)
-      if (Number.isNaN(value)) throw valueRefused(value, column)
-      return isTiny(value) ? value.toExponential(18) : value
+      if (Number.isNaN(value)) throw valueRefusedError(value, column)
+      return hasTinyFraction(value) ? value.toExponential(18) : value
     case 'bigint':
       return value
     case 'boolean':
@@ -374,27 +386,27 @@ function bound(value: SqlValue | undefined, column: string): Bound {
     default:
       if (value === null || value instanceof Uint8Array) return value
       if (isDate(value) && !Number.isNaN(value.getTime())) return value.toISOString()
-      throw valueRefused(value, column)
+      throw valueRefusedError(value, column)
   }
 }
 
 /** The driver binds 0 for a number that is a tiny bit above 0 or -1. Such a number is bound as text, and its statement converts it back. */
-const isTiny = (value: SqlValue | undefined): boolean =>
+const hasTinyFraction = (value: SqlValue | undefined): boolean =>
   typeof value === 'number' && !Number.isInteger(value) && value - Math.floor(value) < Number.EPSILON
 
-const withTinyNumbers = (parts: readonly string[], values: RowSet['values']): string =>
-  parts.reduce((text, part, index) => `${text}${isTiny(values[index - 1]) ? '(0.0 + ?)' : '?'}${part}`)
+const withTinyNumbers = (parts: readonly string[], values: PackedRows['values']): string =>
+  parts.reduce((text, part, index) => `${text}${hasTinyFraction(values[index - 1]) ? '(0.0 + ?)' : '?'}${part}`)
 
 function isSafe(value: bigint): boolean {
   return value <= BigInt(Number.MAX_SAFE_INTEGER) && value >= BigInt(Number.MIN_SAFE_INTEGER)
 }
 
 /** The values as a JSON list, or null when it would not say the same: of bytes, and of doubles, whose digits it rounds. */
-function asJson(values: RowSet['values'], column: string): string | null {
-  const plain: Bound[] = []
+function asJson(values: PackedRows['values'], column: string): string | null {
+  const plain: BindValue[] = []
   for (const each of values) {
-    if (isTiny(each)) return null
-    const value = Number.isSafeInteger(each) ? (each as number) : bound(each, column)
+    if (hasTinyFraction(each)) return null
+    const value = Number.isSafeInteger(each) ? (each as number) : toParameter(each, column)
     if (typeof value === 'string' || Number.isSafeInteger(value)) plain.push(value)
     else if (typeof value === 'bigint' && isSafe(value)) plain.push(Number(value))
     else return null
@@ -402,14 +414,14 @@ function asJson(values: RowSet['values'], column: string): string | null {
   return JSON.stringify(plain)
 }
 
-const narrowed = <Value>(value: Value): Value | number => (typeof value === 'bigint' && isSafe(value) ? Number(value) : value)
+const narrowInteger = <Value>(value: Value): Value | number => (typeof value === 'bigint' && isSafe(value) ? Number(value) : value)
 
 /** The values of a statement that has one row at most. By `get`, whose errors have a code, unlike those of `all`. */
-function onlyRow(statement: StatementSyncInstance, parameters: readonly Bound[]): SqlValue[] | null {
+function singleRow(statement: StatementSyncInstance, parameters: readonly BindValue[]): SqlValue[] | null {
   statement.setReadBigInts(true)
   try {
     const row = statement.get(...parameters) as Row | undefined
-    return row === undefined ? null : Object.values(row).map(narrowed)
+    return row === undefined ? null : Object.values(row).map(narrowInteger)
   } finally {
     statement.setReadBigInts(false)
   }
@@ -420,11 +432,11 @@ function onlyRow(statement: StatementSyncInstance, parameters: readonly Bound[])
  * refuses them unless asked, so a read that meets one is repeated; a statement
  * that changes rows must not be, and reads them as bigint from the start.
  */
-function rowsOf(database: DatabaseSyncInstance, statement: StatementSyncInstance, parameters: readonly Bound[]): RowSet {
+function rowsOf(database: DatabaseSyncInstance, statement: StatementSyncInstance, parameters: readonly BindValue[]): PackedRows {
   const readsOnly = /^\s*(select|values)\b/i.test(statement.sourceSQL)
   if (readsOnly) {
     try {
-      return rowSetOf(allRows(database, statement, parameters))
+      return packRows(allRows(database, statement, parameters))
     } catch (error) {
       if (!isTooLarge(error)) throw error
     }
@@ -434,10 +446,10 @@ function rowsOf(database: DatabaseSyncInstance, statement: StatementSyncInstance
     // Unlike those of `all`, the errors of `run` have a code, also when they end the transaction.
     if (statement.columns().length === 0) {
       statement.run(...parameters)
-      return rowSetOf([])
+      return packRows([])
     }
-    const { columns, values } = rowSetOf(allRows(database, statement, parameters))
-    return { columns, values: values.map(narrowed), even: true }
+    const { columns, values } = packRows(allRows(database, statement, parameters))
+    return { columns, values: values.map(narrowInteger), isUniform: true }
   } finally {
     statement.setReadBigInts(false)
   }

@@ -1,27 +1,27 @@
 /** Rows as statements bind them: the names of the columns once, then the values row by row in one flat list. */
 import type { Row, SqlValue } from '../../contract.ts'
 
-export interface RowSet {
+export interface PackedRows {
   readonly columns: readonly string[]
   /** `columns.length` values per row; `undefined` where a row lacks a column. */
   readonly values: readonly (SqlValue | undefined)[]
   /** False when a row has other columns than the first one. */
-  readonly even: boolean
+  readonly isUniform: boolean
 }
 
-export function rowSetOf(rows: readonly Row[]): RowSet {
+export function packRows(rows: readonly Row[]): PackedRows {
   const columns = Object.keys(rows[0] ?? {})
   const width = columns.length
   const values: (SqlValue | undefined)[] = []
-  let even = true
+  let isUniform = true
   for (const row of rows) {
-    if (even && Object.keys(row).length !== width) even = false
+    if (isUniform && Object.keys(row).length !== width) isUniform = false
     for (const column of columns) values.push(row[column])
   }
-  return { columns, values, even }
+  return { columns, values, isUniform }
 }
 
-export function rowsIn({ columns, values }: RowSet): Row[] {
+export function unpackRows({ columns, values }: PackedRows): Row[] {
   const width = columns.length
   const rows: Row[] = []
   for (let start = 0; start < values.length; start += width) {

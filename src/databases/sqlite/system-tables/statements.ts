@@ -8,7 +8,7 @@ import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructur
 import type { Row } from '../../contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { BranchEnd, Decision, PartitionEpoch } from '../../participant-contract.ts'
-import { endOf, epochOutdated } from '../../sql/system-tables.ts'
+import { branchEndOf, epochOutdatedError } from '../../sql/system-tables.ts'
 import { DecisionTable, type Statements } from './decisions.ts'
 
 /** Statements of a connection, by text. The texts here are few. */
@@ -21,8 +21,8 @@ class StatementCache implements Statements {
   }
 
   run(text: string): StatementSyncInstance {
-    const known = this.#statements.get(text)
-    if (known !== undefined) return known
+    const cached = this.#statements.get(text)
+    if (cached !== undefined) return cached
     const statement = this.#database.prepare(text)
     this.#statements.set(text, statement)
     return statement
@@ -30,7 +30,7 @@ class StatementCache implements Statements {
 }
 
 /** The statements on them over one connection. What writes is called inside a transaction. */
-export class OwnTables {
+export class SystemTables {
   readonly #name: string
   readonly #statements: StatementCache
   readonly #decisions: DecisionTable
@@ -44,7 +44,7 @@ export class OwnTables {
 
   marker(gid: string): BranchEnd | null {
     const select = this.#statements.run('select committed from headrace_branch where gid = ? and participant = ?')
-    return endOf(select.get(gid, this.#name) as Row | undefined)
+    return branchEndOf(select.get(gid, this.#name) as Row | undefined)
   }
 
   /** Takes the marker; throws 'gid-taken' when it is there. */
@@ -52,7 +52,7 @@ export class OwnTables {
     const { changes } = this.#statements
       .run('insert into headrace_branch (gid, participant, committed, at) values (?, ?, ?, unixepoch()) on conflict do nothing')
       .run(gid, this.#name, end === 'committed' ? 1 : 0)
-    if (Number(changes) !== 1) throw this.#taken(gid, 'marker')
+    if (Number(changes) !== 1) throw this.#gidTakenError(gid, 'marker')
   }
 
   decision(gid: string): Decision | null {
@@ -65,7 +65,7 @@ export class OwnTables {
 
   /** Throws 'gid-taken' when it is decided already. */
   decide(decision: Decision): void {
-    if (this.#decisions.find(decision.gid) !== null) throw this.#taken(decision.gid, 'decision')
+    if (this.#decisions.find(decision.gid) !== null) throw this.#gidTakenError(decision.gid, 'decision')
     this.#decisions.insert(decision)
   }
 
@@ -79,9 +79,9 @@ export class OwnTables {
   /** Raises the epochs that are lower. Throws 'epoch-outdated' when one is higher; then nothing is changed. */
   raiseEpochs(epochs: readonly PartitionEpoch[]): void {
     const find = this.#statements.run('select epoch from headrace_epoch where deployment = ? and part = ?')
-    for (const asked of epochs) {
-      const row = find.get(asked.deployment, asked.partition) as { readonly epoch: number } | undefined
-      if (row !== undefined && row.epoch > asked.epoch) throw epochOutdated(`SQLite '${this.#name}'`, asked, row.epoch)
+    for (const requested of epochs) {
+      const row = find.get(requested.deployment, requested.partition) as { readonly epoch: number } | undefined
+      if (row !== undefined && row.epoch > requested.epoch) throw epochOutdatedError(`SQLite '${this.#name}'`, requested, row.epoch)
     }
     const raise = this.#statements.run(
       'insert into headrace_epoch (deployment, part, epoch) values (?, ?, ?) on conflict do update set epoch = excluded.epoch where headrace_epoch.epoch < excluded.epoch',
@@ -89,7 +89,7 @@ export class OwnTables {
     for (const { deployment, partition, epoch } of epochs) raise.run(deployment, partition, epoch)
   }
 
-  #taken(gid: string, what: string): HeadraceError {
+  #gidTakenError(gid: string, what: string): HeadraceError {
     return new HeadraceError(
       'gid-taken',
       `The ${what} of '${gid}' already exists in SQLite '${this.#name}', so none of the transaction's changes are stored.`,
@@ -100,14 +100,14 @@ export class OwnTables {
   }
 }
 
-const has = (database: DatabaseSyncInstance, table: string): boolean =>
+const hasTable = (database: DatabaseSyncInstance, table: string): boolean =>
   database.prepare("select 1 from sqlite_master where type = 'table' and name = ?").get(table) !== undefined
 
 /** Throws 'database-claimed' when the file belongs to an app. */
-export function refuseApps(name: string, path: string, database: DatabaseSyncInstance): void {
+export function refuseAppFile(name: string, path: string, database: DatabaseSyncInstance): void {
   // An app with a journal marks its files by rows of headrace_partition.
-  const hasJournal = has(database, 'headrace_partition') && database.prepare('select 1 from headrace_partition').get() !== undefined
-  if (!hasJournal && !has(database, 'headrace_home')) return
+  const hasJournal = hasTable(database, 'headrace_partition') && database.prepare('select 1 from headrace_partition').get() !== undefined
+  if (!hasJournal && !hasTable(database, 'headrace_home')) return
   throw new HeadraceError(
     'database-claimed',
     `SQLite '${name}' (${path}) belongs to an app, whose home decides batches in this file and redoes them after a crash. Give the coordinator a file of its own. If the app has been removed permanently, drop the headrace_… tables in the file.`,
@@ -116,8 +116,8 @@ export function refuseApps(name: string, path: string, database: DatabaseSyncIns
 }
 
 /** Throws 'database-claimed' when a coordinator decides in the file. */
-export function refuseCoordinators(name: string, path: string, database: DatabaseSyncInstance): void {
-  if (!has(database, 'headrace_branch')) return
+export function refuseCoordinatorFile(name: string, path: string, database: DatabaseSyncInstance): void {
+  if (!hasTable(database, 'headrace_branch')) return
   throw new HeadraceError(
     'database-claimed',
     `SQLite '${name}' (${path}) is used by a coordinator, which decides transactions in it. An app cannot share its file. Give the app a file of its own. If no coordinator uses the file any more, drop the tables headrace_branch, headrace_decision, headrace_epoch and headrace_meta.`,

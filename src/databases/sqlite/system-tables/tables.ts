@@ -1,17 +1,17 @@
 /** Headrace's tables in a SQLite file that a coordinator uses, as steps (`connections/migration-steps.ts`). */
 import type { Tables } from '../../../connections/migration-steps.ts'
-import { ownTablesSql, versionInMeta } from '../../sql/system-tables.ts'
+import { systemTablesSql, versionInMeta } from '../../sql/system-tables.ts'
 
-const tablesOfVersion1 = ownTablesSql({
+const tablesOfVersion1 = systemTablesSql({
   name: () => 'text',
   text: 'text',
-  whole: 'integer',
+  integer: 'integer',
   flag: 'integer',
   now: 'integer not null default (unixepoch())',
   options: ' without rowid',
 })
 
-export const ownTables: Tables = {
+export const systemTables: Tables = {
   name: 'the tables of Headrace',
   fromFirstRelease: {
     found: "exists (select 1 from pragma_table_info('headrace_epoch') where name = 'partition')",

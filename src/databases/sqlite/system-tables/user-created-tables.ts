@@ -10,11 +10,11 @@ import { fenceTables } from '../../../connections/user-tables/fence.ts'
 import { inboxTables, outboxTables } from '../../../connections/user-tables/inbox-outbox.ts'
 import { barrierTables, sagaTables } from '../../../connections/user-tables/saga-log.ts'
 
-const scripted = [inboxTables, outboxTables, sagaTables, barrierTables, fenceTables].map(({ sqlite }) => sqlite)
+const userCreatedTables = [inboxTables, outboxTables, sagaTables, barrierTables, fenceTables].map(({ sqlite }) => sqlite)
 
 /** After the schema of the user. Throws 'tables-outdated' for newer tables, and what SQLite throws. */
-export function upgradeScriptedTables(name: string, database: DatabaseSyncInstance): void {
-  for (const tables of scripted)
+export function upgradeUserCreatedTables(name: string, database: DatabaseSyncInstance): void {
+  for (const tables of userCreatedTables)
     if (hasTables(database, tables) && sqliteVersion(database, tables) !== lastVersion(tables))
       setUpFile(database, stepsSetUp(tables, `SQLite '${name}'`))
 }

@@ -18,7 +18,7 @@ const schema = `
 export interface DatabaseStore extends HomeStore {
   readonly url: string
   /** Opens home as `open` does, with any option changed. */
-  openWith(options: Partial<HomeOptions>, of?: PostgresOptions): Promise<Home>
+  openWith(options: Partial<HomeOptions>, postgresOptions?: PostgresOptions): Promise<Home>
   /** Runs SQL past Headrace. */
   sql(text: string): Promise<Row[]>
 }
@@ -43,7 +43,7 @@ export async function newStore(url?: string, through?: (url: string) => string):
   return {
     url: direct,
     open: (options = {}) => openHome({ ...optionsOf({}), ...options }),
-    openWith: (options, of = {}) => openHome({ ...optionsOf(of), ...options }),
+    openWith: (options, postgresOptions = {}) => openHome({ ...optionsOf(postgresOptions), ...options }),
     async items(name) {
       const readers = await openReaders(optionsOf({}))
       try {
@@ -59,9 +59,9 @@ export async function newStore(url?: string, through?: (url: string) => string):
 
 /** An empty home that goes with its test. */
 export async function store(): Promise<DatabaseStore> {
-  const made = await newStore()
-  onTestFinished(() => made.remove())
-  return made
+  const created = await newStore()
+  onTestFinished(() => created.remove())
+  return created
 }
 
 /** Closes home after the test. */
@@ -75,11 +75,11 @@ export async function opened(home: Promise<Home>): Promise<Home> {
 export async function behindProxy(
   at: DatabaseStore,
   options: Partial<HomeOptions> = {},
-  of: PostgresOptions = {},
+  postgresOptions: PostgresOptions = {},
 ): Promise<{ readonly proxy: TcpProxy; readonly home: Home }> {
   const proxy = await TcpProxy.to(Number(new URL(at.url).port))
   onTestFinished(() => proxy.close())
   const url = new URL(at.url)
   url.port = String(proxy.port)
-  return { proxy, home: await opened(at.openWith(options, { ...of, url: url.href })) }
+  return { proxy, home: await opened(at.openWith(options, { ...postgresOptions, url: url.href })) }
 }

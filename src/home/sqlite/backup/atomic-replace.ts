@@ -19,53 +19,53 @@ export interface Replacement {
   readonly path: string
 }
 
-const listOf = (home: string): string => `${home}.restore`
+const manifestPathOf = (home: string): string => `${home}.restore`
 
 /** Whether a restore with this file as home was decided, and is not finished. */
-export const isBeingReplaced = (home: string): boolean => existsSync(listOf(home))
+export const isBeingReplaced = (home: string): boolean => existsSync(manifestPathOf(home))
 
 /** The caller has home's lock, and the new files are on disk. */
 export function replaceFiles(home: string, replacements: readonly Replacement[]): void {
-  const list = listOf(home)
+  const manifest = manifestPathOf(home)
   // Seen from the folder of home: the next start may know it under another name, as in a container.
-  const short = (path: string): string => relative(dirname(home), path)
-  const text = JSON.stringify(replacements.map(({ fresh, path }) => ({ fresh: short(fresh), path: short(path) })))
+  const toRelative = (path: string): string => relative(dirname(home), path)
+  const text = JSON.stringify(replacements.map(({ fresh, path }) => ({ fresh: toRelative(fresh), path: toRelative(path) })))
   // The user of the new files may have to finish this.
-  writeFile(`${list}.new`, text, replacements.at(-1)?.fresh)
-  sync(`${list}.new`)
-  for (const folder of foldersOf(replacements)) sync(folder)
+  writeFile(`${manifest}.new`, text, replacements.at(-1)?.fresh)
+  fsyncPath(`${manifest}.new`)
+  for (const folder of foldersOf(replacements)) fsyncPath(folder)
   crashPoint('restore.before-decision')
-  renameSync(`${list}.new`, list)
-  sync(dirname(list))
+  renameSync(`${manifest}.new`, manifest)
+  fsyncPath(dirname(manifest))
   finishReplacement(home)
 }
 
 /** Finishes what was decided, if anything was. The caller has home's lock. Throws 'data-diverged'. */
 export function finishReplacement(home: string): void {
-  const list = listOf(home)
-  if (!existsSync(list)) return
-  const long = (path: string): string => resolve(dirname(home), path)
-  const replacements = (JSON.parse(readFileSync(list, 'utf8')) as Replacement[]).map(({ fresh, path }) => ({
-    fresh: long(fresh),
-    path: long(path),
+  const manifest = manifestPathOf(home)
+  if (!existsSync(manifest)) return
+  const toAbsolute = (path: string): string => resolve(dirname(home), path)
+  const replacements = (JSON.parse(readFileSync(manifest, 'utf8')) as Replacement[]).map(({ fresh, path }) => ({
+    fresh: toAbsolute(fresh),
+    path: toAbsolute(path),
   }))
   const lost = replacements.find(({ fresh, path }) => !existsSync(fresh) && !existsSync(path))
   if (lost !== undefined)
     throw new HeadraceError(
       'data-diverged',
-      `A restore was killed, and cannot be finished: ${lost.path} is missing. Start the app where it can reach all of its files, or delete ${list} and restore again.`,
+      `A restore was killed, and cannot be finished: ${lost.path} is missing. Start the app where it can reach all of its files, or delete ${manifest} and restore again.`,
       { details: { path: lost.path } },
     )
   for (const { fresh, path } of replacements) {
     // Also where the new file is in its place already: a power cut may have brought the old log back.
-    for (const end of ['-wal', '-shm', '-journal']) rmSync(path + end, { force: true })
+    for (const suffix of ['-wal', '-shm', '-journal']) rmSync(path + suffix, { force: true })
     crashPoint('restore.between-files')
     if (existsSync(fresh)) renameSync(fresh, path)
   }
-  for (const folder of foldersOf(replacements)) sync(folder)
+  for (const folder of foldersOf(replacements)) fsyncPath(folder)
   crashPoint('restore.before-end')
-  rmSync(list)
-  sync(dirname(list))
+  rmSync(manifest)
+  fsyncPath(dirname(manifest))
 }
 
 function foldersOf(replacements: readonly Replacement[]): Set<string> {
@@ -73,7 +73,7 @@ function foldersOf(replacements: readonly Replacement[]): Set<string> {
 }
 
 /** Brings a file, or the names in a folder, to disk. */
-export function sync(path: string): void {
+export function fsyncPath(path: string): void {
   const file = openSync(path, 'r')
   try {
     fsyncSync(file)

@@ -3,16 +3,16 @@ import { appendFileSync, copyFileSync, existsSync, readdirSync, readFileSync, re
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { describe, expect, onTestFinished, test } from 'vitest'
-import { rounds } from '../../../../test/support/sample.ts'
+import { repeatCount } from '../../../../test/support/sample.ts'
 import { useSteppedClock } from '../../../../test/support/stepped-clock.ts'
-import { because, fill, smallDisk, whyNoSmallDisk } from '../../../../test/crash/disk.ts'
+import { skipSuffix, fill, smallDisk, whyNoSmallDisk } from '../../../../test/crash/disk.ts'
 import { sqlite } from '../../../databases/sqlite/database.ts'
 import type { Home } from '../../contract.ts'
 import { commitOf, entryOf } from '../../test-support/harness.ts'
 import { codeOf } from '../../../testing/assertions.ts'
 import { copyApp } from './backup.ts'
-import { bytesIn, killed, newFolder, openOn, put, rowsIn, tamper } from '../test-support/homes.ts'
-import { lockHome, shareLock } from '../lock.ts'
+import { bytesIn, copyAsIfKilled, newFolder, openOn, put, rowsIn, tamper } from '../test-support/homes.ts'
+import { lockHome, acquireSharedLock } from '../lock.ts'
 import type { CopyProgress } from './progress.ts'
 import { filesOfCopy, restoreApp } from './restore.ts'
 
@@ -45,7 +45,7 @@ describe('a backup', () => {
         await new Promise(setImmediate)
       }
     })()
-    for (let round = 0; round < rounds({ some: 3, all: 5 }); round++) {
+    for (let round = 0; round < repeatCount({ some: 3, all: 5 }); round++) {
       const before = last
       const copy = await backUp(dataDir)
       const found = await restored(copy)
@@ -82,7 +82,7 @@ describe('a backup', () => {
     await put(home, three, 1)
     const log = readFileSync(join(dataDir, 'right.sqlite-wal'))
     await put(home, three, 2)
-    const crashed = killed(dataDir)
+    const crashed = copyAsIfKilled(dataDir)
     writeFileSync(join(crashed, 'right.sqlite-wal'), log)
     const copy = await backUp(crashed)
     expect(readdirSync(copy).toSorted()).toEqual(['SHA256SUMS', 'left.sqlite', 'middle.sqlite', 'right.sqlite'])
@@ -95,7 +95,7 @@ describe('a backup', () => {
     await put(await openOn(dataDir, three), three, 1)
     const database = new DatabaseSync(join(half, 'left.sqlite'))
     database.exec('pragma cache_size = 1; begin; create table half (text); insert into half values (zeroblob(500000))')
-    const place = killed(half)
+    const place = copyAsIfKilled(half)
     database.close()
     await restoreApp(filesOfCopy(await backUp(dataDir), place))
     await openOn(place, three)
@@ -121,12 +121,12 @@ describe('a backup', () => {
   test('that looks at an app that does not run lets a start wait, and refuses none', async () => {
     const dataDir = newFolder()
     await (await openOn(dataDir, ['left'])).close()
-    const release = shareLock(join(dataDir, 'left.sqlite'))
+    const release = acquireSharedLock(join(dataDir, 'left.sqlite'))
     const starting = codeOf(openOn(dataDir, ['left']))
     await new Promise(setImmediate)
     release?.()
     expect(await starting).toBe('nothing')
-    expect(shareLock(join(dataDir, 'left.sqlite'))).toBeNull()
+    expect(acquireSharedLock(join(dataDir, 'left.sqlite'))).toBeNull()
   })
 
   test('goes on when the start that it waits for is killed', async () => {
@@ -152,7 +152,7 @@ describe('a backup', () => {
     const home = await openOn(dataDir, ['left'])
     await home.append([entryOf(1), entryOf(2)])
     await home.suspect([1])
-    await home.trying(1)
+    await home.recordAttempt(1)
     const { home: again } = await restored(await backUp(dataDir), ['left'])
     expect(again.interrupted).toBe(false)
     expect(await again.parked({ keyLimit: 10, keys: [entryOf(1).key], limit: 9, bytesMax: 1e6 })).toMatchObject([
@@ -189,7 +189,7 @@ describe('a backup', () => {
 
 const why = whyNoSmallDisk()
 
-describe.skipIf(why !== null)(`on a disk that gets full${because(why)}`, () => {
+describe.skipIf(why !== null)(`on a disk that gets full${skipSuffix(why)}`, () => {
   test('a backup and a restore are whole, or refused and leave nothing', async () => {
     const dataDir = newFolder()
     const home = await openOn(dataDir, three)
@@ -198,7 +198,7 @@ describe.skipIf(why !== null)(`on a disk that gets full${because(why)}`, () => {
     const good = await backUp(dataDir)
     const disk = smallDisk(2 * 1024 ** 2, onTestFinished)
     const ends = new Set<string>()
-    const steps = rounds({ some: 5, all: 20 })
+    const steps = repeatCount({ some: 5, all: 20 })
     for (let leave = 0; leave <= 640; leave += 640 / steps) {
       const free = fill(disk, leave * 1024)
       const [copy, restoredTo] = [join(disk, 'backup'), join(disk, 'data')]
@@ -244,7 +244,7 @@ describe('a restore', () => {
     expect(rowsIn(elsewhere, 'right')).toEqual(['id-1'])
     await home.close()
     // As the end of the process leaves it: the driver keeps a file open while there are statements of it.
-    renameSync(join(killed(elsewhere), 'right.sqlite'), join(elsewhere, 'right.sqlite'))
+    renameSync(join(copyAsIfKilled(elsewhere), 'right.sqlite'), join(elsewhere, 'right.sqlite'))
     await restoreApp(filesOfCopy(copy, dataDir))
     expect(rowsIn(elsewhere, 'right')).toEqual([])
   })

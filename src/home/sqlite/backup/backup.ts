@@ -23,14 +23,14 @@ import { freeMemoryBytes } from '../../../std/os/machine.ts'
 import { makeFolder, makeTemporaryFolder, writeFile } from '../../../std/os/private-files.ts'
 import { errorMessage } from '../../../std/errors/thrown.ts'
 import type { HomeCounts } from '../../contract.ts'
-import { checkCopies } from './verify.ts'
-import { examine, type FileOptions } from '../integrity-check.ts'
-import { lockHome, shareLock } from '../lock.ts'
-import { type Mark, readMark } from '../file-marker.ts'
-import { piecesOf, rester, writePieces } from './chunked-copy.ts'
-import { type Place, readPlaces } from '../database-locations.ts'
+import { verifyCopies } from './verify.ts'
+import { checkIntegrity, type FileOptions } from '../integrity-check.ts'
+import { lockHome, acquireSharedLock } from '../lock.ts'
+import { type FileMarker, readMarker } from '../file-marker.ts'
+import { readChunks, createThrottle, writeChunks } from './chunked-copy.ts'
+import { type DatabaseLocation, readLocations } from '../database-locations.ts'
 import { countBytes, type OnProgress } from './progress.ts'
-import { finishReplacement, isBeingReplaced, sync } from './atomic-replace.ts'
+import { finishReplacement, isBeingReplaced, fsyncPath } from './atomic-replace.ts'
 import { Snapshot } from './snapshot.ts'
 import { openSqliteHome } from '../start.ts'
 
@@ -41,7 +41,7 @@ export const sumsFile = 'SHA256SUMS'
 const startWaitMsMax = 10_000
 const startPauseMs = 20
 
-export interface Copied {
+export interface BackupResult {
   readonly files: readonly { readonly name: string; readonly bytes: number }[]
   readonly counts: HomeCounts
   /** The queue that commands come through, which is not copied; null for none. */
@@ -49,16 +49,16 @@ export interface Copied {
 }
 
 /** A file as it was at one moment. */
-interface Seen extends FileOptions {
+interface FileSnapshot extends FileOptions {
   readonly snapshot: Snapshot
-  readonly mark: Mark | null
+  readonly mark: FileMarker | null
 }
 
 /** The databases of the app whose home this file is. */
-export function placesOf(home: string): Place[] {
+export function locationsOf(home: string): DatabaseLocation[] {
   const reader = openToRead(home)
   try {
-    return readPlaces(reader)
+    return readLocations(reader)
   } finally {
     reader.close()
   }
@@ -68,43 +68,43 @@ export function placesOf(home: string): Place[] {
  * Copies the app whose home this file is, and which runs in another process if it runs. `folder` is
  * new, or empty. Throws what a start would refuse the files with.
  */
-export async function copyApp(home: string, folder: string, onProgress: OnProgress = () => {}): Promise<Copied> {
+export async function copyApp(home: string, folder: string, onProgress: OnProgress = () => {}): Promise<BackupResult> {
   const parent = dirname(resolve(folder))
   makeFolder(parent)
   const unfinished = makeTemporaryFolder(join(parent, `${basename(folder)}.unfinished-`))
   try {
-    const { seen, runs } = await look(resolve(home))
-    const copies = seen.map(({ name }) => ({ name, path: join(unfinished, `${name}.sqlite`), schema: null }))
+    const { snapshots, isRunning } = await takeSnapshots(resolve(home))
+    const copies = snapshots.map(({ name }) => ({ name, path: join(unfinished, `${name}.sqlite`), schema: null }))
     try {
       const count = countBytes(
         onProgress,
         'copying',
-        seen.map(({ snapshot }) => snapshot.bytes),
+        snapshots.map(({ snapshot }) => snapshot.bytes),
       )
       // Home first: all that the app does is in its log, which grows as long as somebody reads.
-      for (const [index, { snapshot }] of [...seen.entries()].reverse()) {
-        await writePieces(snapshot.pieces(), (copies[index] as FileOptions).path, {
-          isBesideApp: runs,
-          onPiece: ({ length }) => count(length),
+      for (const [index, { snapshot }] of [...snapshots.entries()].reverse()) {
+        await writeChunks(snapshot.chunks(), (copies[index] as FileOptions).path, {
+          isAppRunning: isRunning,
+          onChunk: ({ length }) => count(length),
         })
-        if (runs) snapshot.moveLog()
+        if (isRunning) snapshot.checkpointWal()
         snapshot.close()
         crashPoint('backup.between-files')
       }
     } finally {
-      for (const { snapshot } of seen) snapshot.close()
+      for (const { snapshot } of snapshots) snapshot.close()
     }
-    const counts = await complete(copies, onProgress)
-    const sums = await sumsOf(copies, runs, onProgress)
-    await checkCopies(copies, rester(runs), onProgress)
+    const counts = await finalizeCopies(copies, onProgress)
+    const sums = await sumsOf(copies, isRunning, onProgress)
+    await verifyCopies(copies, createThrottle(isRunning), onProgress)
     writeFile(join(unfinished, sumsFile), sums)
-    sync(join(unfinished, sumsFile))
-    sync(unfinished)
+    fsyncPath(join(unfinished, sumsFile))
+    fsyncPath(unfinished)
     crashPoint('backup.before-end')
     const files = copies.map(({ name, path }) => ({ name, bytes: statSync(path).size }))
     renameSync(unfinished, folder)
-    sync(parent)
-    return { files, counts, queue: seen.at(-1)?.mark?.queue ?? null }
+    fsyncPath(parent)
+    return { files, counts, queue: snapshots.at(-1)?.mark?.queue ?? null }
   } catch (error) {
     rmSync(unfinished, { recursive: true, force: true })
     throw copyError(error)
@@ -120,40 +120,40 @@ export function copyError(error: unknown): unknown {
 }
 
 /** Opens home, the last of these files, on copies that nobody uses yet: what they lack is redone, and each is one file again. */
-export async function complete(copies: readonly FileOptions[], onProgress: OnProgress): Promise<HomeCounts> {
+export async function finalizeCopies(copies: readonly FileOptions[], onProgress: OnProgress): Promise<HomeCounts> {
   onProgress({ phase: 'completing', bytes: null })
   const home = copies.at(-1) as FileOptions
   const opened = await openSqliteHome({ home, others: copies.slice(0, -1), servers: null, queue: null, outcomeRetentionMs: 0 })
   try {
     // The copy was taken in the middle of its try, which says nothing about the command.
-    if (opened.tried !== null) await opened.excuse(opened.tried.position)
+    if (opened.lastAttempted !== null) await opened.recordKill(opened.lastAttempted.position)
     return await opened.counts()
   } finally {
     await opened.close()
-    for (const { path } of copies) dropLog(path)
+    for (const { path } of copies) removeWal(path)
     rmSync(`${home.path}.lock`, { force: true })
   }
 }
 
 /** A home closes well on a full disk too: its logs have everything then. A copy is its files alone. */
-function dropLog(path: string): void {
+function removeWal(path: string): void {
   const log = statSync(`${path}-wal`, { throwIfNoEntry: false })
   if (log !== undefined && log.size > 0)
     throw new HeadraceError('disk-full', `There is not enough disk space to complete ${path}. Nothing was changed.`)
-  for (const end of ['-wal', '-shm']) rmSync(path + end, { force: true })
-  sync(path)
+  for (const suffix of ['-wal', '-shm']) rmSync(path + suffix, { force: true })
+  fsyncPath(path)
 }
 
 /** Home comes last. */
-async function look(home: string): Promise<{ readonly seen: readonly Seen[]; readonly runs: boolean }> {
+async function takeSnapshots(home: string): Promise<{ readonly snapshots: readonly FileSnapshot[]; readonly isRunning: boolean }> {
   // Whether the app runs is asked each time: its start may be killed.
   for (const deadline = performance.now() + startWaitMsMax; performance.now() < deadline; await pause(startPauseMs)) {
     if (isBeingReplaced(home)) finishRestore(home)
-    const release = shareLock(home)
+    const release = acquireSharedLock(home)
     try {
-      const runs = release === null
-      const seen = isBeingReplaced(home) ? null : lookOnce(home, runs)
-      if (seen !== null) return { seen, runs }
+      const isRunning = release === null
+      const snapshots = isBeingReplaced(home) ? null : trySnapshots(home, isRunning)
+      if (snapshots !== null) return { snapshots, isRunning }
     } finally {
       release?.()
     }
@@ -165,34 +165,36 @@ async function look(home: string): Promise<{ readonly seen: readonly Seen[]; rea
 }
 
 /** Null when a start was under way: then the files are not on the way that redo knows. */
-function lookOnce(home: string, runs: boolean): Seen[] | null {
-  const seen: Seen[] = []
-  let fits = false
+function trySnapshots(home: string, isRunning: boolean): FileSnapshot[] | null {
+  const snapshots: FileSnapshot[] = []
+  let isConsistent = false
   try {
     const folder = dirname(home)
-    const files = placesOf(home).map(({ name, file }) => ({ name, path: resolve(folder, file ?? ''), schema: null }))
+    const files = locationsOf(home).map(({ name, file }) => ({ name, path: resolve(folder, file ?? ''), schema: null }))
     for (const file of [...files.filter(({ path }) => path !== home), ...files.filter(({ path }) => path === home)]) {
       // SQLite reads damaged files without a word. Those of a node that runs were looked at when it started.
-      if (!runs) examine(file, file.path === home).reader?.close()
-      seen.push(see(file, runs))
+      if (!isRunning) checkIntegrity(file, file.path === home).reader?.close()
+      snapshots.push(snapshotFile(file, isRunning))
     }
-    const { mark: homeMark, snapshot } = seen.at(-1) as Seen
-    const relies = snapshot.reader.prepare('select has from headrace_member where name = ?')
-    const isReached = ({ name, mark }: Seen): boolean =>
-      mark !== null && mark.epoch === homeMark?.epoch && mark.batch >= ((relies.get(name) as { has: number } | undefined)?.has ?? 0)
-    fits = !runs || seen.every(isReached)
-    return fits ? seen : null
+    const { mark: homeMark, snapshot } = snapshots.at(-1) as FileSnapshot
+    const selectRequiredBatch = snapshot.reader.prepare('select has from headrace_member where name = ?')
+    const isReached = ({ name, mark }: FileSnapshot): boolean =>
+      mark !== null &&
+      mark.epoch === homeMark?.epoch &&
+      mark.batch >= ((selectRequiredBatch.get(name) as { has: number } | undefined)?.has ?? 0)
+    isConsistent = !isRunning || snapshots.every(isReached)
+    return isConsistent ? snapshots : null
   } finally {
-    if (!fits) for (const { snapshot } of seen) snapshot.close()
+    if (!isConsistent) for (const { snapshot } of snapshots) snapshot.close()
   }
 }
 
-function see(file: FileOptions, runs: boolean): Seen {
+function snapshotFile(file: FileOptions, isRunning: boolean): FileSnapshot {
   const { name, path } = file
   let snapshot: Snapshot | null = null
   try {
-    snapshot = new Snapshot(path, runs)
-    return { ...file, snapshot, mark: readMark(snapshot.reader, path) }
+    snapshot = new Snapshot(path, isRunning)
+    return { ...file, snapshot, mark: readMarker(snapshot.reader, path) }
   } catch (error) {
     snapshot?.close()
     throw sqliteError(`${name}' (${path})`, error)
@@ -213,19 +215,19 @@ function finishRestore(home: string): void {
 }
 
 /** The text of `sumsFile`. */
-async function sumsOf(copies: readonly FileOptions[], runs: boolean, onProgress: OnProgress): Promise<string> {
-  const [rest, turn] = [rester(runs), rester(false)]
+async function sumsOf(copies: readonly FileOptions[], isRunning: boolean, onProgress: OnProgress): Promise<string> {
+  const [throttle, yieldToLoop] = [createThrottle(isRunning), createThrottle(false)]
   const sizes = copies.map(({ path }) => statSync(path).size)
   const count = countBytes(onProgress, 'summing', sizes)
   // What can stay in the cache is brought there in its order: SQLite's check would read it page by page.
-  const canStay = sizes.reduce((sum, size) => sum + size) < freeMemoryBytes() / 2
+  const fitsInCache = sizes.reduce((sum, size) => sum + size) < freeMemoryBytes() / 2
   let text = ''
   for (const { path } of copies) {
     const hash = createHash('sha256')
-    for (const { bytes, passedCache } of piecesOf(path, runs && !canStay)) {
+    for (const { bytes, bypassedCache } of readChunks(path, isRunning && !fitsInCache)) {
       hash.update(bytes)
       count(bytes.length)
-      await (passedCache ? turn() : rest())
+      await (bypassedCache ? yieldToLoop() : throttle())
     }
     text += `${hash.digest('hex')}  ${basename(path)}\n`
   }

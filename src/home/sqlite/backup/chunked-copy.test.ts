@@ -1,5 +1,5 @@
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { rester } from './chunked-copy.ts'
+import { createThrottle } from './chunked-copy.ts'
 
 test.each([
   { workMs: 3, restMs: 3 },
@@ -7,7 +7,7 @@ test.each([
 ])('beside an app, $workMs ms of reading are followed by $restMs ms of rest', async ({ workMs, restMs }) => {
   vi.useFakeTimers()
   onTestFinished(() => void vi.useRealTimers())
-  const rest = rester(true)
+  const rest = createThrottle(true)
   for (let round = 0; round < 3; round++) {
     vi.advanceTimersByTime(workMs)
     const startedAt = performance.now()

@@ -4,10 +4,10 @@ import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { newFolder } from '../test-support/homes.ts'
-import { newPiece, PieceFile, pieceBytes } from './direct-io-file.ts'
+import { newChunk, DirectIoFile, chunkBytes } from './direct-io-file.ts'
 
 test('a write fails when the file system takes no more of it', () => {
-  const writer = new PieceFile(openSync(join(newFolder(), 'file'), 'wx'), 'write', false)
+  const writer = new DirectIoFile(openSync(join(newFolder(), 'file'), 'wx'), 'write', false)
   onTestFinished(() => writer.close())
   const write = vi.spyOn(fs, 'writeSync').mockReturnValueOnce(4).mockReturnValueOnce(0)
   syncBuiltinESMExports()
@@ -20,20 +20,20 @@ test('a write fails when the file system takes no more of it', () => {
 })
 
 describe.each([
-  { memory: 'that may pass the cache', newBuffer: newPiece },
-  { memory: 'for which the system refuses that', newBuffer: () => Buffer.alloc(pieceBytes + 1).subarray(1) },
+  { memory: 'that may pass the cache', newBuffer: newChunk },
+  { memory: 'for which the system refuses that', newBuffer: () => Buffer.alloc(chunkBytes + 1).subarray(1) },
 ])('beside an app, with memory $memory', ({ newBuffer }) => {
-  test.for([0, 1, 512, pieceBytes / 4, pieceBytes / 4 + 1, pieceBytes - 512, pieceBytes])(
+  test.for([0, 1, 512, chunkBytes / 4, chunkBytes / 4 + 1, chunkBytes - 512, chunkBytes])(
     '%i bytes are written and read whole',
     (length) => {
-      const [path, given, [out, back]] = [join(newFolder(), 'file'), randomBytes(length), [newBuffer(), newBuffer()]]
-      const writer = new PieceFile(openSync(path, 'wx'), 'write', true)
-      writer.write(out.subarray(0, given.copy(out)), 0)
+      const [path, original, [out, back]] = [join(newFolder(), 'file'), randomBytes(length), [newBuffer(), newBuffer()]]
+      const writer = new DirectIoFile(openSync(path, 'wx'), 'write', true)
+      writer.write(out.subarray(0, original.copy(out)), 0)
       writer.close()
-      expect(readFileSync(path).equals(given)).toBe(true)
-      const reader = new PieceFile(openSync(path, 'r'), 'read', true)
+      expect(readFileSync(path).equals(original)).toBe(true)
+      const reader = new DirectIoFile(openSync(path, 'r'), 'read', true)
       onTestFinished(() => reader.close())
-      expect(back.subarray(0, reader.read(back, 0)).equals(given)).toBe(true)
+      expect(back.subarray(0, reader.read(back, 0)).equals(original)).toBe(true)
       expect(reader.read(back, length)).toBe(0)
     },
   )

@@ -7,38 +7,38 @@ import { closeSync, constants, openSync, readSync, writeSync } from 'node:fs'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 
 /** What is read at once. */
-export const pieceBytes = 1024 ** 2
+export const chunkBytes = 1024 ** 2
 /** What the disk is asked for at once, past the cache. A commit of the app waits behind several of these. */
-const stepBytes = pieceBytes / 4
+const stepBytes = chunkBytes / 4
 
 /** Past the cache, memory must begin at a page. That of a buffer which can grow does. */
-export const newPiece = (): Buffer => Buffer.from(new ArrayBuffer(pieceBytes, { maxByteLength: pieceBytes }), 0, pieceBytes)
+export const newChunk = (): Buffer => Buffer.from(new ArrayBuffer(chunkBytes, { maxByteLength: chunkBytes }), 0, chunkBytes)
 
 /** `readSync` or `writeSync`. */
-type Move = (file: number, bytes: Uint8Array, from: number, length: number, at: number) => number
+type Transfer = (file: number, bytes: Uint8Array, from: number, length: number, at: number) => number
 
-export class PieceFile {
+export class DirectIoFile {
   readonly descriptor: number
   readonly #uncached: number | null
   #wasRefused = false
 
   /** Takes the descriptor over. */
-  constructor(descriptor: number, use: 'read' | 'write', pastCache: boolean) {
+  constructor(descriptor: number, mode: 'read' | 'write', bypassCache: boolean) {
     this.descriptor = descriptor
-    this.#uncached = pastCache ? openUncached(descriptor, use) : null
+    this.#uncached = bypassCache ? openUncached(descriptor, mode) : null
   }
 
-  get passesCache(): boolean {
+  get bypassesCache(): boolean {
     return this.#uncached !== null && !this.#wasRefused
   }
 
   /** Returns how many bytes there were: fewer only at the end of the file. */
   read(bytes: Uint8Array, at: number): number {
-    return this.#move(readSync, bytes, at)
+    return this.#transfer(readSync, bytes, at)
   }
 
   write(bytes: Uint8Array, at: number): void {
-    const written = this.#move(writeSync, bytes, at)
+    const written = this.#transfer(writeSync, bytes, at)
     if (written < bytes.length)
       throw new HeadraceError('disk-full', `The file system accepted only ${written} of ${bytes.length} bytes of a copy.`)
   }
@@ -51,19 +51,19 @@ export class PieceFile {
     }
   }
 
-  #move(move: Move, bytes: Uint8Array, at: number): number {
-    let done = this.passesCache ? this.#moveSteps(move, bytes, at) : 0
+  #transfer(transfer: Transfer, bytes: Uint8Array, at: number): number {
+    let done = this.bypassesCache ? this.#transferDirect(transfer, bytes, at) : 0
     for (let moved = 1; moved > 0 && done < bytes.length; done += moved)
-      moved = move(this.descriptor, bytes, done, bytes.length - done, at + done)
+      moved = transfer(this.descriptor, bytes, done, bytes.length - done, at + done)
     return done
   }
 
   /** As many whole steps as go past the cache. Returns their bytes. */
-  #moveSteps(move: Move, bytes: Uint8Array, at: number): number {
+  #transferDirect(transfer: Transfer, bytes: Uint8Array, at: number): number {
     let done = 0
     try {
       for (let moved = stepBytes; moved === stepBytes && done + stepBytes <= bytes.length; done += moved)
-        moved = move(this.#uncached as number, bytes, done, stepBytes, at + done)
+        moved = transfer(this.#uncached as number, bytes, done, stepBytes, at + done)
     } catch (error) {
       // Some file systems open a file so, and refuse when it is used.
       if ((error as NodeJS.ErrnoException).code !== 'EINVAL') throw error
@@ -74,10 +74,10 @@ export class PieceFile {
 }
 
 /** The same file, whatever has its name by now. */
-function openUncached(descriptor: number, use: 'read' | 'write'): number | null {
+function openUncached(descriptor: number, mode: 'read' | 'write'): number | null {
   if (process.platform !== 'linux') return null
   try {
-    return openSync(`/proc/self/fd/${descriptor}`, constants.O_DIRECT | (use === 'read' ? constants.O_RDONLY : constants.O_WRONLY))
+    return openSync(`/proc/self/fd/${descriptor}`, constants.O_DIRECT | (mode === 'read' ? constants.O_RDONLY : constants.O_WRONLY))
   } catch {
     return null
   }

@@ -9,13 +9,13 @@ import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { openToWrite } from '../../../connections/sqlite/file.ts'
 import { sqliteError } from '../../../connections/sqlite/errors.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { followFile, makeFolderForOwner } from '../../../std/os/private-files.ts'
+import { inheritPermissions, makeFolderForOwner } from '../../../std/os/private-files.ts'
 import type { HomeCounts } from '../../contract.ts'
-import { complete, copyError, sumsFile } from './backup.ts'
-import { lockHomeSoon } from '../lock.ts'
-import { openAsItIs, readMark } from '../file-marker.ts'
-import { piecesOf, writePieces } from './chunked-copy.ts'
-import { readPlaces } from '../database-locations.ts'
+import { finalizeCopies, copyError, sumsFile } from './backup.ts'
+import { lockHomeAfterReaders } from '../lock.ts'
+import { openImmutable, readMarker } from '../file-marker.ts'
+import { readChunks, writeChunks } from './chunked-copy.ts'
+import { readLocations } from '../database-locations.ts'
 import { countBytes, type OnProgress } from './progress.ts'
 import { finishReplacement, replaceFiles } from './atomic-replace.ts'
 
@@ -31,14 +31,14 @@ export interface RestoredFile {
 export function filesOfCopy(folder: string, dataDir: string): RestoredFile[] {
   const sums = sumsOf(folder)
   const home = [...sums.keys()].map((name) => join(folder, name)).find(isHome)
-  if (home === undefined) throw damaged(folder, 'none of its files is the home of an app')
-  const reader = openAsItIs(home)
+  if (home === undefined) throw corruptBackupError(folder, 'none of its files is the home of an app')
+  const reader = openImmutable(home)
   try {
-    const files = readPlaces(reader).flatMap(({ name, file }) => {
+    const files = readLocations(reader).flatMap(({ name, file }) => {
       if (file === null) return []
       const sum = sums.get(`${name}.sqlite`)
       const copy = join(folder, `${name}.sqlite`)
-      if (sum === undefined || !existsSync(copy)) throw damaged(folder, `${name}.sqlite is missing`)
+      if (sum === undefined || !existsSync(copy)) throw corruptBackupError(folder, `${name}.sqlite is missing`)
       return [{ name, copy, sum, path: resolve(dataDir, file) }]
     })
     return [...files.filter(({ copy }) => copy !== home), ...files.filter(({ copy }) => copy === home)]
@@ -51,12 +51,12 @@ export function filesOfCopy(folder: string, dataDir: string): RestoredFile[] {
 export async function restoreApp(files: readonly RestoredFile[], onProgress: OnProgress = () => {}): Promise<HomeCounts> {
   const home = files.at(-1) as RestoredFile
   for (const { path } of files) makeFolderForOwner(dirname(path))
-  const release = await lockHomeSoon(home.path)
+  const release = await lockHomeAfterReaders(home.path)
   const fresh = files.map(({ name, path }) => ({ name, path: `${path}.restored`, schema: null }))
   const clear = (): void => {
-    for (const { path } of fresh) for (const end of ['', '-wal', '-shm', '-journal']) rmSync(path + end, { force: true })
+    for (const { path } of fresh) for (const suffix of ['', '-wal', '-shm', '-journal']) rmSync(path + suffix, { force: true })
   }
-  const copied = async (): Promise<HomeCounts> => {
+  const copyFiles = async (): Promise<HomeCounts> => {
     try {
       clear()
       const count = countBytes(
@@ -64,19 +64,19 @@ export async function restoreApp(files: readonly RestoredFile[], onProgress: OnP
         'copying',
         files.map(({ copy }) => statSync(copy).size),
       )
-      for (const [index, { copy, sum, path: place }] of files.entries()) {
+      for (const [index, { copy, sum, path: target }] of files.entries()) {
         const path = fresh[index]?.path as string
         const hash = createHash('sha256')
-        const onPiece = (bytes: Uint8Array): void => {
+        const onChunk = (bytes: Uint8Array): void => {
           hash.update(bytes)
           count(bytes.length)
         }
         // Root restores for the user of the app.
-        const ownerOf = existsSync(place) ? place : dirname(place)
-        await writePieces(piecesOf(copy), path, { isBesideApp: false, onPiece, ownerOf })
-        if (hash.digest('hex') !== sum) throw damaged(dirname(copy), `${copy} does not match its checksum`)
+        const ownerOf = existsSync(target) ? target : dirname(target)
+        await writeChunks(readChunks(copy), path, { isAppRunning: false, onChunk, ownerOf })
+        if (hash.digest('hex') !== sum) throw corruptBackupError(dirname(copy), `${copy} does not match its checksum`)
       }
-      const counts = await complete(fresh, onProgress)
+      const counts = await finalizeCopies(fresh, onProgress)
       // Those in the folder of home are under its lock.
       for (const { path } of files) if (dirname(path) !== dirname(home.path)) refuseOpen(path)
       return counts
@@ -87,8 +87,8 @@ export async function restoreApp(files: readonly RestoredFile[], onProgress: OnP
   }
   try {
     finishReplacement(home.path)
-    const counts = await copied()
-    followFile(`${home.path}.lock`, `${home.path}.restored`)
+    const counts = await copyFiles()
+    inheritPermissions(`${home.path}.lock`, `${home.path}.restored`)
     replaceFiles(
       home.path,
       files.map(({ path }) => ({ fresh: `${path}.restored`, path })),
@@ -123,21 +123,21 @@ function refuseOpen(path: string): void {
 
 function sumsOf(folder: string): Map<string, string> {
   const path = join(folder, sumsFile)
-  if (!existsSync(path)) throw damaged(folder, `it has no ${sumsFile}, which is written last`)
+  if (!existsSync(path)) throw corruptBackupError(folder, `it has no ${sumsFile}, which is written last`)
   const lines = readFileSync(path, 'utf8').split('\n')
   return new Map(lines.filter((line) => line !== '').map((line) => [line.slice(66), line.slice(0, 64)]))
 }
 
 function isHome(path: string): boolean {
   if (!existsSync(path)) return false
-  const reader = openAsItIs(path)
+  const reader = openImmutable(path)
   try {
-    return readMark(reader, path)?.position != null
+    return readMarker(reader, path)?.position != null
   } finally {
     reader.close()
   }
 }
 
-function damaged(folder: string, why: string): HeadraceError {
+function corruptBackupError(folder: string, why: string): HeadraceError {
   return new HeadraceError('data-corrupt', `${folder} is not an intact backup: ${why}. Use another backup; nothing was changed.`)
 }

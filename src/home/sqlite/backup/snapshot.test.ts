@@ -6,10 +6,10 @@ import { join } from 'node:path'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import fc from 'fast-check'
 import { expect, onTestFinished, test } from 'vitest'
-import { rounds } from '../../../../test/support/sample.ts'
+import { repeatCount } from '../../../../test/support/sample.ts'
 import { newFolder } from '../test-support/homes.ts'
-import { openAsItIs } from '../file-marker.ts'
-import { type Piece, writePieces } from './chunked-copy.ts'
+import { openImmutable } from '../file-marker.ts'
+import { type Chunk, writeChunks } from './chunked-copy.ts'
 import { Snapshot } from './snapshot.ts'
 
 const schema = `pragma synchronous = off; pragma wal_autocheckpoint = 0; pragma busy_timeout = 0;
@@ -18,9 +18,9 @@ const schema = `pragma synchronous = off; pragma wal_autocheckpoint = 0; pragma 
 const stateOf = (database: DatabaseSyncInstance): unknown =>
   database.prepare('select n, round, length(body), hex(substr(body, -8)) from item').all()
 
-async function stateOfCopy(pieces: Iterable<Piece>, path: string): Promise<unknown> {
-  await writePieces(pieces, path, { isBesideApp: true, onPiece: () => {} })
-  const copy = openAsItIs(path)
+async function stateOfCopy(pieces: Iterable<Chunk>, path: string): Promise<unknown> {
+  await writeChunks(pieces, path, { isAppRunning: true, onChunk: () => {} })
+  const copy = openImmutable(path)
   try {
     expect(copy.prepare('pragma integrity_check').all()).toEqual([{ integrity_check: 'ok' }])
     return stateOf(copy)
@@ -55,9 +55,9 @@ test('has its moment, while the file grows and shrinks and its log is moved and 
     for (const step of ['grow', 'grow', ...before] as const) take(step)
     const expected = stateOf(writer)
     const snapshot = new Snapshot(path, true)
-    function* disturbed(): Generator<Piece> {
+    function* disturbed(): Generator<Chunk> {
       for (const step of first) take(step)
-      for (const piece of snapshot.pieces()) {
+      for (const piece of snapshot.chunks()) {
         yield piece
         if (piece.at === 0) for (const step of later.splice(0)) take(step)
       }
@@ -73,7 +73,7 @@ test('has its moment, while the file grows and shrinks and its log is moved and 
     [4096, ['change', 'hold', 'change', 'move'], ['release', 'change', 'move'], []],
     [4096, ['shrink'], [], ['move']],
   ]
-  await fc.assert(property, { numRuns: rounds({ some: 10, all: 25 }), examples })
+  await fc.assert(property, { numRuns: repeatCount({ some: 10, all: 25 }), examples })
 })
 
 test('has what its reader sees, beside a process that commits without a pause', async () => {
@@ -86,10 +86,10 @@ test('has what its reader sees, beside a process that commits without a pause', 
   const child = spawn(process.execPath, ['-e', program, path], { stdio: ['ignore', 'pipe', 'inherit'] })
   onTestFinished(() => void child.kill())
   await once(child.stdout, 'data')
-  for (let round = 0; round < rounds({ some: 10, all: 30 }); round++) {
+  for (let round = 0; round < repeatCount({ some: 10, all: 30 }); round++) {
     const snapshot = new Snapshot(path, true)
-    expect(await stateOfCopy(snapshot.pieces(), `${path}.copy`)).toEqual(stateOf(snapshot.reader))
-    snapshot.moveLog()
+    expect(await stateOfCopy(snapshot.chunks(), `${path}.copy`)).toEqual(stateOf(snapshot.reader))
+    snapshot.checkpointWal()
     snapshot.close()
   }
 })
@@ -101,6 +101,6 @@ test.for(['wal', 'delete'])('is taken through a link, of a file with the journal
   writer.exec(`pragma journal_mode = ${mode}; ${schema}; ${steps.grow}`)
   symlinkSync(path, link)
   const snapshot = new Snapshot(link, true)
-  expect(await stateOfCopy(snapshot.pieces(), `${path}.copy`)).toEqual(stateOf(writer))
+  expect(await stateOfCopy(snapshot.chunks(), `${path}.copy`)).toEqual(stateOf(writer))
   snapshot.close()
 })

@@ -15,34 +15,34 @@
 import { openSync, realpathSync } from 'node:fs'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { openToRead, openToWrite } from '../../../connections/sqlite/file.ts'
-import type { LogPages } from '../../../connections/sqlite/writer.ts'
+import type { WalPages } from '../../../connections/sqlite/writer.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { isFull } from '../file.ts'
-import { newPiece, PieceFile, pieceBytes } from './direct-io-file.ts'
-import type { Piece } from './chunked-copy.ts'
+import { isDiskFull } from '../file.ts'
+import { newChunk, DirectIoFile, chunkBytes } from './direct-io-file.ts'
+import type { Chunk } from './chunked-copy.ts'
 import { frameHeaderBytes, headerBytes } from '../wal-check.ts'
 
 /** How long another program that holds a whole file is waited for, in milliseconds. */
 const busyMs = 1_000
 /** Tries to begin between two commits. One takes some microseconds. */
-const beginsMax = 10_000
+const beginAttemptsMax = 10_000
 /** Each move of the log leaves what was committed meanwhile, which is less each time. */
-const movesMax = 3
+const checkpointsMax = 3
 
 export class Snapshot {
   /** Sees the moment. */
   readonly reader: DatabaseSyncInstance
   readonly #path: string
-  readonly #opened: PieceFile[] = []
-  readonly #file: PieceFile
-  readonly #log: PieceFile | null
+  readonly #opened: DirectIoFile[] = []
+  readonly #file: DirectIoFile
+  readonly #wal: DirectIoFile | null
   readonly #pages: number
   readonly #pageBytes: number
   /** Of the log, up to the moment; none when the file has them all. */
   readonly #frames: number
 
   /** Throws what SQLite and the file system throw, and 'sql-busy'. */
-  constructor(path: string, isBesideApp: boolean) {
+  constructor(path: string, isAppRunning: boolean) {
     this.reader = openToRead(path)
     try {
       // The log is beside the file that a link leads to.
@@ -52,8 +52,8 @@ export class Snapshot {
       this.#pages = pragma(this.reader, 'page_count') as number
       this.#pageBytes = pragma(this.reader, 'page_size') as number
       // Now, and not when they are read: a restore may give their names to other files.
-      this.#file = this.#open(this.#path, isBesideApp)
-      this.#log = this.#frames === 0 ? null : this.#open(`${this.#path}-wal`, false)
+      this.#file = this.#open(this.#path, isAppRunning)
+      this.#wal = this.#frames === 0 ? null : this.#open(`${this.#path}-wal`, false)
     } catch (error) {
       this.close()
       throw error
@@ -66,17 +66,17 @@ export class Snapshot {
   }
 
   /** Written in this order they make the file of the moment. Each is valid until the next one is taken. */
-  *pieces(): Generator<Piece> {
+  *chunks(): Generator<Chunk> {
     const size = this.#pages * this.#pageBytes
-    const buffer = newPiece()
-    for (let at = 0; at < size; at += pieceBytes) {
-      const bytes = buffer.subarray(0, Math.min(pieceBytes, size - at))
+    const buffer = newChunk()
+    for (let at = 0; at < size; at += chunkBytes) {
+      const bytes = buffer.subarray(0, Math.min(chunkBytes, size - at))
       // Pages behind the end of the file are in the log.
       yield { at, bytes: bytes.fill(0, this.#file.read(bytes, at)) }
     }
     const frame = Buffer.allocUnsafe(frameHeaderBytes + this.#pageBytes)
-    for (let index = 0; this.#log !== null && index < this.#frames; index++) {
-      if (this.#log.read(frame, headerBytes + index * frame.length) < frame.length)
+    for (let index = 0; this.#wal !== null && index < this.#frames; index++) {
+      if (this.#wal.read(frame, headerBytes + index * frame.length) < frame.length)
         throw new HeadraceError('data-corrupt', `The WAL ${this.#path}-wal was truncated while it was being read. No backup was made.`)
       const page = frame.readUInt32BE(0)
       // The file may have shrunk since this frame.
@@ -85,16 +85,16 @@ export class Snapshot {
   }
 
   /** Gives the moment up. The log has grown meanwhile: this process moves it into the file, where the app would hold its commands for it. */
-  moveLog(): void {
-    const mover = openToWrite(this.#path)
+  checkpointWal(): void {
+    const writer = openToWrite(this.#path)
     try {
       this.reader.exec('rollback')
-      for (let moves = 0; moves < movesMax; moves++) mover.exec('pragma wal_checkpoint(passive)')
+      for (let checkpoints = 0; checkpoints < checkpointsMax; checkpoints++) writer.exec('pragma wal_checkpoint(passive)')
     } catch (error) {
       // The copy is whole, and is needed all the more. The app moves its log when it has room.
-      if (!isFull(error)) throw error
+      if (!isDiskFull(error)) throw error
     } finally {
-      mover.close()
+      writer.close()
     }
   }
 
@@ -105,8 +105,8 @@ export class Snapshot {
     for (const file of this.#opened.splice(0)) file.close()
   }
 
-  #open(path: string, pastCache: boolean): PieceFile {
-    const file = new PieceFile(openSync(path, 'r'), 'read', pastCache)
+  #open(path: string, bypassCache: boolean): DirectIoFile {
+    const file = new DirectIoFile(openSync(path, 'r'), 'read', bypassCache)
     this.#opened.push(file)
     return file
   }
@@ -117,21 +117,21 @@ export class Snapshot {
  * of the log only outside of a transaction: another connection asks, and no commit may come between.
  */
 function begin(reader: DatabaseSyncInstance, path: string): number {
-  const witness = openToRead(path)
+  const observer = openToRead(path)
   try {
-    witness.exec(`pragma busy_timeout = ${busyMs}`)
-    for (let begins = 0; begins < beginsMax; begins++) {
-      const before = pragma(witness, 'data_version')
+    observer.exec(`pragma busy_timeout = ${busyMs}`)
+    for (let attempts = 0; attempts < beginAttemptsMax; attempts++) {
+      const before = pragma(observer, 'data_version')
       // What it sees is settled by the first read.
       reader.exec('begin; pragma schema_version')
-      const { log, checkpointed } = witness.prepare('pragma wal_checkpoint(noop)').get() as LogPages
+      const { log, checkpointed } = observer.prepare('pragma wal_checkpoint(noop)').get() as WalPages
       const isKnown = log >= 0 || pragma(reader, 'journal_mode') !== 'wal'
       // A log that the file has whole may be begun anew at any time. Of any other, a move may have left out any frame.
-      if (isKnown && pragma(witness, 'data_version') === before) return log === checkpointed ? 0 : log
+      if (isKnown && pragma(observer, 'data_version') === before) return log === checkpointed ? 0 : log
       reader.exec('rollback')
     }
   } finally {
-    witness.close()
+    observer.close()
   }
   throw new HeadraceError('sql-busy', `${path} is being written continuously, so the backup could not begin. Try again.`)
 }

@@ -6,8 +6,8 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { describe, expect, test } from 'vitest'
-import { checkCopies, wholeRowsMax } from './verify.ts'
-import { sealed } from '../records/checksum.ts'
+import { verifyCopies, fullCheckRowsMax } from './verify.ts'
+import { withChecksum } from '../records/checksum.ts'
 import { newFolder } from '../test-support/homes.ts'
 
 function homeWith(rows: number, change = ''): string {
@@ -18,7 +18,7 @@ function homeWith(rows: number, change = ''): string {
     create table headrace_id_page (last integer primary key, ids blob);
     create table twin (note text)`)
   const insert = database.prepare('insert into headrace_outcome values (?, ?, ?)')
-  for (let n = 5; n < 5 + rows; n++) insert.run(n, ...sealed([[`id-${n}-日本`]], n))
+  for (let n = 5; n < 5 + rows; n++) insert.run(n, ...withChecksum([[`id-${n}-日本`]], n))
   database.enableDefensive(false)
   database.exec(`${change}; commit`)
   database.close()
@@ -34,7 +34,7 @@ function spoiled(path: string, text: string, spoil: (bytes: Buffer, at: number, 
 }
 
 async function found(path: string): Promise<string> {
-  const check = checkCopies(
+  const check = verifyCopies(
     [{ name: 'shop', path, schema: null }],
     async () => {},
     () => {},
@@ -45,7 +45,7 @@ async function found(path: string): Promise<string> {
   )
 }
 
-describe.each([1_000, wholeRowsMax + 1])('the check of a copy with %i rows of outcomes', (rows) => {
+describe.each([1_000, fullCheckRowsMax + 1])('the check of a copy with %i rows of outcomes', (rows) => {
   const wipe = (bytes: Buffer, _: number, page: number) => bytes.fill(0xff, page, page + 2_048)
   const damaged = /^data-corrupt SQLite 'shop' is damaged: .* No backup was made/s
 
@@ -87,7 +87,7 @@ describe.each([1_000, wholeRowsMax + 1])('the check of a copy with %i rows of ou
 test('a home with few outcomes is checked as a whole, and one with many table by table', async () => {
   const leak = "pragma writable_schema = on; delete from sqlite_schema where name = 'twin'"
   expect(await found(homeWith(1_000, leak))).toContain('never used')
-  expect(await found(homeWith(wholeRowsMax + 1, leak))).toBe('nothing')
+  expect(await found(homeWith(fullCheckRowsMax + 1, leak))).toBe('nothing')
 })
 
 test('the check of outcomes rests, whatever is collected meanwhile, and tells how far it is', async () => {
@@ -95,7 +95,7 @@ test('the check of outcomes rests, whatever is collected meanwhile, and tells ho
   let rests = 0
   setFlagsFromString('--expose-gc')
   const collect = (): Promise<void> => setImmediate(runInNewContext('gc')())
-  await checkCopies(
+  await verifyCopies(
     [{ name: 'shop', path: homeWith(5_000), schema: null }],
     async () => {
       await collect()

@@ -11,33 +11,33 @@ import { Worker } from 'node:worker_threads'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { sqliteError } from '../../../connections/sqlite/errors.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { isSealed } from '../records/checksum.ts'
+import { isChecksumValid } from '../records/checksum.ts'
 import type { FileOptions } from '../integrity-check.ts'
 import { firstRowOf } from '../records/id-pages.ts'
-import { openAsItIs, urlAsItIs } from '../file-marker.ts'
+import { openImmutable, immutableUrl } from '../file-marker.ts'
 import { pageCheckFile } from './page-check.cjs'
-import { pieceBytes } from './direct-io-file.ts'
-import type { Rest } from './chunked-copy.ts'
+import { chunkBytes } from './direct-io-file.ts'
+import type { Throttle } from './chunked-copy.ts'
 import type { OnProgress } from './progress.ts'
 
 /** Up to so many rows of outcomes, SQLite checks home as a whole. Only that finds a page that two tables use. */
-export const wholeRowsMax = 20_000
+export const fullCheckRowsMax = 20_000
 /** What a row costs beside its text, in bytes of text. */
 const rowBytes = 1_024
 
 /** The rows of outcomes that there must be: the pages of ids know of all but the newest. */
-const ends = `select min(n) as first, max(n) as last from (
+const selectRowRange = `select min(n) as first, max(n) as last from (
   select min(n) as n from headrace_outcome union all select max(n) from headrace_outcome
   union all select ? union all select max(last) from headrace_id_page)`
 const oldestPage = 'select last, ids from headrace_id_page order by last limit 1'
 
 /** Home is the last of the copies. Throws 'data-corrupt'. */
-export async function checkCopies(copies: readonly FileOptions[], rest: Rest, onProgress: OnProgress): Promise<void> {
+export async function verifyCopies(copies: readonly FileOptions[], throttle: Throttle, onProgress: OnProgress): Promise<void> {
   const home = copies.at(-1) as FileOptions
-  const reader = openAsItIs(home.path)
+  const reader = openImmutable(home.path)
   let rows: number
   try {
-    rows = await checkOutcomes(home, reader, rest, onProgress)
+    rows = await checkOutcomes(home, reader, throttle, onProgress)
   } catch (error) {
     const known = HeadraceError.is(error) ? null : sqliteError(home.name, error)
     throw known?.code === 'data-corrupt' ? damagedCopy(home, 'a page of its outcomes cannot be read') : error
@@ -46,17 +46,20 @@ export async function checkCopies(copies: readonly FileOptions[], rest: Rest, on
   }
   onProgress({ phase: 'checking', bytes: null })
   const files = copies.map((copy) => ({
-    url: urlAsItIs(copy.path).href,
-    except: copy === home && rows > wholeRowsMax ? 'headrace_outcome' : null,
+    url: immutableUrl(copy.path).href,
+    except: copy === home && rows > fullCheckRowsMax ? 'headrace_outcome' : null,
   }))
   const [damages] = (await once(new Worker(pageCheckFile, { workerData: files, execArgv: [] }), 'message')) as [(string | null)[]]
   for (const [index, damage] of damages.entries()) if (damage !== null) throw damagedCopy(copies[index] as FileOptions, damage)
 }
 
 /** Returns how many rows they have. They count for the whole file. */
-async function checkOutcomes(home: FileOptions, reader: DatabaseSyncInstance, rest: Rest, onProgress: OnProgress): Promise<number> {
+async function checkOutcomes(home: FileOptions, reader: DatabaseSyncInstance, throttle: Throttle, onProgress: OnProgress): Promise<number> {
   const page = reader.prepare(oldestPage).get() as { last: number; ids: Uint8Array } | undefined
-  const { first, last } = reader.prepare(ends).get(page === undefined ? null : firstRowOf(page)) as { first: number | null; last: number }
+  const { first, last } = reader.prepare(selectRowRange).get(page === undefined ? null : firstRowOf(page)) as {
+    first: number | null
+    last: number
+  }
   if (first === null) return 0
   const [count, total] = [last + 1 - first, statSync(home.path).size]
   // As the owner finds a row: a scan would not use the keys of the inner pages.
@@ -64,12 +67,12 @@ async function checkOutcomes(home: FileOptions, reader: DatabaseSyncInstance, re
   for (let [n, bytes] = [first, 0]; n <= last; n++) {
     const { outcomes, crc } = (rowAt.get(n) ?? {}) as { outcomes?: unknown; crc?: number }
     if (typeof outcomes !== 'string' || typeof crc !== 'number') throw damagedCopy(home, `row ${n} of its outcomes is missing`)
-    if (!isSealed(outcomes, crc, n)) throw damagedCopy(home, `row ${n} of its outcomes has a wrong checksum`)
+    if (!isChecksumValid(outcomes, crc, n)) throw damagedCopy(home, `row ${n} of its outcomes has a wrong checksum`)
     bytes += outcomes.length + rowBytes
-    if (bytes < pieceBytes) continue
+    if (bytes < chunkBytes) continue
     bytes = 0
     onProgress({ phase: 'checking', bytes: { done: Math.floor(((n + 1 - first) / count) * total), total } })
-    await rest()
+    await throttle()
   }
   return count
 }

@@ -6,7 +6,7 @@
 import { crc32 } from 'node:zlib'
 import { hash53 } from '../../../std/hash.ts'
 import type { BlockedKey, Entry, KnownId, ParkedPage } from '../../contract.ts'
-import { damaged, sealed, unsealed } from './checksum.ts'
+import { corruptFileError, withChecksum, parseChecked } from './checksum.ts'
 import type { AppFile } from '../file.ts'
 import { IdIndex } from './id-index.ts'
 
@@ -48,7 +48,7 @@ export class Commands {
     for (let after = Number.MIN_SAFE_INTEGER, isFull = true; isFull; ) {
       const rows = page.all(after) as unknown as [number, string, number, string | null, number][]
       for (const [position, key, parked, entry, crc] of rows) {
-        this.#count(entry === null ? (this.at(position) as Entry) : this.#entryOf({ position, key, parked, entry, crc }), parked)
+        this.#track(entry === null ? (this.at(position) as Entry) : this.#entryOf({ position, key, parked, entry, crc }), parked)
         after = position
       }
       isFull = rows.length === pageRows
@@ -61,49 +61,49 @@ export class Commands {
     if (entries.length === 0) return
     this.#file.insertRows(
       'insert into headrace_command (position, key, parked, entry, crc)',
-      entries.map((entry) => [entry.position, entry.key, parked, ...sealed(entry, placeOf({ ...entry, parked }))]),
+      entries.map((entry) => [entry.position, entry.key, parked, ...withChecksum(entry, checksumSeedOf({ ...entry, parked }))]),
     )
     this.#file.afterCommit(() => {
-      for (const entry of entries) this.#count(entry, parked)
+      for (const entry of entries) this.#track(entry, parked)
     })
   }
 
   /** Takes commands out of home, and returns those that were there. */
-  take(positions: readonly number[]): { readonly entry: Entry; readonly parked: number }[] {
+  remove(positions: readonly number[]): { readonly entry: Entry; readonly parked: number }[] {
     if (positions.length === 0 || this.waiting === 0) return []
     const rows = this.#file
       .run('delete from headrace_command where position in (select value from json_each(?)) returning position, key, parked, entry, crc')
       .all(JSON.stringify(positions)) as CommandRow[]
-    const taken = rows.map((row) => ({ entry: this.#entryOf(row), parked: row.parked }))
+    const removed = rows.map((row) => ({ entry: this.#entryOf(row), parked: row.parked }))
     this.#file.afterCommit(() => {
-      for (const { entry, parked } of taken) {
+      for (const { entry, parked } of removed) {
         this.#ids.remove(this.#hash(entry.id), entry.position)
         this.waiting -= 1
         this.waitingBytes -= entry.input.length
         this.parked -= parked
       }
     })
-    return taken
+    return removed
   }
 
   /** Waiting commands past `after` that are not parked. */
   read({ after, limit, bytesMax }: { readonly after: number; readonly limit: number; readonly bytesMax: number }): Entry[] {
-    return this.#listed('position > ? and parked = 0', [after], limit, bytesMax)
+    return this.#select('position > ? and parked = 0', [after], limit, bytesMax)
   }
 
   readParked({ keys, keyLimit, limit, bytesMax }: ParkedPage): Entry[] {
-    return this.#listed(`position in (${firstOfKeys})`, [JSON.stringify(keys), keyLimit], limit, bytesMax)
+    return this.#select(`position in (${firstOfKeys})`, [JSON.stringify(keys), keyLimit], limit, bytesMax)
   }
 
   at(position: number): Entry | null {
-    return this.#listed('position = ?', [position], 1, 0)[0] ?? null
+    return this.#select('position = ?', [position], 1, 0)[0] ?? null
   }
 
   find(id: string): Entry | null {
     if (this.waiting === 0) return null
     for (const position of this.#ids.find(this.#hash(id))) {
       const entry = this.at(position)
-      if (entry === null) throw damaged(this.#file, `the command at position ${position} is missing`)
+      if (entry === null) throw corruptFileError(this.#file, `the command at position ${position} is missing`)
       if (entry.id === id) return entry
     }
     return null
@@ -115,16 +115,16 @@ export class Commands {
   }
 
   oldestAcceptedAt(): number | null {
-    return this.#listed('position > ?', [0], 1, 0)[0]?.acceptedAt ?? null
+    return this.#select('position > ?', [0], 1, 0)[0]?.acceptedAt ?? null
   }
 
   block(key: string, retryAt: number | null): void {
-    this.blockFor(key)
+    this.blockIfFree(key)
     this.#file.run('update headrace_blocked_key set retry_at = ? where key = ?').run(retryAt, key)
   }
 
   /** Blocks a key for the commands that were parked now, unless it waits already. */
-  blockFor(key: string): void {
+  blockIfFree(key: string): void {
     const insert = this.#file.run('insert into headrace_blocked_key (key, retry_at) values (?, 0) on conflict (key) do nothing')
     if (insert.run(key).changes > 0) this.#file.afterCommit(() => this.blockedCount++)
   }
@@ -147,14 +147,14 @@ export class Commands {
     return rows.map(({ key, retry_at: retryAt, parked }) => ({ key, retryAt, parked }))
   }
 
-  #count({ id, position, input }: Entry, parked: number): void {
+  #track({ id, position, input }: Entry, parked: number): void {
     this.#ids.add(this.#hash(id), position)
     this.waiting += 1
     this.waitingBytes += input.length
     this.parked += parked
   }
 
-  #listed(where: string, values: readonly (string | number)[], limit: number, bytesMax: number): Entry[] {
+  #select(where: string, values: readonly (string | number)[], limit: number, bytesMax: number): Entry[] {
     const rows = this.#file
       .run(`select position, key, parked, entry, crc from headrace_command where ${where} order by position limit ?`)
       .iterate(...values, limit) as Iterable<CommandRow>
@@ -174,11 +174,11 @@ export class Commands {
   }
 
   #entryOf(row: CommandRow): Entry {
-    return unsealed(this.#file, `the command at position ${row.position}`, row.entry, row.crc, placeOf(row))
+    return parseChecked(this.#file, `the command at position ${row.position}`, row.entry, row.crc, checksumSeedOf(row))
   }
 }
 
 /** What a row says beside its entry, for the checksum. */
-function placeOf({ position, key, parked }: Pick<CommandRow, 'position' | 'key' | 'parked'>): number {
+function checksumSeedOf({ position, key, parked }: Pick<CommandRow, 'position' | 'key' | 'parked'>): number {
   return crc32(`${position} ${parked} ${key}`)
 }

@@ -1,9 +1,9 @@
 /** Dead letters: commands that were given up, with the reason. */
 import type { DeadLetter } from '../../contract.ts'
-import { sealed, unsealed } from './checksum.ts'
+import { withChecksum, parseChecked } from './checksum.ts'
 import type { AppFile } from '../file.ts'
 
-interface LetterRow {
+interface DeadLetterRow {
   readonly position: number
   readonly letter: string
   readonly crc: number
@@ -18,22 +18,27 @@ export class DeadLetters {
     this.size = (file.run('select count(*) as n from headrace_dead_letter').get() as { n: number }).n
   }
 
-  insert(letters: readonly DeadLetter[]): void {
-    if (letters.length === 0) return
+  insert(deadLetters: readonly DeadLetter[]): void {
+    if (deadLetters.length === 0) return
     this.#file.insertRows(
       'insert into headrace_dead_letter',
-      letters.map((letter) => [letter.position, letter.key, letter.blocks ? 1 : 0, ...sealed(letter, letter.position)]),
+      deadLetters.map((deadLetter) => [
+        deadLetter.position,
+        deadLetter.key,
+        deadLetter.blocks ? 1 : 0,
+        ...withChecksum(deadLetter, deadLetter.position),
+      ]),
     )
     this.#file.afterCommit(() => {
-      this.size += letters.length
+      this.size += deadLetters.length
     })
   }
 
   list(after: number, limit: number, bytesMax?: number): DeadLetter[] {
     const rows = this.#file
       .run('select position, letter, crc from headrace_dead_letter where position > ? order by position limit ?')
-      .all(after, bytesMax === undefined ? limit : this.#fitting(after, limit, bytesMax)) as LetterRow[]
-    return rows.map((row) => this.#letterOf(row))
+      .all(after, bytesMax === undefined ? limit : this.#countWithin(after, limit, bytesMax)) as DeadLetterRow[]
+    return rows.map((row) => this.#deadLetterOf(row))
   }
 
   bytes(positions: readonly number[]): Map<number, number> {
@@ -45,7 +50,7 @@ export class DeadLetters {
 
   find(position: number): DeadLetter | null {
     const row = this.#file.run('select position, letter, crc from headrace_dead_letter where position = ?').get(position)
-    return row === undefined ? null : this.#letterOf(row as LetterRow)
+    return row === undefined ? null : this.#deadLetterOf(row as DeadLetterRow)
   }
 
   has(position: number): boolean {
@@ -67,7 +72,7 @@ export class DeadLetters {
   }
 
   /** How many letters begin within so many bytes. `octet_length` reads no text. */
-  #fitting(after: number, limit: number, bytesMax: number): number {
+  #countWithin(after: number, limit: number, bytesMax: number): number {
     const rows = this.#file
       .run('select octet_length(letter) as bytes from headrace_dead_letter where position > ? order by position limit ?')
       .all(after, limit) as { bytes: number }[]
@@ -76,7 +81,7 @@ export class DeadLetters {
     return count
   }
 
-  #letterOf({ position, letter, crc }: LetterRow): DeadLetter {
-    return unsealed(this.#file, `the dead letter ${position}`, letter, crc, position)
+  #deadLetterOf({ position, letter: deadLetter, crc }: DeadLetterRow): DeadLetter {
+    return parseChecked(this.#file, `the dead letter ${position}`, deadLetter, crc, position)
   }
 }

@@ -1,11 +1,11 @@
 /** Events that commands emitted, until their queue has them; in the order of the commits. */
 import type { DeadItem } from '../../../queue/outbox/feed-contract.ts'
 import type { QueuedEvent, SetAsideEvent, StoredEvent } from '../../contract.ts'
-import { type DeadEvent, deadItemOf, headOf, isDeadIn, keptEvent } from '../../dead-events.ts'
-import { sealed, unsealed } from './checksum.ts'
+import { type DeadEvent, deadItemOf, topicPrefixOf, isDeadEventSql, toStoredEvent } from '../../dead-events.ts'
+import { withChecksum, parseChecked } from './checksum.ts'
 import type { AppFile } from '../file.ts'
 
-const isDead = isDeadIn('event')
+const isDead = isDeadEventSql('event')
 
 export class Events {
   readonly #file: AppFile
@@ -32,7 +32,7 @@ export class Events {
     if (events.length + setAside.length === 0) return
     this.#file.insertRows(
       'insert into headrace_event (n, event, crc)',
-      [...events, ...setAside.map(keptEvent)].map((event) => [++this.#last, ...sealed(event)]),
+      [...events, ...setAside.map(toStoredEvent)].map((event) => [++this.#last, ...withChecksum(event)]),
     )
     this.#file.afterCommit(() => {
       this.size += events.length
@@ -47,21 +47,21 @@ export class Events {
       event: string
       crc: number
     }[]
-    return rows.map(({ n, event, crc }) => ({ n, ...unsealed<StoredEvent>(this.#file, `the event ${n}`, event, crc) }))
+    return rows.map(({ n, event, crc }) => ({ n, ...parseChecked<StoredEvent>(this.#file, `the event ${n}`, event, crc) }))
   }
 
-  pass(topics: readonly string[], after: number, spanMax: number): number {
+  skip(topics: readonly string[], after: number, spanMax: number): number {
     const last = Math.min(after + spanMax, this.#last)
     const other = this.#file
       .run(
         `select n from headrace_event where n > ? and n <= ?
          and substr(event, 1, instr(event, ',') - 1) not in (select value from json_each(?)) order by n limit 1`,
       )
-      .get(after, last, JSON.stringify(topics.map(headOf))) as { n: number } | undefined
+      .get(after, last, JSON.stringify(topics.map(topicPrefixOf))) as { n: number } | undefined
     return Math.max(after, other === undefined ? last : other.n - 1)
   }
 
-  forget(numbers: readonly number[]): void {
+  delete(numbers: readonly number[]): void {
     const { changes } = this.#file
       .run('delete from headrace_event where n in (select value from json_each(?))')
       .run(JSON.stringify(numbers))
@@ -72,16 +72,18 @@ export class Events {
 
   mark(events: readonly QueuedEvent[]): number {
     const update = this.#file.run(`update headrace_event set event = ?, crc = ? where n = ? and (${isDead}) = ?`)
-    const changed = events.filter((event) => Number(update.run(...sealed(keptEvent(event)), event.n, event.refusal ? 0 : 1).changes) > 0)
-    const moreDead = changed.reduce((sum, { refusal }) => sum + (refusal ? 1 : -1), 0)
+    const changed = events.filter(
+      (event) => Number(update.run(...withChecksum(toStoredEvent(event)), event.n, event.refusal ? 0 : 1).changes) > 0,
+    )
+    const deadDelta = changed.reduce((sum, { refusal }) => sum + (refusal ? 1 : -1), 0)
     this.#file.afterCommit(() => {
-      this.size -= moreDead
-      this.deadSize += moreDead
+      this.size -= deadDelta
+      this.deadSize += deadDelta
     })
     return changed.length
   }
 
-  dead(after: number, limit: number): DeadItem[] {
+  listDead(after: number, limit: number): DeadItem[] {
     if (this.deadSize === 0) return []
     const rows = this.#file.run(`select n from headrace_event where n > ? and ${isDead} order by n limit ?`).all(after, limit) as {
       n: number

@@ -11,35 +11,35 @@
  */
 const empty = 0
 const removed = -1
-const nothing: readonly number[] = []
+const noRows: readonly number[] = []
 
 /** The high bits of a hash choose the part, and the low bits the slot. */
-const partBits = 8
+const shardBits = 8
 const slotsMin = 16
 
 export class IdIndex {
-  readonly #parts = Array.from({ length: 2 ** partBits }, () => new Part())
+  readonly #shards = Array.from({ length: 2 ** shardBits }, () => new Shard())
 
   /** `hash` has 32 bits. */
   add(hash: number, row: number): void {
-    this.#partOf(hash).add(hash, row)
+    this.#shardOf(hash).add(hash, row)
   }
 
   /** The rows of all ids with this hash; usually none or one. */
   find(hash: number): readonly number[] {
-    return this.#partOf(hash).find(hash)
+    return this.#shardOf(hash).find(hash)
   }
 
   remove(hash: number, row: number): void {
-    this.#partOf(hash).remove(hash, row)
+    this.#shardOf(hash).remove(hash, row)
   }
 
-  #partOf(hash: number): Part {
-    return this.#parts[hash >>> (32 - partBits)] as Part
+  #shardOf(hash: number): Shard {
+    return this.#shards[hash >>> (32 - shardBits)] as Shard
   }
 }
 
-class Part {
+class Shard {
   #hashes = new Uint32Array(slotsMin)
   /** Numbers of rows, from 1 on. */
   #rows = new Float64Array(slotsMin)
@@ -60,7 +60,7 @@ class Part {
       found ??= []
       found.push(this.#rows[slot] as number)
     }
-    return found ?? nothing
+    return found ?? noRows
   }
 
   remove(hash: number, row: number): void {

@@ -6,15 +6,15 @@
  * tail, and that names the row. A start makes the index from the pages, and reads no outcome for it.
  */
 import { crc32 } from 'node:zlib'
-import { Fingerprints, type Load } from '../../fingerprints.ts'
-import { damaged } from './checksum.ts'
+import { FingerprintIndex, type BulkLoad } from '../../fingerprints.ts'
+import { corruptFileError } from './checksum.ts'
 import type { AppFile } from '../file.ts'
 
 /** Ids after which a page is written. */
 const idsPerPage = 4_096
 const bytesPerId = 8
 /** A page is written sooner when its outcomes would outlive their retention by this part of it. */
-const lateMax = 1 / 4
+const overdueShareMax = 1 / 4
 const rowMask = 2 ** 24 - 1
 
 /**
@@ -38,18 +38,18 @@ const rowAt = (words: Uint32Array, at: number, last: number): number => last - (
 /** The row of the first id of a page. */
 export const firstRowOf = (page: Pick<PageRow, 'last' | 'ids'>): number => rowAt(wordsOf(page), 0, page.last)
 
-function addTo(load: Load, words: Uint32Array, place: number): void {
+function addTo(load: BulkLoad, words: Uint32Array, place: number): void {
   for (let at = 0; at < words.length; at += 2) load.add((words[at + 1] as number) >>> 24, (words[at] as number) | 0, place)
 }
 
 export class IdPages {
   readonly #file: AppFile
-  readonly #index: Fingerprints | null
+  readonly #index: FingerprintIndex | null
   /** The last row of each page. In the index, the first of them is the place `#dropped`, and the tail follows the last. */
-  readonly #lasts: number[] = []
+  readonly #lastRows: number[] = []
   #dropped = 0
   /** Places below it are pages of version 1. */
-  #shortUntil = 0
+  #version1Until = 0
   /** Fingerprint and row of each id since the last page. */
   #tail: number[] = []
   /** When the first and the last id of the tail were decided, in time that home was open. */
@@ -62,17 +62,17 @@ export class IdPages {
   /** Reads and checks all pages; without `isIndexed` nothing can be found. Throws 'data-corrupt'. */
   constructor(file: AppFile, isIndexed: boolean) {
     this.#file = file
-    this.#index = isIndexed ? new Fingerprints() : null
+    this.#index = isIndexed ? new FingerprintIndex() : null
     const { bytes, pages } = file.run('select total(length(ids)) as bytes, count(*) as pages from headrace_id_page').get() as {
       bytes: number
       pages: number
     }
     const load = pages === 0 ? undefined : this.#index?.load(bytes / bytesPerId, pages)
     for (const page of file.run('select * from headrace_id_page order by last').iterate() as Iterable<PageRow>) {
-      const words = wordsOf(this.#checked(page))
-      const place = this.#lasts.push(page.last) - 1
+      const words = wordsOf(this.#verify(page))
+      const place = this.#lastRows.push(page.last) - 1
       if (load !== undefined) addTo(load, words, place)
-      if (page.bits == null) this.#shortUntil = place + 1
+      if (page.bits == null) this.#version1Until = place + 1
       this.#first ??= firstRowOf(page)
       this.#size += words.length / 2
     }
@@ -85,71 +85,71 @@ export class IdPages {
 
   /** The last row that a page has; null without pages. */
   get last(): number | null {
-    return this.#lasts.at(-1) ?? null
+    return this.#lastRows.at(-1) ?? null
   }
 
   /** Takes ids into the tail that are committed: the fingerprint and the row of each, in the order of the rows. */
-  remember(noted: readonly number[], openMs: number): void {
+  addToTail(pairs: readonly number[], openMs: number): void {
     if (this.#tail.length === 0) this.#tailOpenMs = openMs
     this.#lastOpenMs = openMs
-    const place = this.#dropped + this.#lasts.length
-    for (let at = 0; at < noted.length; at += 2) {
-      this.#index?.add(noted[at] as number, place)
-      this.#tail.push(noted[at] as number, noted[at + 1] as number)
+    const place = this.#dropped + this.#lastRows.length
+    for (let at = 0; at < pairs.length; at += 2) {
+      this.#index?.add(pairs[at] as number, place)
+      this.#tail.push(pairs[at] as number, pairs[at + 1] as number)
     }
-    this.#size += noted.length / 2
+    this.#size += pairs.length / 2
   }
 
   /** The same for ids of the open transaction, with a page when they fill one. */
-  insert(noted: readonly number[], openMs: number): void {
-    this.#file.afterCommit(() => this.remember(noted, openMs))
-    if (this.#tail.length + noted.length >= idsPerPage * 2) this.#writePage([...this.#tail, ...noted], openMs)
+  insert(pairs: readonly number[], openMs: number): void {
+    this.#file.afterCommit(() => this.addToTail(pairs, openMs))
+    if (this.#tail.length + pairs.length >= idsPerPage * 2) this.#writePage([...this.#tail, ...pairs], openMs)
   }
 
   /** The rows that have an id with one of these fingerprints, in their order. Throws 'data-corrupt'. */
   rowsOf(fingerprints: readonly number[]): number[] {
-    const index = this.#index as Fingerprints
+    const index = this.#index as FingerprintIndex
     const byPlace = new Map<number, Set<number>>()
-    const look = (fingerprint: number): void => {
+    const findPlaces = (fingerprint: number): void => {
       for (const place of index.find(fingerprint)) byPlace.set(place, (byPlace.get(place) ?? new Set<number>()).add(fingerprint))
     }
     for (const fingerprint of fingerprints) {
-      look(fingerprint)
-      if (this.#dropped < this.#shortUntil) look(fingerprint >>> 0)
+      findPlaces(fingerprint)
+      if (this.#dropped < this.#version1Until) findPlaces(fingerprint >>> 0)
     }
     if (byPlace.size === 0) return []
     const rows = new Set<number>()
     for (const [place, wanted] of byPlace) {
-      const last = this.#lasts[place - this.#dropped]
+      const last = this.#lastRows[place - this.#dropped]
       // A set of numbers beyond 32 bits is slow, and few ids of a page are wanted.
-      const mayBe = new Uint8Array(1_024)
-      for (const fingerprint of wanted) mayBe[fingerprint & 1_023] = 1
+      const prefilter = new Uint8Array(1_024)
+      for (const fingerprint of wanted) prefilter[fingerprint & 1_023] = 1
       if (last === undefined) {
         const tail = this.#tail
         for (let at = 0; at < tail.length; at += 2)
-          if (mayBe[(tail[at] as number) & 1_023] === 1 && wanted.has(tail[at] as number)) rows.add(tail[at + 1] as number)
+          if (prefilter[(tail[at] as number) & 1_023] === 1 && wanted.has(tail[at] as number)) rows.add(tail[at + 1] as number)
       } else {
         const words = wordsOf(this.#read(last))
         for (let at = 0; at < words.length; at += 2)
-          if (mayBe[(words[at] as number) & 1_023] === 1 && wanted.has(fingerprintAt(words, at))) rows.add(rowAt(words, at, last))
+          if (prefilter[(words[at] as number) & 1_023] === 1 && wanted.has(fingerprintAt(words, at))) rows.add(rowAt(words, at, last))
       }
     }
     return [...rows].sort((a, b) => a - b)
   }
 
   /** Whether the tail would outlive its retention for long if it waited for a full page. */
-  isLate(openMs: number, retentionMs: number): boolean {
-    return this.#tail.length > 0 && openMs - this.#tailOpenMs >= retentionMs * lateMax
+  isTailOverdue(openMs: number, retentionMs: number): boolean {
+    return this.#tail.length > 0 && openMs - this.#tailOpenMs >= retentionMs * overdueShareMax
   }
 
   /** Makes a page of the tail. */
-  endPage(): void {
+  flushTail(): void {
     if (this.#tail.length > 0) this.#writePage(this.#tail, this.#lastOpenMs)
   }
 
   /** The rows of the oldest page, if it was written by then. */
   oldest(openMsMax: number): { readonly first: number; readonly last: number } | null {
-    const [last] = this.#lasts
+    const [last] = this.#lastRows
     const isOld =
       last !== undefined && this.#file.run('select 1 from headrace_id_page where last = ? and open_ms <= ?').get(last, openMsMax)
     return isOld ? { first: this.#first as number, last } : null
@@ -157,7 +157,7 @@ export class IdPages {
 
   /** Takes the ids up to a row out of the oldest page, and returns how many these are. The index has them until the page is gone. */
   dropUpTo(row: number): number {
-    const page = this.#read(this.#lasts[0] as number)
+    const page = this.#read(this.#lastRows[0] as number)
     const words = wordsOf(page)
     let count = 0
     while (count * 2 < words.length && rowAt(words, count * 2, page.last) <= row) count += 1
@@ -168,23 +168,23 @@ export class IdPages {
       this.#size -= count
       this.#first = row + 1
       if (left.ids.length > 0) return
-      this.#lasts.shift()
-      this.#index?.forgetBelow(++this.#dropped)
+      this.#lastRows.shift()
+      this.#index?.dropBelow(++this.#dropped)
     })
     return count
   }
 
   /** Gives back some memory of ids that were dropped. */
-  tidy(): void {
-    this.#index?.tidy()
+  compact(): void {
+    this.#index?.compact()
   }
 
-  #writePage(noted: readonly number[], openMs: number): void {
-    const last = noted.at(-1) as number
-    const words = new Uint32Array(noted.length)
-    for (let at = 0; at < noted.length; at += 2) {
-      words[at] = noted[at] as number
-      words[at + 1] = (((noted[at] as number) / 2 ** 32) << 24) | (last - (noted[at + 1] as number))
+  #writePage(pairs: readonly number[], openMs: number): void {
+    const last = pairs.at(-1) as number
+    const words = new Uint32Array(pairs.length)
+    for (let at = 0; at < pairs.length; at += 2) {
+      words[at] = pairs[at] as number
+      words[at + 1] = (((pairs[at] as number) / 2 ** 32) << 24) | (last - (pairs[at + 1] as number))
     }
     const page = { last, open_ms: Math.floor(openMs), ids: new Uint8Array(words.buffer), bits: 40 }
     this.#file
@@ -192,19 +192,19 @@ export class IdPages {
       .run(page.last, page.open_ms, page.ids, page.bits, crcOf(page))
     this.#file.afterCommit(() => {
       this.#first ??= firstRowOf(page)
-      this.#lasts.push(last)
+      this.#lastRows.push(last)
       this.#tail = []
     })
   }
 
   #read(last: number): PageRow {
     const page = this.#file.run('select * from headrace_id_page where last = ?').get(last) as PageRow | undefined
-    if (page === undefined) throw damaged(this.#file, `the page of ids up to row ${last} is missing`)
-    return this.#checked(page)
+    if (page === undefined) throw corruptFileError(this.#file, `the page of ids up to row ${last} is missing`)
+    return this.#verify(page)
   }
 
-  #checked(page: PageRow): PageRow {
-    if (crcOf(page) !== page.crc) throw damaged(this.#file, `the page of ids up to row ${page.last} has a wrong checksum`)
+  #verify(page: PageRow): PageRow {
+    if (crcOf(page) !== page.crc) throw corruptFileError(this.#file, `the page of ids up to row ${page.last} has a wrong checksum`)
     return page
   }
 }

@@ -3,11 +3,11 @@ import { crc32 } from 'node:zlib'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { expect, onTestFinished, test } from 'vitest'
 import { hash53 } from '../../../std/hash.ts'
-import { commitOf, deadOf, entryOf, fill, outcomeOf, twins } from '../../test-support/harness.ts'
+import { commitOf, deadLetterOf, entryOf, fill, outcomeOf, collidingIds } from '../../test-support/harness.ts'
 import { copyApp } from '../backup/backup.ts'
-import { examine } from '../integrity-check.ts'
+import { checkIntegrity } from '../integrity-check.ts'
 import { AppFile } from '../file.ts'
-import { killed, newFolder, openOn, rowsIn, tamper } from '../test-support/homes.ts'
+import { copyAsIfKilled, newFolder, openOn, rowsIn, tamper } from '../test-support/homes.ts'
 import { Outcomes } from './outcomes.ts'
 
 const one = ['left']
@@ -27,21 +27,21 @@ test('two ids with one fingerprint are told apart, in the tail and in a page', a
   const dataDir = newFolder()
   await (await openOn(dataDir, one)).close()
   const options = { name: 'left', path: join(dataDir, 'left.sqlite'), schema: null }
-  const file = new AppFile(options, examine(options, true))
+  const file = new AppFile(options, checkIntegrity(options, true))
   onTestFinished(() => file.close())
   await file.open()
-  const outcomes = new Outcomes(file, twins.identity, 0, true)
-  const [a, b] = twins.positions.map((position) => outcomeOf(entryOf(position))) as [
+  const outcomes = new Outcomes(file, collidingIds.identity, 0, true)
+  const [a, b] = collidingIds.positions.map((position) => outcomeOf(entryOf(position))) as [
     ReturnType<typeof outcomeOf>,
     ReturnType<typeof outcomeOf>,
   ]
   await file.write(() => outcomes.insert([a], 0))
   expect(outcomes.find([b.id]).size).toBe(0)
-  await file.write(() => outcomes.pages.endPage())
+  await file.write(() => outcomes.pages.flushTail())
   expect(outcomes.find([b.id]).size).toBe(0)
   await file.write(() => outcomes.insert([b], 0))
   expect([...outcomes.find([a.id, b.id]).values()]).toEqual([a, b])
-  await file.write(() => outcomes.forget([a.id]))
+  await file.write(() => outcomes.delete([a.id]))
   expect([...outcomes.find([a.id, b.id]).values()]).toEqual([b])
 })
 
@@ -52,7 +52,7 @@ test('outcomes expire some at a time, and a kill between two steps loses none th
   const dropped = await home.prune()
   expect(dropped).toBeGreaterThan(0)
   expect(dropped).toBeLessThan(4_096)
-  const again = await openOn(killed(dataDir), one, noRetention)
+  const again = await openOn(copyAsIfKilled(dataDir), one, noRetention)
   for (const each of [home, again]) {
     expect([...(await each.outcomes(ids)).keys()]).toEqual(ids.slice(dropped))
     let left = (await each.counts()).outcomes
@@ -73,7 +73,7 @@ test('a step drops more than a batch of large outcomes has added', async () => {
 test('outcomes expire beside many dead letters, whose own stay', async () => {
   const home = await openOn(newFolder(), one, noRetention)
   const ids = [...(await fill(home, 1, 9_000, 'failed')), ...(await fill(home, 9_001, 100))]
-  await commitOf(home, { dead: ids.slice(0, 9_000).map((_, at) => deadOf(entryOf(at + 1), false)) })
+  await commitOf(home, { dead: ids.slice(0, 9_000).map((_, at) => deadLetterOf(entryOf(at + 1), false)) })
   expect(await home.prune()).toBe(100)
   expect((await home.counts()).outcomes).toBe(9_000)
   expect((await home.outcomes(ids)).size).toBe(9_000)

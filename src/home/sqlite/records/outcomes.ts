@@ -8,8 +8,8 @@
  * Outcomes expire by the time that home was open, some rows at a time, oldest first.
  */
 import type { StoredOutcome } from '../../contract.ts'
-import { fingerprinter } from '../../fingerprints.ts'
-import { damaged, sealed, unsealed } from './checksum.ts'
+import { createFingerprinter } from '../../fingerprints.ts'
+import { corruptFileError, withChecksum, parseChecked } from './checksum.ts'
 import type { AppFile } from '../file.ts'
 import { IdPages } from './id-pages.ts'
 
@@ -17,12 +17,12 @@ const outcomesPerRow = 32
 /** Bytes of rows that are dropped in one go: about a millisecond of the event loop. Twice the last batch if that is more, so as to keep up. */
 const dropBytes = 256 * 1024
 
-type Whole = [id: string, status: StoredOutcome['status'], digest: string, body: string, position: number, at: number]
+type FullValues = [id: string, status: StoredOutcome['status'], digest: string, body: string, position: number, at: number]
 /** An id alone is that of an outcome that was forgotten. */
-type Values = [id: string] | Whole
+type Values = [id: string] | FullValues
 
-const isWhole = (values: Values): values is Whole => values.length > 1
-const outcomeOf = ([id, status, digest, body, position, at]: Whole): StoredOutcome => ({ id, status, digest, body, position, at })
+const isFull = (values: Values): values is FullValues => values.length > 1
+const outcomeOf = ([id, status, digest, body, position, at]: FullValues): StoredOutcome => ({ id, status, digest, body, position, at })
 
 interface OutcomeRow {
   readonly n: number
@@ -41,15 +41,15 @@ export class Outcomes {
   /** Without `isIndexed` no outcome can be found. Throws 'data-corrupt'. */
   constructor(file: AppFile, identity: string, openMs: number, isIndexed: boolean) {
     this.#file = file
-    this.#fingerprintOf = fingerprinter(identity)
+    this.#fingerprintOf = createFingerprinter(identity)
     this.pages = new IdPages(file, isIndexed)
     const { last } = this.pages
     const rest = file.run('select n, outcomes, crc from headrace_outcome where n > ? order by n').all(last ?? 0) as OutcomeRow[]
     this.#next = last === null ? (rest[0]?.n ?? 1) : last + 1
     for (const row of rest) {
-      if (row.n !== this.#next) throw damaged(file, `row ${this.#next} of its outcomes is missing`)
-      const noted = this.#valuesOf(row).flatMap(([id]) => [this.#fingerprintOf(id), row.n])
-      this.pages.remember(noted, openMs)
+      if (row.n !== this.#next) throw corruptFileError(file, `row ${this.#next} of its outcomes is missing`)
+      const pairs = this.#valuesOf(row).flatMap(([id]) => [this.#fingerprintOf(id), row.n])
+      this.pages.addToTail(pairs, openMs)
       this.#next += 1
     }
   }
@@ -63,18 +63,18 @@ export class Outcomes {
   insert(outcomes: readonly StoredOutcome[], openMs: number): void {
     if (outcomes.length === 0) return
     const rows: [number, string, number][] = []
-    const noted: number[] = []
+    const pairs: number[] = []
     for (let start = 0; start < outcomes.length; start += outcomesPerRow) {
       const n = this.#next + rows.length
       const values: Values[] = []
       for (const { id, status, digest, body, position, at } of outcomes.slice(start, start + outcomesPerRow)) {
         values.push([id, status, digest, body, position, at])
-        noted.push(this.#fingerprintOf(id), n)
+        pairs.push(this.#fingerprintOf(id), n)
       }
-      rows.push([n, ...sealed(values, n)])
+      rows.push([n, ...withChecksum(values, n)])
     }
     this.#file.insertRows('insert into headrace_outcome', rows)
-    this.pages.insert(noted, openMs)
+    this.pages.insert(pairs, openMs)
     this.#file.afterCommit(() => {
       this.#next += rows.length
       this.#batchBytes = rows.reduce((sum, [, text]) => sum + text.length, 0)
@@ -88,17 +88,17 @@ export class Outcomes {
     if (rows.length === 0) return found
     const wanted = new Set(ids)
     for (const n of rows)
-      for (const values of this.#read(n)) if (isWhole(values) && wanted.has(values[0])) found.set(values[0], outcomeOf(values))
+      for (const values of this.#read(n)) if (isFull(values) && wanted.has(values[0])) found.set(values[0], outcomeOf(values))
     return found
   }
 
   /** Forgets the outcomes of commands that are tried again. */
-  forget(ids: readonly string[]): void {
-    const forgotten = new Set(ids)
+  delete(ids: readonly string[]): void {
+    const deleted = new Set(ids)
     for (const n of this.#rowsOf(ids)) {
       // An id stays, so that the row has as many as its page knows.
-      const after = this.#read(n).map((values): Values => (forgotten.has(values[0]) ? [values[0]] : values))
-      this.#file.run('update headrace_outcome set outcomes = ?, crc = ? where n = ?').run(...sealed(after, n), n)
+      const after = this.#read(n).map((values): Values => (deleted.has(values[0]) ? [values[0]] : values))
+      this.#file.run('update headrace_outcome set outcomes = ?, crc = ? where n = ?').run(...withChecksum(after, n), n)
     }
   }
 
@@ -138,7 +138,7 @@ export class Outcomes {
       .run(`select n, outcomes, crc from headrace_outcome where n between ? and ? and instr(outcomes, '"failed"') order by n`)
       .all(first, last) as OutcomeRow[]
     return rows.flatMap((row) =>
-      this.#valuesOf(row).flatMap((values) => (isWhole(values) && values[1] === 'failed' ? outcomeOf(values) : [])),
+      this.#valuesOf(row).flatMap((values) => (isFull(values) && values[1] === 'failed' ? outcomeOf(values) : [])),
     )
   }
 
@@ -148,11 +148,11 @@ export class Outcomes {
 
   #read(n: number): Values[] {
     const row = this.#file.run('select n, outcomes, crc from headrace_outcome where n = ?').get(n) as OutcomeRow | undefined
-    if (row === undefined) throw damaged(this.#file, `row ${n} of its outcomes is missing`)
+    if (row === undefined) throw corruptFileError(this.#file, `row ${n} of its outcomes is missing`)
     return this.#valuesOf(row)
   }
 
   #valuesOf({ n, outcomes, crc }: OutcomeRow): Values[] {
-    return unsealed(this.#file, `row ${n} of its outcomes`, outcomes, crc, n)
+    return parseChecked(this.#file, `row ${n} of its outcomes`, outcomes, crc, n)
   }
 }

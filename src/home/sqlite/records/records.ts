@@ -5,14 +5,14 @@
 import { DecisionTable } from '../../../databases/sqlite/system-tables/decisions.ts'
 import type { Decision } from '../../../databases/participant-contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import type { BatchRecord, DeadLetter, Entry, HomeCounts, KnownId, Redriven } from '../../contract.ts'
-import { planRedrive, sortOut } from '../../stored-commands.ts'
-import { sealed, unsealed } from './checksum.ts'
+import type { BatchRecord, DeadLetter, Entry, HomeCounts, KnownId, RedriveResult } from '../../contract.ts'
+import { planRedrive, splitNewAndKnown } from '../../stored-commands.ts'
+import { withChecksum, parseChecked } from './checksum.ts'
 import { Commands } from './commands.ts'
 import { DeadLetters } from './dead-letters.ts'
 import { Events } from './events.ts'
 import type { AppFile } from '../file.ts'
-import type { Mark } from '../file-marker.ts'
+import type { FileMarker } from '../file-marker.ts'
 import { Outcomes } from './outcomes.ts'
 import { RedoLog } from '../redo/redo-log.ts'
 
@@ -26,7 +26,7 @@ export class Records {
   readonly #file: AppFile
 
   /** Reads what it keeps in memory. Without `findsOutcomes` that is little, as for a copy. Throws 'data-corrupt'. */
-  constructor(file: AppFile, { home, openMs }: Mark, findsOutcomes = true) {
+  constructor(file: AppFile, { home, openMs }: FileMarker, findsOutcomes = true) {
     this.#file = file
     this.commands = new Commands(file, home)
     this.outcomes = new Outcomes(file, home, openMs ?? 0, findsOutcomes)
@@ -38,23 +38,23 @@ export class Records {
 
   commit({ outcomes, done, parked, blocked, dead, events, positions, setAside = [] }: BatchRecord, openMs: number): void {
     this.outcomes.insert(outcomes, openMs)
-    const left = this.commands.take([...done, ...parked.map(({ position }) => position)])
+    const removed = this.commands.remove([...done, ...parked.map(({ position }) => position)])
     this.#park(parked)
     for (const { key, retryAt } of blocked) this.commands.block(key, retryAt)
     this.dead.insert(dead)
     this.events.insert(events, setAside)
-    if (positions !== undefined) this.#file.run('replace into headrace_position values (1, ?, ?)').run(...sealed(positions))
-    for (const key of new Set(left.flatMap((taken) => (taken.parked === 1 ? [taken.entry.key] : [])))) this.commands.freeIfEmpty(key)
+    if (positions !== undefined) this.#file.run('replace into headrace_position values (1, ?, ?)').run(...withChecksum(positions))
+    for (const key of new Set(removed.flatMap((taken) => (taken.parked === 1 ? [taken.entry.key] : [])))) this.commands.freeIfEmpty(key)
   }
 
   positions(): string | null {
     const row = this.#file.run('select positions, crc from headrace_position').get() as { positions: string; crc: number } | undefined
-    return row === undefined ? null : unsealed<string>(this.#file, 'the position in the log', row.positions, row.crc)
+    return row === undefined ? null : parseChecked<string>(this.#file, 'the position in the log', row.positions, row.crc)
   }
 
   append(entries: readonly Entry[]): KnownId[] {
     const outcomes = this.outcomes.find(entries.map(({ id }) => id))
-    const { fresh, known } = sortOut(entries, {
+    const { fresh, known } = splitNewAndKnown(entries, {
       decided: (id) => outcomes.get(id),
       waiting: (id) => this.commands.find(id) ?? undefined,
     })
@@ -67,34 +67,34 @@ export class Records {
   }
 
   suspect(positions: readonly number[]): void {
-    this.#park(this.commands.take(positions).map(({ entry }) => ({ ...entry, suspect: true })))
+    this.#park(this.commands.remove(positions).map(({ entry }) => ({ ...entry, suspect: true })))
   }
 
   /** Counts an attempt or a kill more, or less, for a parked command. */
-  count(position: number, attempts: number, kills: number): void {
+  adjustAttempts(position: number, attempts: number, kills: number): void {
     this.#park(
       this.commands
-        .take([position])
+        .remove([position])
         .map(({ entry }) => ({ ...entry, attempts: Math.max(0, entry.attempts + attempts), kills: entry.kills + kills })),
     )
   }
 
-  redrive(letters: readonly DeadLetter[]): Redriven[] {
-    if (letters.length === 0) return []
-    const keys = [...new Set(letters.map(({ key }) => key))]
-    const { ends, parked, goOn } = planRedrive(letters, {
-      outcomes: this.outcomes.find(letters.map(({ id }) => id)),
+  redrive(deadLetters: readonly DeadLetter[]): RedriveResult[] {
+    if (deadLetters.length === 0) return []
+    const keys = [...new Set(deadLetters.map(({ key }) => key))]
+    const { results, parked, resumedKeys } = planRedrive(deadLetters, {
+      outcomes: this.outcomes.find(deadLetters.map(({ id }) => id)),
       waits: (id) => this.commands.find(id) !== null,
       blocking: this.dead.blocking(keys),
     })
-    this.outcomes.forget(parked.map(({ id }) => id))
-    for (const { position } of letters) this.dead.delete(position)
+    this.outcomes.delete(parked.map(({ id }) => id))
+    for (const { position } of deadLetters) this.dead.delete(position)
     this.#park(parked)
-    for (const key of goOn) {
+    for (const key of resumedKeys) {
       this.commands.block(key, 0)
       this.commands.freeIfEmpty(key)
     }
-    return ends
+    return results
   }
 
   /** Returns whether the key was blocked by the letter alone, and goes on. */
@@ -135,6 +135,6 @@ export class Records {
 
   #park(entries: readonly Entry[]): void {
     this.commands.insert(entries, 1)
-    for (const key of new Set(entries.map((entry) => entry.key))) this.commands.blockFor(key)
+    for (const key of new Set(entries.map((entry) => entry.key))) this.commands.blockIfFree(key)
   }
 }

@@ -7,8 +7,8 @@ import { sqlite } from '../../../databases/sqlite/database.ts'
 import type { Home } from '../../contract.ts'
 import { recordOf } from '../../test-support/harness.ts'
 import { AppFile } from '../file.ts'
-import { killed, newFolder, openOn, rowsIn, tamper } from '../test-support/homes.ts'
-import { KeylessRows } from './null-keys.ts'
+import { copyAsIfKilled, newFolder, openOn, rowsIn, tamper } from '../test-support/homes.ts'
+import { NullKeyGuard } from './null-keys.ts'
 
 const names = ['left', 'right'] as const
 const schema = `
@@ -38,14 +38,14 @@ async function change(home: Home, act: (right: Database) => Promise<unknown>): P
 
 /** What a power cut leaves: the log of a file beside home is gone. */
 async function afterPowerCut(dataDir: string): Promise<string> {
-  const copy = killed(dataDir)
+  const copy = copyAsIfKilled(dataDir)
   rmSync(join(copy, 'right.sqlite-wal'))
   await openOn(copy, names, { databases })
   return copy
 }
 
 describe('a row with null in its key', () => {
-  const ways: [string, string, (right: Database) => Promise<unknown>][] = [
+  const cases: [string, string, (right: Database) => Promise<unknown>][] = [
     ['an insert', "'visit'.*(id)", (right) => right.insertMany('visit', [{ id: null, n: 1 }])],
     ['an upsert', "'visit'.*(id)", (right) => right.upsertMany('visit', ['id'], [{ id: null, n: 1 }])],
     ['a statement', "'visit'.*(id)", (right) => right.sql`insert into visit (n) values (1)`],
@@ -54,17 +54,17 @@ describe('a row with null in its key', () => {
     ['a part of a key', "'seat'.*(row, place)", (right) => right.insertMany('seat', [{ row: 'a', place: null, n: 1 }])],
   ]
 
-  test.for(ways)('is refused by name, and leaves nothing: %s', async ([, message, act]) => {
+  test.for(cases)('is refused by name, and leaves nothing: %s', async ([, message, act]) => {
     const dataDir = newFolder()
     const home = await open(dataDir)
     await change(home, (right) => right.insertMany('visit', [{ id: 'there', n: 0 }]))
     const refused = { code: 'table-without-key', message: expect.stringMatching(message) }
     await expect(change(home, act)).rejects.toMatchObject(refused)
-    const beside = async (right: Database): Promise<void> => {
+    const withValidRow = async (right: Database): Promise<void> => {
       await right.insertMany('visit', [{ id: 'beside', n: 5 }])
       await act(right)
     }
-    await expect(change(home, beside)).rejects.toMatchObject(refused)
+    await expect(change(home, withValidRow)).rejects.toMatchObject(refused)
     await change(home, (right) => right.insertMany('visit', [{ id: 'next', n: 1 }]))
     expect(rowsIn(dataDir, 'right', 'select id from visit order by n')).toEqual(['there', 'next'])
   })
@@ -125,12 +125,12 @@ test('a table that another program makes, drops or changes while home runs is wa
 })
 
 describe('the notes of a file', () => {
-  async function watched(sql: string): Promise<{ file: AppFile; rows: KeylessRows }> {
-    const file = new AppFile({ name: 'right', path: join(newFolder(), 'right.sqlite'), schema: null }, { mark: null, reader: null })
+  async function watched(sql: string): Promise<{ file: AppFile; rows: NullKeyGuard }> {
+    const file = new AppFile({ name: 'right', path: join(newFolder(), 'right.sqlite'), schema: null }, { marker: null, reader: null })
     await file.open()
     onTestFinished(() => file.close())
     file.database.exec(`create table visit (id text primary key, n integer unique); ${sql}`)
-    const rows = new KeylessRows(file)
+    const rows = new NullKeyGuard(file)
     rows.watch()
     await file.begin()
     return { file, rows }
@@ -139,7 +139,7 @@ describe('the notes of a file', () => {
   test('lose what a batch has put in order: no later one looks at it again', async () => {
     const { file, rows } = await watched('')
     file.database.exec('insert into visit values (null, 1); delete from visit')
-    rows.refuse()
+    rows.check()
     expect(file.run('select * from headrace_keyless').all()).toEqual([])
   })
 })

@@ -12,7 +12,7 @@
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { AppFile } from '../file.ts'
-import { literal, type Prepare, quoted, RowsAside, storedTable } from './stored-table.ts'
+import { literal, type Prepare, quoted, RowStash, storedTable } from './stored-table.ts'
 
 interface Note {
   readonly name: string
@@ -27,7 +27,7 @@ const keysWithNull = `
     and exists (select 1 from pragma_index_list(t.name) where origin = 'pk')
   group by t.name`
 
-export class KeylessRows {
+export class NullKeyGuard {
   readonly #file: AppFile
   #columns: ReadonlyMap<string, readonly string[]> = new Map()
 
@@ -44,7 +44,7 @@ export class KeylessRows {
   }
 
   /** Throws 'table-without-key' when the open transaction has left, changed or deleted such a row. */
-  refuse(): void {
+  check(): void {
     if (this.#columns.size === 0) return
     const notes = this.#file.run('select name, row, comes from headrace_keyless order by rowid').all() as unknown as Note[]
     const left = new Map<string, Note>()
@@ -58,7 +58,7 @@ export class KeylessRows {
         )
     }
     for (const note of left.values())
-      if (this.#isThere(note)) throw this.#refusal(note.name, 'Give each row a value in every primary key column.')
+      if (this.#exists(note)) throw this.#refusal(note.name, 'Give each row a value in every primary key column.')
     if (notes.length > 0) this.#file.run('delete from headrace_keyless').run()
   }
 
@@ -67,22 +67,22 @@ export class KeylessRows {
    * A row that its batch has replaced may be in the way: all rows with null in
    * their key are taken out, and those that have room beside the redo put back.
    */
-  giveWay(prepare: Prepare, apply: () => boolean): boolean {
+  applyWithoutNullKeys(prepare: Prepare, apply: () => boolean): boolean {
     const { database } = this.#file
-    const asides = [...tablesIn(database)].map(([name, columns], index) => {
+    const stashes = [...tablesIn(database)].map(([name, columns], index) => {
       const table = storedTable(prepare, name)
       const rows = `${table.target} as t where ${hasNull(columns)}`
-      const aside = new RowsAside(prepare, table, `keyless_${index}`)
-      aside.copy(rows).run()
+      const stash = new RowStash(prepare, table, `keyless_${index}`)
+      stash.copy(rows).run()
       database.exec(`delete from ${rows}`)
-      return aside
+      return stash
     })
     const applied = apply()
-    if (applied) for (const aside of asides) aside.putBack('ignore')
+    if (applied) for (const stash of stashes) stash.restore('ignore')
     return applied
   }
 
-  #isThere({ name, row }: Note): boolean {
+  #exists({ name, row }: Note): boolean {
     const columns = this.#columns.get(name) ?? []
     return this.#file.run(`select 1 from main.${quoted(name)} where _rowid_ = ? and ${hasNull(columns)}`).get(row) !== undefined
   }
@@ -111,11 +111,13 @@ function hasNull(columns: readonly string[], row = ''): string {
 function triggersOf(index: number, name: string, columns: readonly string[]): string {
   const [before, after] = [hasNull(columns, 'old.'), hasNull(columns, 'new.')]
   const text = literal(name)
-  const goes = `insert into headrace_keyless select ${text}, old._rowid_, 0 where ${before};`
-  const comes = `insert into headrace_keyless select ${text}, new._rowid_, 1 where ${after};`
+  const logRemoved = `insert into headrace_keyless select ${text}, old._rowid_, 0 where ${before};`
+  const logAdded = `insert into headrace_keyless select ${text}, new._rowid_, 1 where ${after};`
   const trigger = (event: string, when: string, notes: string): string =>
     `create temp trigger headrace_keyless_${event}_${index} after ${event} on main.${quoted(name)} when ${when} begin ${notes} end;`
-  return [trigger('insert', after, comes), trigger('update', `${before} or ${after}`, goes + comes), trigger('delete', before, goes)].join(
-    '\n',
-  )
+  return [
+    trigger('insert', after, logAdded),
+    trigger('update', `${before} or ${after}`, logRemoved + logAdded),
+    trigger('delete', before, logRemoved),
+  ].join('\n')
 }

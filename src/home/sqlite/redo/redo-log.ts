@@ -1,6 +1,6 @@
 /** What decided batches have changed in the other files of the app, until those have it on disk. */
 import { crc32 } from 'node:zlib'
-import { damaged } from '../records/checksum.ts'
+import { corruptFileError } from '../records/checksum.ts'
 import type { AppFile } from '../file.ts'
 
 export interface Redo {
@@ -13,12 +13,12 @@ export interface Redo {
 export class RedoLog {
   readonly #file: AppFile
   /** The files that had redo when home was opened. This version of the app may not name them all. */
-  readonly #found: readonly string[]
+  readonly #namesAtOpen: readonly string[]
   bytes: number
 
   constructor(file: AppFile) {
     this.#file = file
-    this.#found = (file.run('select distinct name from headrace_redo').all() as { name: string }[]).map(({ name }) => name)
+    this.#namesAtOpen = (file.run('select distinct name from headrace_redo').all() as { name: string }[]).map(({ name }) => name)
     this.bytes = (file.run('select coalesce(sum(length(changes)), 0) as n from headrace_redo').get() as { n: number }).n
   }
 
@@ -37,12 +37,12 @@ export class RedoLog {
       .run('select batch, name, changes, crc from headrace_redo where name = ? and batch > ? order by n')
       .all(name, batch) as (Redo & { crc: number })[]
     for (const row of rows)
-      if (crcOf(row) !== row.crc) throw damaged(this.#file, `the redo of batch ${row.batch} for '${name}' has a wrong checksum`)
+      if (crcOf(row) !== row.crc) throw corruptFileError(this.#file, `the redo of batch ${row.batch} for '${name}' has a wrong checksum`)
     return rows
   }
 
   /** The batch that a file must have: the redo up to there is gone. Null for a file that home does not know. */
-  has(name: string): number | null {
+  requiredBatch(name: string): number | null {
     const row = this.#file.run('select has from headrace_member where name = ?').get(name) as { has: number } | undefined
     return row?.has ?? null
   }
@@ -54,7 +54,7 @@ export class RedoLog {
         .run('insert into headrace_member (name, has) values (?, ?) on conflict (name) do update set has = excluded.has')
         .run(name, batch)
     // SQLite empties a whole table without looking at its rows.
-    if (this.#found.every((name) => batches.has(name))) this.#file.run('delete from headrace_redo').run()
+    if (this.#namesAtOpen.every((name) => batches.has(name))) this.#file.run('delete from headrace_redo').run()
     else for (const name of batches.keys()) this.#file.run('delete from headrace_redo where name = ?').run(name)
     this.#file.afterCommit(() => {
       this.bytes = 0

@@ -11,7 +11,7 @@
 import { isUtf8 } from 'node:buffer'
 import { fieldOf } from '../../../std/errors/thrown.ts'
 import type { TableChanges, Value, Values } from './changeset.ts'
-import { type Prepare, RowsAside, storedTable } from './stored-table.ts'
+import { type Prepare, RowStash, storedTable } from './stored-table.ts'
 
 type Parameter = null | string | number | bigint | Uint8Array
 
@@ -30,23 +30,23 @@ function replayTable(prepare: Prepare, { table: name, isKey, changes }: TableCha
   if (table.columns.length < isKey.length) return false
   const columns = table.columns.slice(0, isKey.length)
   // A key is always given. Its expression must not mention the row, or SQLite could not use the index.
-  const given = columns.map((column, index) => valueSql(index, isKey[index] ? 'null' : `t.${column}`))
-  const row = `${table.target} as t where (${columns}) is (${given})`
+  const oldValues = columns.map((column, index) => valueSql(index, isKey[index] ? 'null' : `t.${column}`))
+  const row = `${table.target} as t where (${columns}) is (${oldValues})`
   const next = table.columns.map((column, index) =>
     index < columns.length ? valueSql(columns.length + index, `t.${column}`) : `t.${column}`,
   )
-  const updated = new RowsAside(prepare, table, 'replay')
-  const setAside = updated.copy(row, { values: next })
+  const updated = new RowStash(prepare, table, 'replay')
+  const stashRow = updated.copy(row, { values: next })
   const remove = prepare(`delete from ${row}`)
   const insert = prepare(`insert or abort into ${table.target} (${columns}) values (${columns.map((_, index) => valueSql(index, 'null'))})`)
 
   for (const { before, after } of changes) {
     if (before === null) continue
     const old = parametersOf(before)
-    if (after !== null) setAside.run(...old, ...parametersOf(after))
+    if (after !== null) stashRow.run(...old, ...parametersOf(after))
     if (Number(remove.run(...old).changes) !== 1 && !hasWholeRealKey(before, isKey)) return false
   }
-  updated.putBack('abort')
+  updated.restore('abort')
   for (const { before, after } of changes) {
     if (before !== null || after === null) continue
     const values = parametersOf(after)

@@ -5,7 +5,7 @@
  * end of the batch, each table gets a JSONB list of `[rowid, ...key]` for these rows.
  */
 import type { AppFile } from '../file.ts'
-import { type Prepare, RowsAside, rowidNames, type StoredTable, storedTable } from './stored-table.ts'
+import { type Prepare, RowStash, rowidNames, type StoredTable, storedTable } from './stored-table.ts'
 
 export class RowidRecorder {
   readonly #file: AppFile
@@ -66,8 +66,8 @@ export function restoreRowids(prepare: Prepare, name: string, list: Uint8Array):
     return `t.${key} = iif(json_type(l.value, ${path}) = 'array', unhex(l.value -> ${path} ->> 0), l.value ->> ${path})`
   })
   const misplaced = `json_each(?) as l cross join ${target} as t on ${matches.join(' and ')} where t.${rowid} <> l.value ->> 0`
-  const aside = new RowsAside(prepare, table, 'replay')
-  aside.copy(misplaced, { rowid: 'l.value ->> 0' }).run(list)
+  const stash = new RowStash(prepare, table, 'replay')
+  stash.copy(misplaced, { rowid: 'l.value ->> 0' }).run(list)
   prepare(`delete from ${target} where ${rowid} in (select t.${rowid} from ${misplaced})`).run(list)
-  aside.putBack('abort')
+  stash.restore('abort')
 }

@@ -3,14 +3,14 @@ import { join } from 'node:path'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import fc from 'fast-check'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
-import { rounds } from '../../../../test/support/sample.ts'
-import { takeSqliteSteps } from '../../../connections/sqlite/migration-steps.ts'
+import { repeatCount } from '../../../../test/support/sample.ts'
+import { runSqliteSteps } from '../../../connections/sqlite/migration-steps.ts'
 import { AppFile } from '../file.ts'
 import { newFolder } from '../test-support/homes.ts'
-import { insertMark } from '../file-marker.ts'
-import { SideFile } from './secondary-file.ts'
+import { insertMarker } from '../file-marker.ts'
+import { SecondaryFile } from './secondary-file.ts'
 import { rowidNames } from './stored-table.ts'
-import { sideTables } from '../tables.ts'
+import { secondaryTables } from '../tables.ts'
 
 /** The statements of one command. A command that is rejected, or that has a failing statement, is rolled back. */
 type Command = { readonly statements: readonly string[]; readonly isRejected: boolean }
@@ -19,19 +19,19 @@ const accepted = (...statements: string[]): Command => ({ statements, isRejected
 
 let files = 0
 
-async function openSide(folder: string, schema: string): Promise<SideFile> {
+async function openSide(folder: string, schema: string): Promise<SecondaryFile> {
   const path = join(folder, `${++files}.sqlite`)
-  const file = new AppFile({ name: 'side', path, schema: null }, { mark: null, reader: null })
+  const file = new AppFile({ name: 'side', path, schema: null }, { marker: null, reader: null })
   await file.open()
   try {
     file.database.exec('pragma synchronous = off')
-    await file.define(schema)
+    await file.applySchema(schema)
     await file.write(() => {
-      takeSqliteSteps(file.database, sideTables, path)
+      runSqliteSteps(file.database, secondaryTables, path)
       const none = { position: null, openMs: null, open: null, tried: null, queue: null }
-      insertMark(file, { home: 'home', name: 'side', epoch: 1, batch: 1, moved: 0, ...none })
+      insertMarker(file, { home: 'home', name: 'side', epoch: 1, batch: 1, moved: 0, ...none })
     })
-    const side = new SideFile(file)
+    const side = new SecondaryFile(file)
     side.checkTables()
     return side
   } catch (error) {
@@ -63,8 +63,8 @@ function dump(database: DatabaseSyncInstance): Record<string, unknown[]> {
   const contents = tables.map(({ name, type, wr }) => {
     const columns = all('select name from pragma_table_xinfo(?)', name).map((column) => `"${column.name}"`)
     const values = [...(type === 'table' && wr === 0 ? ['oid'] : []), ...columns]
-    const shown = values.map((value) => `quote(${value}) || iif(typeof(${value}) = 'text', hex(${value}), '')`)
-    return [name, all(`select ${shown.join(" || ' ' || ")} as row from "${name}" order by 1`).map(({ row }) => row)]
+    const expressions = values.map((value) => `quote(${value}) || iif(typeof(${value}) = 'text', hex(${value}), '')`)
+    return [name, all(`select ${expressions.join(" || ' ' || ")} as row from "${name}" order by 1`).map(({ row }) => row)]
   })
   const schema = all("select sql from sqlite_master where name <> 'headrace_home' order by type, rowid").map(({ sql }) => sql)
   return { ...Object.fromEntries(contents), schema, integrity: all('pragma integrity_check').map((row) => row.integrity_check) }
@@ -103,7 +103,7 @@ async function compare(folder: string, schema: string, batches: readonly (readon
     }
     await redoneAtOnce.redo(log)
     expect(dump(redoneAtOnce.file.database)).toEqual(dump(plain))
-    expect(redoneAtOnce.file.mark?.batch).toBe(live.file.mark?.batch)
+    expect(redoneAtOnce.file.marker?.batch).toBe(live.file.marker?.batch)
   } finally {
     plain.close()
     for (const side of [live, redone, redoneAtOnce]) side.file.close()
@@ -174,13 +174,13 @@ describe('redo reproduces', () => {
   })
 })
 
-async function sideWith(schema: string): Promise<SideFile> {
+async function sideWith(schema: string): Promise<SecondaryFile> {
   const side = await openSide(newFolder(), schema)
   onTestFinished(() => side.file.close())
   return side
 }
 
-async function redoOf(side: SideFile, sql: string): Promise<Uint8Array> {
+async function redoOf(side: SecondaryFile, sql: string): Promise<Uint8Array> {
   await side.begin()
   side.file.database.exec(sql)
   return side.prepare(2) as Uint8Array
@@ -401,6 +401,6 @@ test('redo reproduces a file of any schema after any batches', async () => {
   const batches = fc.array(fc.array(command, { minLength: 1, maxLength: 12, size: 'max' }), { minLength: 1, maxLength: 4 })
   await fc.assert(
     fc.asyncProperty(table('one'), table('two'), batches, (one, two, all) => compare(folder, one + two, all)),
-    { numRuns: rounds({ some: 30, all: 3_000 }) },
+    { numRuns: repeatCount({ some: 30, all: 3_000 }) },
   )
 }, 600_000)

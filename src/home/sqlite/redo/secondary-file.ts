@@ -14,8 +14,8 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import { insertsIn, readChangeset, withInserts } from './changeset.ts'
 import { type Counters, changedCounters, counterTable, readCounters, restoreCounters } from './autoincrement.ts'
 import type { AppFile } from '../file.ts'
-import { KeylessRows } from './null-keys.ts'
-import { moveMark } from '../file-marker.ts'
+import { NullKeyGuard } from './null-keys.ts'
+import { updateMarker } from '../file-marker.ts'
 import type { Redo } from './redo-log.ts'
 import { replay } from './replay.ts'
 import { refuseAutomerge, refuseForeignIndexes, refuseUnreplayable, schemaChanged, statTables } from './replayable.ts'
@@ -29,14 +29,14 @@ import { type Prepare, quoted } from './stored-table.ts'
 const numbersTable = 'headrace_numbers'
 
 /** Where a file that has no mark of home says how far it is. What the changes have of that table is left out. */
-interface OtherMark {
+interface LegacyMarker {
   readonly table: string
   move(batch: number): unknown
 }
 
-export class SideFile {
+export class SecondaryFile {
   readonly file: AppFile
-  readonly #keyless: KeylessRows
+  readonly #nullKeys: NullKeyGuard
   readonly #rowids: RowidRecorder
   readonly #prepare: Prepare = (text) => this.file.run(text)
   #statTables: readonly string[] = []
@@ -47,14 +47,14 @@ export class SideFile {
 
   constructor(file: AppFile) {
     this.file = file
-    this.#keyless = new KeylessRows(file)
+    this.#nullKeys = new NullKeyGuard(file)
     this.#rowids = new RowidRecorder(file)
   }
 
   /** `waitMs`: for other programs that write to the file. */
   async begin(waitMs?: number): Promise<void> {
     await this.file.begin(waitMs)
-    while (this.#schemaVersion !== this.#schemaNow) {
+    while (this.#schemaVersion !== this.#currentSchemaVersion) {
       this.file.rollback()
       this.checkTables()
       await this.file.begin()
@@ -65,16 +65,16 @@ export class SideFile {
 
   /** Takes what the batch has changed, and moves the mark; null when nothing was changed. Throws 'table-without-key' and 'statement-refused'. */
   prepare(batch: number): Uint8Array | null {
-    this.#keyless.refuse()
+    this.#nullKeys.check()
     refuseAutomerge(this.file, this.#statTables, 'statement-refused')
-    if (this.#schemaNow !== this.#schemaVersion) throw schemaChanged(this.file)
+    if (this.#currentSchemaVersion !== this.#schemaVersion) throw schemaChanged(this.file)
     const rows = this.#session?.changeset() ?? new Uint8Array()
     this.#endSession()
     const numbers = this.#rowids.take()
     const counters = this.#hasCounters ? changedCounters(this.#countersBefore, readCounters(this.#prepare)) : []
     if (rows.length === 0 && numbers.size === 0 && counters.length === 0) return null
     if (this.#hasCounters) numbers.set(counterTable, Buffer.from(JSON.stringify(counters)))
-    moveMark(this.file, { batch })
+    updateMarker(this.file, { batch })
     return withInserts(rows, numbersTable, numbers)
   }
 
@@ -90,7 +90,7 @@ export class SideFile {
    * Triggers, foreign keys and checks are off meanwhile. They did their work when
    * the batches ran, and the changes include their effects.
    */
-  async redo(batches: readonly Omit<Redo, 'name'>[], mark?: OtherMark): Promise<void> {
+  async redo(batches: readonly Omit<Redo, 'name'>[], marker?: LegacyMarker): Promise<void> {
     const last = batches.at(-1)
     if (last === undefined) return
     const { database, name } = this.file
@@ -101,9 +101,9 @@ export class SideFile {
       await this.file.begin()
       const triggers = this.#prepare("select name, sql from sqlite_master where type = 'trigger'").all() as { name: string; sql: string }[]
       for (const trigger of triggers) database.exec(`drop trigger ${quoted(trigger.name)}`)
-      for (const each of batches) this.#replay(each, mark)
-      if (mark === undefined) moveMark(this.file, { batch: last.batch })
-      else mark.move(last.batch)
+      for (const each of batches) this.#replay(each, marker)
+      if (marker === undefined) updateMarker(this.file, { batch: last.batch })
+      else marker.move(last.batch)
       for (const { sql } of triggers) database.exec(sql)
       this.file.commit()
     } catch (error) {
@@ -116,11 +116,11 @@ export class SideFile {
     }
   }
 
-  #replay({ changes, batch }: Omit<Redo, 'name'>, mark?: OtherMark): void {
+  #replay({ changes, batch }: Omit<Redo, 'name'>, marker?: LegacyMarker): void {
     const prepare = this.#prepare
     const sections = readChangeset(changes)
     // A session also records the planner's statistics, in a form of their own.
-    const tables = sections.filter(({ table }) => ![numbersTable, 'sqlite_stat1', mark?.table].includes(table))
+    const tables = sections.filter(({ table }) => ![numbersTable, 'sqlite_stat1', marker?.table].includes(table))
     const numbers = insertsIn(sections, numbersTable)
     const apply = (): boolean => {
       const counters = numbers.has(counterTable) ? readCounters(prepare) : []
@@ -131,7 +131,7 @@ export class SideFile {
       }
       return true
     }
-    if (apply() || this.#keyless.giveWay(prepare, apply)) return
+    if (apply() || this.#nullKeys.applyWithoutNullKeys(prepare, apply)) return
     const { name, path } = this.file
     throw new HeadraceError(
       'data-diverged',
@@ -145,14 +145,14 @@ export class SideFile {
    * would remove the temporary triggers. Throws 'table-without-key', 'constraint-deferred' and 'database-unfit'.
    */
   checkTables(): void {
-    const version = this.#schemaNow
+    const version = this.#currentSchemaVersion
     refuseUnreplayable(this.file)
     this.#statTables = statTables(this.file)
     refuseAutomerge(this.file, this.#statTables, 'database-unfit')
     this.#stopWatching()
     this.#hasCounters = this.file.run('select 1 from sqlite_master where name = ?').get(counterTable) !== undefined
     refuseForeignIndexes(this.file)
-    this.#keyless.watch()
+    this.#nullKeys.watch()
     this.#rowids.watch(this.#prepare)
     this.#schemaVersion = version
   }
@@ -171,7 +171,7 @@ export class SideFile {
     }
   }
 
-  get #schemaNow(): number {
+  get #currentSchemaVersion(): number {
     return (this.file.run('pragma schema_version').get() as { schema_version: number }).schema_version
   }
 

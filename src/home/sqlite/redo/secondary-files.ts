@@ -10,128 +10,128 @@
  */
 import { crashPoint } from '../../../std/crash-point.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { markedAway } from '../../batch-failures.ts'
-import { type AppFile, isFull, ownError } from '../file.ts'
-import type { Mark } from '../file-marker.ts'
-import type { SideFile } from './secondary-file.ts'
+import { tagUnavailable } from '../../batch-failures.ts'
+import { type AppFile, isDiskFull, internalSqlError } from '../file.ts'
+import type { FileMarker } from '../file-marker.ts'
+import type { SecondaryFile } from './secondary-file.ts'
 import type { Redo, RedoLog } from './redo-log.ts'
 
 /** A file that is away is not waited for so long after the last try; later for a moment, as its lock may be another one. In milliseconds. */
 const sameLockMs = 1_000
-const awayWaitMs = 100
+const lockedWaitMs = 100
 
-export class SideFiles {
-  readonly #sides: ReadonlyMap<string, SideFile>
+export class SecondaryFiles {
+  readonly #secondaries: ReadonlyMap<string, SecondaryFile>
   readonly #redo: RedoLog
   /** Those that home has decided a batch for that they could not take. */
-  readonly #behind = new Set<SideFile>()
+  readonly #behind = new Set<SecondaryFile>()
   /** Those that were locked when a batch last wanted them, and when that was. */
-  readonly #away = new Map<SideFile, number>()
+  readonly #lockedAt = new Map<SecondaryFile, number>()
 
-  constructor(sides: ReadonlyMap<string, SideFile>, redo: RedoLog) {
-    this.#sides = sides
+  constructor(secondaries: ReadonlyMap<string, SecondaryFile>, redo: RedoLog) {
+    this.#secondaries = secondaries
     this.#redo = redo
   }
 
   get files(): AppFile[] {
-    return [...this.#sides.values()].map(({ file }) => file)
+    return [...this.#secondaries.values()].map(({ file }) => file)
   }
 
   /** Begins on these databases, in one order always. */
-  async begin(names: readonly string[]): Promise<SideBatch> {
-    const begun: SideFile[] = []
+  async begin(names: readonly string[]): Promise<SecondaryBatch> {
+    const begun: SecondaryFile[] = []
     try {
       for (const name of [...names].sort()) {
-        const side = this.#sides.get(name)
-        if (side === undefined) throw new HeadraceError('internal', `There is no SQLite database '${name}' in this app.`)
-        if (this.#behind.has(side)) await this.#catchUp(side)
-        begun.push(side)
-        await this.#begin(side)
+        const secondary = this.#secondaries.get(name)
+        if (secondary === undefined) throw new HeadraceError('internal', `There is no SQLite database '${name}' in this app.`)
+        if (this.#behind.has(secondary)) await this.#catchUp(secondary)
+        begun.push(secondary)
+        await this.#begin(secondary)
       }
-      return new SideBatch(begun, this.#behind)
+      return new SecondaryBatch(begun, this.#behind)
     } catch (error) {
-      for (const side of begun) side.abort()
+      for (const secondary of begun) secondary.abort()
       throw error
     }
   }
 
   /** Applies what the files lack. True when none lacks anything. Throws 'disk-full' while there is no room. */
   async catchUp(): Promise<boolean> {
-    for (const side of this.#behind) await this.#catchUp(side)
+    for (const secondary of this.#behind) await this.#catchUp(secondary)
     return this.#behind.size === 0
   }
 
   /** Brings every file to disk. Returns the batch that each has, or null when a reader or a full disk does not let it. */
-  move(): Map<string, number> | null {
-    const has = new Map<string, number>()
-    for (const side of this.#sides.values()) {
-      if (this.#behind.has(side) || !side.file.checkpoint()) return null
-      side.file.mustBeThere()
-      has.set(side.file.name, (side.file.mark as Mark).batch)
+  checkpoint(): Map<string, number> | null {
+    const batches = new Map<string, number>()
+    for (const secondary of this.#secondaries.values()) {
+      if (this.#behind.has(secondary) || !secondary.file.checkpoint()) return null
+      secondary.file.assertNotReplaced()
+      batches.set(secondary.file.name, (secondary.file.marker as FileMarker).batch)
     }
-    return has
+    return batches
   }
 
-  async #begin(side: SideFile): Promise<void> {
-    const lockedAt = this.#away.get(side)
-    this.#away.delete(side)
+  async #begin(secondary: SecondaryFile): Promise<void> {
+    const lockedAt = this.#lockedAt.get(secondary)
+    this.#lockedAt.delete(secondary)
     try {
-      await side.begin(lockedAt === undefined ? undefined : performance.now() - lockedAt < sameLockMs ? 0 : awayWaitMs)
+      await secondary.begin(lockedAt === undefined ? undefined : performance.now() - lockedAt < sameLockMs ? 0 : lockedWaitMs)
     } catch (error) {
       if (!HeadraceError.is(error) || error.code !== 'sql-busy') throw error
-      this.#away.set(side, performance.now())
-      throw markedAway(side.file.name, error)
+      this.#lockedAt.set(secondary, performance.now())
+      throw tagUnavailable(secondary.file.name, error)
     }
   }
 
-  async #catchUp(side: SideFile): Promise<void> {
-    await side.redo(this.#redo.after(side.file.name, (side.file.mark as Mark).batch))
-    this.#behind.delete(side)
+  async #catchUp(secondary: SecondaryFile): Promise<void> {
+    await secondary.redo(this.#redo.after(secondary.file.name, (secondary.file.marker as FileMarker).batch))
+    this.#behind.delete(secondary)
   }
 }
 
 /** The files of one batch. */
-export class SideBatch {
-  readonly #sides: readonly SideFile[]
-  readonly #behind: Set<SideFile>
-  #changed: readonly SideFile[] = []
+export class SecondaryBatch {
+  readonly #secondaries: readonly SecondaryFile[]
+  readonly #behind: Set<SecondaryFile>
+  #changed: readonly SecondaryFile[] = []
 
-  constructor(sides: readonly SideFile[], behind: Set<SideFile>) {
-    this.#sides = sides
+  constructor(secondaries: readonly SecondaryFile[], behind: Set<SecondaryFile>) {
+    this.#secondaries = secondaries
     this.#behind = behind
   }
 
   get files(): AppFile[] {
-    return this.#sides.map(({ file }) => file)
+    return this.#secondaries.map(({ file }) => file)
   }
 
   /** What home must keep in its commit. */
   prepare(batch: number): Redo[] {
-    const redo = this.#sides.map((side) => ({ batch, name: side.file.name, changes: side.prepare(batch) }))
-    this.#changed = this.#sides.filter((_, index) => redo[index]?.changes !== null)
+    const redo = this.#secondaries.map((secondary) => ({ batch, name: secondary.file.name, changes: secondary.prepare(batch) }))
+    this.#changed = this.#secondaries.filter((_, index) => redo[index]?.changes !== null)
     return redo.filter((each): each is Redo => each.changes !== null)
   }
 
   /** After home has decided. True when every file shows the batch; false when one is behind. Throws what ends home: it has the redo. */
   commit(): boolean {
     let failure: HeadraceError | null = null
-    let shown = true
-    for (const side of this.#sides) {
-      if (!this.#changed.includes(side) || failure !== null) {
-        side.abort()
+    let isVisible = true
+    for (const secondary of this.#secondaries) {
+      if (!this.#changed.includes(secondary) || failure !== null) {
+        secondary.abort()
         continue
       }
-      if (side !== this.#changed[0]) crashPoint('commit.between-files')
+      if (secondary !== this.#changed[0]) crashPoint('commit.between-files')
       try {
-        side.file.commit()
+        secondary.file.commit()
       } catch (error) {
-        side.abort()
-        this.#behind.add(side)
-        shown = false
-        if (!isFull(error)) failure = ownError(side.file.name, error)
+        secondary.abort()
+        this.#behind.add(secondary)
+        isVisible = false
+        if (!isDiskFull(error)) failure = internalSqlError(secondary.file.name, error)
       }
     }
-    if (failure === null) return shown
+    if (failure === null) return isVisible
     throw new HeadraceError(
       'storage-failed',
       `A decided batch could not be committed to a file: ${failure.message} The batch is stored in home. Restart the node to complete the batch.`,
@@ -140,6 +140,6 @@ export class SideBatch {
   }
 
   abort(): void {
-    for (const side of this.#sides) side.abort()
+    for (const secondary of this.#secondaries) secondary.abort()
   }
 }

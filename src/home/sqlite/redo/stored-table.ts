@@ -46,7 +46,7 @@ export function storedTable(prepare: Prepare, name: string): StoredTable {
 }
 
 /** A temporary table that holds rows of a stored table. Its columns have no affinity, so every value stays as it is. */
-export class RowsAside {
+export class RowStash {
   readonly #prepare: Prepare
   readonly #table: StoredTable
   readonly #name: string
@@ -69,7 +69,7 @@ export class RowsAside {
   }
 
   /** Moves the rows into the stored table. A row gets a new rowid only if another program has taken its own. */
-  putBack(onConflict: 'abort' | 'ignore'): void {
+  restore(onConflict: 'abort' | 'ignore'): void {
     const { target, columns, rowid } = this.#table
     const statements =
       rowid === null

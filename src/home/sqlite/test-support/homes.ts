@@ -20,7 +20,7 @@ export function newFolder(): string {
   return folder
 }
 
-function optionsOf(dataDir: string, names: readonly string[], given: Partial<HomeOptions> = {}): HomeOptions {
+function optionsOf(dataDir: string, names: readonly string[], overrides: Partial<HomeOptions> = {}): HomeOptions {
   return {
     app: 'unit',
     dataDir,
@@ -30,13 +30,13 @@ function optionsOf(dataDir: string, names: readonly string[], given: Partial<Hom
     statementTimeoutMs: 5_000,
     outcomeRetentionMs: 86_400_000,
     queue: { name: null, leave: false },
-    ...given,
+    ...overrides,
   }
 }
 
 /** Opens home in the first of these files; it is closed when the test has ended. */
-export async function openOn(dataDir: string, names: readonly string[], given?: Partial<HomeOptions>): Promise<Home> {
-  const home = await openHome(optionsOf(dataDir, names, given))
+export async function openOn(dataDir: string, names: readonly string[], overrides?: Partial<HomeOptions>): Promise<Home> {
+  const home = await openHome(optionsOf(dataDir, names, overrides))
   onTestFinished(() => home.close().catch(() => undefined))
   return home
 }
@@ -46,11 +46,11 @@ export async function put(home: Home, names: readonly string[], number: number):
   const { id } = entryOf(number)
   const batch = await home.begin(names, [id])
   for (const name of names) await batch.database(name).insertMany('item', [{ id, n: number, note: null }])
-  await (await batch.commit(recordOf({ position: number, outcomes: [outcomeOf(entryOf(number))] }))).shown
+  await (await batch.commit(recordOf({ position: number, outcomes: [outcomeOf(entryOf(number))] }))).visible
 }
 
 /** What a process that is killed now would leave. */
-export function killed(dataDir: string): string {
+export function copyAsIfKilled(dataDir: string): string {
   const copy = newFolder()
   cpSync(dataDir, copy, { recursive: true, filter: (path) => !path.endsWith('.lock') && !path.endsWith('-shm') })
   return copy

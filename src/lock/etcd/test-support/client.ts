@@ -1,14 +1,14 @@
 /** A client of locks on etcd by hand, which notes what is pushed to it. Its acquisitions have numbers. */
-import { type LockAnswer, type LockEnd, type LockEngine, type LockRequest, wholeLimit } from '../../contract.ts'
+import { type LockAnswer, type LockEnd, type LockEngine, type LockRequest, readWriteLimit } from '../../contract.ts'
 import { onFinished } from '../../../../test/support/concurrent.ts'
 import { type EtcdLocksOptions, etcdLocks } from '../engine.ts'
 
 export interface Client {
   readonly engine: LockEngine
   /** Ids that were granted, and 'gap'. */
-  readonly heard: readonly string[]
+  readonly received: readonly string[]
   id(number: number): string
-  take(key: string, number: number, request?: Partial<LockRequest>): Promise<LockAnswer>
+  acquire(key: string, number: number, request?: Partial<LockRequest>): Promise<LockAnswer>
   release(key: string, number: number): Promise<LockEnd>
 }
 
@@ -16,15 +16,15 @@ export interface Client {
 export function clientAt(url: string, options: EtcdLocksOptions = {}): Client {
   const engine = etcdLocks({ url, timeoutMs: 20_000, clientTtlMs: 60_000, ...options })
   onFinished(() => engine.close())
-  const heard: string[] = []
-  engine.listen({ granted: (id) => heard.push(id), broken: () => {}, gap: () => heard.push('gap') })
+  const received: string[] = []
+  engine.listen({ granted: (id) => received.push(id), broken: () => {}, gap: () => received.push('gap') })
   const id = (number: number): string => `${engine.client}/${number}`
-  const usual = { permits: wholeLimit, limit: wholeLimit, ttlMs: 120_000, waitMs: 120_000, tokenFloor: 0 }
+  const defaults = { permits: readWriteLimit, limit: readWriteLimit, ttlMs: 120_000, waitMs: 120_000, tokenFloor: 0 }
   return {
     engine,
-    heard,
+    received,
     id,
-    take: (key, number, request) => engine.acquire({ key, id: id(number), ...usual, ...request }),
+    acquire: (key, number, request) => engine.acquire({ key, id: id(number), ...defaults, ...request }),
     release: (key, number) => engine.release(key, id(number)),
   }
 }

@@ -1,7 +1,7 @@
 /** What commands with `tables` guarantee on every engine. */
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { errorOf, heard, started, temporaryFolder } from '../../../../test/support/apps.ts'
+import { errorOf, collectEvents, startForTest, temporaryFolder } from '../../../../test/support/apps.ts'
 import { type Engine, openDatabase, type Step, startSteps } from '../../../../test/support/tables.ts'
 import { accept, defineApp, query, reject, table } from '../../../index.ts'
 
@@ -22,7 +22,7 @@ export const count: Step = async ({ item }) => {
 
 export async function startItems(engine: Engine, more = '', options: Parameters<typeof startSteps>[1] = {}) {
   const database = await openDatabase(engine, `${items}${more === '' ? '' : `; ${more}`}`)
-  const values = async () => (await database.other('select n from item order by id')).map(({ n }) => n)
+  const values = async () => (await database.runExternal('select n from item order by id')).map(({ n }) => n)
   return { ...database, values, ...(await startSteps({ item: table<Item>(database.handle, 'item').key('id') }, options)) }
 }
 
@@ -53,7 +53,7 @@ export function tablesOn(engine: Engine): void {
     })
 
     it('gets ids that no other command and no row has', async () => {
-      const { handle, other } = await openDatabase(engine, `create table if not exists line (id ${counter} primary key, n integer)`)
+      const { handle, runExternal } = await openDatabase(engine, `create table if not exists line (id ${counter} primary key, n integer)`)
       const lines = table<{ id: number; n: number }>(handle, 'line')
       const shop = await startSteps({ line: lines.key('id'), appended: lines })
       const two: Step = async ({ line }) => {
@@ -64,11 +64,11 @@ export function tablesOn(engine: Engine): void {
       const append: Step = ({ appended }) => appended.insert({ n: 2 })
       const ids = (await shop[form](two, append, two, two, append)).flat().filter((id) => id !== null)
       expect(new Set(ids).size).toBe(6)
-      expect(await other('select n from line')).toHaveLength(8)
+      expect(await runExternal('select n from line')).toHaveLength(8)
     })
 
     it('deletes by a key of several columns', async () => {
-      const { handle, other } = await openDatabase(
+      const { handle, runExternal } = await openDatabase(
         engine,
         'create table if not exists pair (a integer not null, b varchar(9) not null, primary key (a, b))',
       )
@@ -88,7 +88,7 @@ export function tablesOn(engine: Engine): void {
               pair.delete(key),
         ),
       )
-      expect(await other('select * from pair')).toEqual([{ a: 1, b: 'x' }])
+      expect(await runExternal('select * from pair')).toEqual([{ a: 1, b: 'x' }])
     })
 
     it('is rejected by the code of a constraint, and the others go on', async () => {
@@ -138,9 +138,9 @@ export function tablesOn(engine: Engine): void {
   it('does not trust a hot row that another program has changed since the last batch', async () => {
     const shop = await startItems(engine)
     await shop.batch(count, count)
-    await shop.other('update item set n = 10 where id = 1')
+    await shop.runExternal('update item set n = 10 where id = 1')
     expect(await shop.batch(count, count)).toEqual([10, 11])
-    await shop.other('delete from item where id = 1')
+    await shop.runExternal('delete from item where id = 1')
     expect(await shop.batch(async ({ item }) => accept(await item.get(1)))).toEqual([null])
   })
 
@@ -166,7 +166,7 @@ export function tablesOn(engine: Engine): void {
       'create table if not exists sums (id integer primary key not null, n integer, twice integer generated always as (n * 2) stored)',
     )
     const shop = await startSteps({ sums: table<{ id: number }>(handle, 'sums').key('id') })
-    const look =
+    const read =
       (id: number): Step =>
       async ({ sums }) =>
         accept(await sums.get(id))
@@ -177,39 +177,39 @@ export function tablesOn(engine: Engine): void {
     const both =
       (id: number): Step =>
       (tables) =>
-        put(id)(tables, null) ?? look(id)(tables, null)
+        put(id)(tables, null) ?? read(id)(tables, null)
     const row = (id: number) => ({ id, n: id, twice: 2 * id })
-    expect(await shop.batch(put(1), look(1), both(2), look(2), both(3))).toEqual([null, row(1), row(2), row(2), row(3)])
+    expect(await shop.batch(put(1), read(1), both(2), read(2), both(3))).toEqual([null, row(1), row(2), row(2), row(3)])
   })
 
   it('notices a new column and a new trigger in the next batch', async () => {
     const shop = await startItems(engine, 'create table if not exists audit (n integer)')
     await shop.batch(count)
-    await shop.other('alter table item add column extra integer')
+    await shop.runExternal('alter table item add column extra integer')
     expect(await shop.batch(({ item }) => item.update(2, { extra: 1 }))).toEqual([null])
     if (engine === 'postgres')
-      await shop.other(
+      await shop.runExternal(
         'create function audit() returns trigger language plpgsql as $$ begin insert into audit values (new.n); return new; end $$',
       )
     const body = engine === 'postgres' ? 'execute function audit()' : 'begin insert into audit values (new.n); end'
-    await shop.other(`create trigger audit after update on item for each row ${body}`)
+    await shop.runExternal(`create trigger audit after update on item for each row ${body}`)
     const set =
       (n: number): Step =>
       ({ item }) =>
         item.update(1, { n })
     await shop.batch(set(5), set(6), set(7))
-    expect(await shop.other('select n from audit order by n')).toEqual([{ n: 5 }, { n: 6 }, { n: 7 }])
+    expect(await shop.runExternal('select n from audit order by n')).toEqual([{ n: 5 }, { n: 6 }, { n: 7 }])
   })
 
   it('fails only the commands of a key that is no longer unique, until it is again', async () => {
-    const { handle, other } = await openDatabase(engine, `${items}; create unique index item_n on item (id, n)`)
+    const { handle, runExternal } = await openDatabase(engine, `${items}; create unique index item_n on item (id, n)`)
     const shop = await startSteps({ item: table<Item>(handle, 'item').key('id', 'n') })
-    const look: Step = async ({ item }) => accept((await item.get({ id: 1, n: 0 })).tag)
-    expect(await shop.batch(look)).toEqual(['a'])
-    await other(`drop index item_n${engine === 'mariadb' ? ' on item' : ''}`)
-    expect(await shop.batch(look)).toEqual([expect.stringMatching(/^table-invalid: .*no primary key or unique index on exactly \(id, n\)/)])
-    await other('create unique index item_n on item (n, id)')
-    expect(await shop.batch(look)).toEqual(['a'])
+    const read: Step = async ({ item }) => accept((await item.get({ id: 1, n: 0 })).tag)
+    expect(await shop.batch(read)).toEqual(['a'])
+    await runExternal(`drop index item_n${engine === 'mariadb' ? ' on item' : ''}`)
+    expect(await shop.batch(read)).toEqual([expect.stringMatching(/^table-invalid: .*no primary key or unique index on exactly \(id, n\)/)])
+    await runExternal('create unique index item_n on item (n, id)')
+    expect(await shop.batch(read)).toEqual(['a'])
   })
 
   it('names every misdeclared table at the start', async () => {
@@ -227,7 +227,7 @@ export function tablesOn(engine: Engine): void {
 
   it('lets a query get and find rows, next to its own SQL', async () => {
     const { handle } = await openDatabase(engine, items)
-    const look = query('look', {
+    const readItems = query('look', {
       input: z.object({}),
       tables: { item: table<Item>(handle, 'item').key('id') },
       databases: { shop: handle },
@@ -238,14 +238,14 @@ export function tablesOn(engine: Engine): void {
         await shop.sql`select id from item where id = 1`,
       ],
     })
-    const app = await started(defineApp({ name: 'look', dataDir: temporaryFolder(), commands: [], queries: [look] }))
-    expect(await app.query(look, {})).toEqual([{ id: 3, n: 0, tag: 'b' }, null, [1, 2], [{ id: 1 }]])
+    const app = await startForTest(defineApp({ name: 'look', dataDir: temporaryFolder(), commands: [], queries: [readItems] }))
+    expect(await app.query(readItems, {})).toEqual([{ id: 3, n: 0, tag: 'b' }, null, [1, 2], [{ id: 1 }]])
   })
 
   it('changes the tables of two databases together or not at all', async () => {
     const [here, there] = [await openDatabase('sqlite', items, 'here'), await openDatabase(engine, items, 'there')]
     const shop = await startSteps({ item: table<Item>(here.handle, 'item').key('id'), far: table<Item>(there.handle, 'item').key('id') })
-    const batches = heard('headrace:batch')
+    const batches = collectEvents('headrace:batch')
     const move =
       (id: number): Step =>
       async ({ item, far }) => {
@@ -255,9 +255,8 @@ export function tablesOn(engine: Engine): void {
       }
     expect(await shop.batch(move(4), move(2), move(5))).toEqual([null, expect.stringMatching(/^sql-failed/), null])
     expect(batches.map(({ commands }) => commands)).toEqual([3])
-    expect([await here.other('select n from item where id = 1'), await there.other('select n from item where id = 1')]).toEqual([
-      [{ n: -2 }],
-      [{ n: 3 }],
-    ])
+    expect([await here.runExternal('select n from item where id = 1'), await there.runExternal('select n from item where id = 1')]).toEqual(
+      [[{ n: -2 }], [{ n: 3 }]],
+    )
   })
 }

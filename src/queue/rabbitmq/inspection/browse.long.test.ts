@@ -8,7 +8,7 @@ import type { NewMessage, QueueLease, QueueTopic } from '../../contract.ts'
 import { browse } from './browse.ts'
 import { withChannel } from '../channel-calls.ts'
 import type { DeadLettersHost } from '../dead-letters.ts'
-import { intakeName, waitName } from '../topology.ts'
+import { intakeName, delayQueueName } from '../topology.ts'
 import { idOf } from '../message-format.ts'
 
 const missing = serverMissing('rabbitmq')
@@ -74,7 +74,7 @@ describe.skipIf(missing !== null)(`a look into RabbitMQ${missing === null ? '' :
   it('leaves the order of the intake, also to one that moved nothing before it ended', ({ expect }) =>
     withTopic('intake', async (topic) => {
       const ids = idsUpTo(1_100)
-      await topic.keep(
+      await topic.sendConfirmed(
         ids.map((messageId) => ({
           exchange: '',
           routingKey: intakeName('intake'),
@@ -100,7 +100,7 @@ describe.skipIf(missing !== null)(`a look into RabbitMQ${missing === null ? '' :
       const dueAt = Date.now() + 60_000
       await topic.append(ids.map((id) => message(id, dueAt)))
       expect(await topic.cancel(ids.filter(isGone))).toBe(200)
-      const waiting = await browse(topic, waitName('delayed', 10_000), async (messages) => messages.map((raw) => idOf(raw)))
+      const waiting = await browse(topic, delayQueueName('delayed', 10_000), async (messages) => messages.map((raw) => idOf(raw)))
       expect(waiting).toEqual(ids.filter((id) => !isGone(id)))
     }))
 })

@@ -12,25 +12,25 @@
 import type { Channel } from 'amqplib'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { checkQueueName, partitionsLimit, topicUnknown } from '../../contract.ts'
-import { answered, stateOf, withChannel } from '../channel-calls.ts'
+import { brokerCall, queueStateOf, withChannel } from '../channel-calls.ts'
 import type { RabbitConnection } from '../connection.ts'
-import type { KnownOptions } from '../options.ts'
+import type { ResolvedOptions } from '../options.ts'
 import {
-  deadName,
+  deadLetterQueueName,
   declareDefinition,
   declaredName,
   definitionName,
   firstFormatName,
   intakeName,
-  messagesName,
-  waitName,
-  waitSteps,
+  partitionQueueName,
+  delayQueueName,
+  delayStepsMs,
 } from '../topology.ts'
 
 /** Throws 'topic-unknown' when one of the groups is not there. */
 export async function findPartitions(
   connection: RabbitConnection,
-  options: KnownOptions,
+  options: ResolvedOptions,
   topic: string,
   groups: readonly string[],
 ): Promise<number> {
@@ -38,15 +38,15 @@ export async function findPartitions(
   let partitions = 0
   for (const group of groups) {
     checkQueueName('group', group)
-    const isThere = (queue: string): Promise<boolean> => hasQueue(connection, options, queue)
-    const last = deadName(topic, group)
-    if (!(await isThere(last)))
+    const isPresent = (queue: string): Promise<boolean> => hasQueue(connection, options, queue)
+    const last = deadLetterQueueName(topic, group)
+    if (!(await isPresent(last)))
       throw new HeadraceError(
         'topic-unknown',
         `RabbitMQ at ${options.target.address} has no topic '${topic}' with the group '${group}': there is no queue '${last}'.`,
         { details: { topic, group } },
       )
-    partitions = Math.max(partitions, await countPartitions((partition) => isThere(messagesName(topic, group, partition))))
+    partitions = Math.max(partitions, await countPartitions((partition) => isPresent(partitionQueueName(topic, group, partition))))
   }
   return partitions
 }
@@ -55,26 +55,26 @@ export async function findPartitions(
  * A topic of the first format has an intake, and no queues for delayed messages. A
  * declaration marks it before it adds those, and a new topic gets its intake after them.
  */
-export async function hasFirstFormat(connection: RabbitConnection, options: KnownOptions, topic: string): Promise<boolean> {
-  const isThere = (queue: string): Promise<boolean> => hasQueue(connection, options, queue)
-  if (!(await isThere(intakeName(topic)))) return false
-  if (!(await isThere(waitName(topic, waitSteps[0] as number)))) return true
+export async function hasFirstFormat(connection: RabbitConnection, options: ResolvedOptions, topic: string): Promise<boolean> {
+  const isPresent = (queue: string): Promise<boolean> => hasQueue(connection, options, queue)
+  if (!(await isPresent(intakeName(topic)))) return false
+  if (!(await isPresent(delayQueueName(topic, delayStepsMs[0] as number)))) return true
   return hasExchange(connection, options, firstFormatName(topic))
 }
 
-export const hasQueue = (connection: RabbitConnection, options: KnownOptions, queue: string): Promise<boolean> =>
-  exists(connection, options, (channel) => stateOf(channel, options, queue))
+export const hasQueue = (connection: RabbitConnection, options: ResolvedOptions, queue: string): Promise<boolean> =>
+  exists(connection, options, (channel) => queueStateOf(channel, options, queue))
 
-export const hasExchange = (connection: RabbitConnection, options: KnownOptions, exchange: string): Promise<boolean> =>
-  exists(connection, options, (channel) => answered(options, `inspecting exchange '${exchange}'`, channel.checkExchange(exchange)))
+export const hasExchange = (connection: RabbitConnection, options: ResolvedOptions, exchange: string): Promise<boolean> =>
+  exists(connection, options, (channel) => brokerCall(options, `inspecting exchange '${exchange}'`, channel.checkExchange(exchange)))
 
-async function declaredPartitions(connection: RabbitConnection, options: KnownOptions, topic: string): Promise<number> {
+async function declaredPartitions(connection: RabbitConnection, options: ResolvedOptions, topic: string): Promise<number> {
   if (!(await hasExchange(connection, options, declaredName(topic)))) throw topicUnknown(topic)
   return definedPartitions(connection, options, topic)
 }
 
 /** Also of a topic that is not complete. */
-export async function definedPartitions(connection: RabbitConnection, options: KnownOptions, topic: string): Promise<number> {
+export async function definedPartitions(connection: RabbitConnection, options: ResolvedOptions, topic: string): Promise<number> {
   if (!(await hasQueue(connection, options, definitionName(topic)))) throw topicUnknown(topic)
   try {
     // No queue can have this number: were it gone by now, none would be made.
@@ -88,26 +88,30 @@ export async function definedPartitions(connection: RabbitConnection, options: K
 }
 
 /** The first number that is not there: doubling finds a bound, halving the number. */
-async function countPartitions(isThere: (partition: number) => Promise<boolean>): Promise<number> {
-  let there = 0
+async function countPartitions(isPresent: (partition: number) => Promise<boolean>): Promise<number> {
+  let present = 0
   let missing = 1
-  while (missing <= partitionsLimit && (await isThere(missing - 1))) {
-    there = missing
+  while (missing <= partitionsLimit && (await isPresent(missing - 1))) {
+    present = missing
     missing *= 2
   }
   missing = Math.min(missing, partitionsLimit + 1)
-  while (missing - there > 1) {
-    const middle = Math.floor((there + missing) / 2)
-    if (await isThere(middle - 1)) there = middle
+  while (missing - present > 1) {
+    const middle = Math.floor((present + missing) / 2)
+    if (await isPresent(middle - 1)) present = middle
     else missing = middle
   }
-  return there
+  return present
 }
 
 /** The broker closes the channel of a look at nothing, so each look has its own. */
-async function exists(connection: RabbitConnection, options: KnownOptions, look: (channel: Channel) => Promise<unknown>): Promise<boolean> {
+async function exists(
+  connection: RabbitConnection,
+  options: ResolvedOptions,
+  probe: (channel: Channel) => Promise<unknown>,
+): Promise<boolean> {
   try {
-    await withChannel(connection, options, look)
+    await withChannel(connection, options, probe)
     return true
   } catch (error) {
     if (HeadraceError.is(error) && error.code === 'topic-unknown') return false

@@ -9,11 +9,11 @@
 import type { Channel } from 'amqplib'
 import { backoffMs, pause } from '../../../std/async/backoff.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { answered, type QueueState, stateOf, withChannel } from '../channel-calls.ts'
-import type { TokenHost } from '../leases/lease-token.ts'
+import { brokerCall, type QueueState, queueStateOf, withChannel } from '../channel-calls.ts'
+import type { BrokerContext } from '../leases/lease-token.ts'
 import { definitionName, intakeName } from '../topology.ts'
 
-export interface LookHost extends TokenHost {
+export interface InspectionHost extends BrokerContext {
   readonly name: string
 }
 
@@ -22,24 +22,24 @@ const retryMaxMs = 80
 /** How long a count may stand in, in milliseconds: longer than the broker bears a frozen process by default. */
 const countAgeMsMax = 120_000
 
-const lookers = async ({ name, options }: LookHost, channel: Channel): Promise<number> =>
-  (await stateOf(channel, options, definitionName(name))).consumers
+const countLockHolders = async ({ name, options }: InspectionHost, channel: Channel): Promise<number> =>
+  (await queueStateOf(channel, options, definitionName(name))).consumers
 
 /** Waits up to `timeoutMs` for the turn. `run` may ask for states on its channel. */
-export function withLookTurn<T>(host: LookHost, run: (channel: Channel) => Promise<T>): Promise<T> {
+export function withInspectionLock<T>(host: InspectionHost, run: (channel: Channel) => Promise<T>): Promise<T> {
   const { name, consuming, options } = host
-  const what = `waiting for a turn at '${definitionName(name)}'`
+  const action = `waiting for a turn at '${definitionName(name)}'`
   return withChannel(consuming, options, async (channel) => {
     const deadline = performance.now() + options.timeoutMs
-    for (let tries = 0; performance.now() < deadline; await pause(backoffMs(tries++, retryBaseMs, retryMaxMs))) {
-      if ((await lookers(host, channel)) > 0) continue
-      const { consumerTag } = await answered(
+    for (let attempts = 0; performance.now() < deadline; await pause(backoffMs(attempts++, retryBaseMs, retryMaxMs))) {
+      if ((await countLockHolders(host, channel)) > 0) continue
+      const { consumerTag } = await brokerCall(
         options,
-        what,
+        action,
         channel.consume(definitionName(name), () => {}),
       )
-      if ((await lookers(host, channel)) === 1) return run(channel)
-      await answered(options, what, channel.cancel(consumerTag))
+      if ((await countLockHolders(host, channel)) === 1) return run(channel)
+      await brokerCall(options, action, channel.cancel(consumerTag))
     }
     throw new HeadraceError(
       'engine-timeout',
@@ -49,34 +49,34 @@ export function withLookTurn<T>(host: LookHost, run: (channel: Channel) => Promi
 }
 
 /** How many messages wait in the intake when no look holds them. */
-export async function countIntake(host: LookHost, channel: Channel): Promise<number> {
-  const ask = (on: Channel): Promise<QueueState> => stateOf(on, host.options, intakeName(host.name))
-  const { ready, consumers } = await ask(channel)
+export async function countIntake(host: InspectionHost, channel: Channel): Promise<number> {
+  const readState = (on: Channel): Promise<QueueState> => queueStateOf(on, host.options, intakeName(host.name))
+  const { ready, consumers } = await readState(channel)
   if (consumers === 0) return ready
-  return (await ((await lookers(host, channel)) > 0 ? withLookTurn(host, ask) : ask(channel))).ready
+  return (await ((await countLockHolders(host, channel)) > 0 ? withInspectionLock(host, readState) : readState(channel))).ready
 }
 
 /**
  * Counts queues that are looked into. The broker does not count what a look holds, and
  * admission and metrics cannot wait for its end: they get the number from before it.
  */
-export class CountsBesideLooks {
-  readonly #host: LookHost
+export class InspectionSafeCounts {
+  readonly #host: InspectionHost
   readonly #last = new Map<string, { readonly ready: number; readonly at: number }>()
 
-  constructor(host: LookHost) {
+  constructor(host: InspectionHost) {
     this.#host = host
   }
 
-  async of(channel: Channel, queue: string): Promise<number> {
+  async count(channel: Channel, queue: string): Promise<number> {
     const host = this.#host
-    let state = await stateOf(channel, host.options, queue)
+    let state = await queueStateOf(channel, host.options, queue)
     if (state.consumers > 0) {
       const last = this.#last.get(queue)
       const isRecent = last !== undefined && performance.now() - last.at < countAgeMsMax
       // No look consumes an empty queue.
-      if (isRecent && (await lookers(host, channel)) > 0) return Math.max(last.ready, state.ready, 1)
-      state = await withLookTurn(host, (own) => stateOf(own, host.options, queue))
+      if (isRecent && (await countLockHolders(host, channel)) > 0) return Math.max(last.ready, state.ready, 1)
+      state = await withInspectionLock(host, (lockChannel) => queueStateOf(lockChannel, host.options, queue))
     }
     this.#last.set(queue, { ready: state.ready, at: performance.now() })
     return state.ready

@@ -8,14 +8,14 @@
  */
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { partitionName, type QueueMessage, sharedPartition } from '../../contract.ts'
-import { stateOf, withChannel } from '../channel-calls.ts'
+import { queueStateOf, withChannel } from '../channel-calls.ts'
 import type { RabbitLease } from '../leases/lease.ts'
-import { countIntake, type LookHost } from './inspection-lock.ts'
-import { againName, messagesName } from '../topology.ts'
+import { countIntake, type InspectionHost } from './inspection-lock.ts'
+import { againQueueName, partitionQueueName } from '../topology.ts'
 
 /** `leases` answers those that this process has of the partition. */
 export async function peek(
-  host: LookHost,
+  host: InspectionHost,
   group: string,
   partition: number,
   limit: number,
@@ -30,12 +30,12 @@ export async function peek(
   if (first.length > 0) return first
   return withChannel(consuming, options, async (channel) => {
     const intake = await countIntake(host, channel)
-    const own = await stateOf(channel, options, messagesName(name, group, partition))
-    const again = await stateOf(channel, options, againName(name, group))
-    const depth = own.ready + (partition === sharedPartition ? again.ready : 0)
-    const consumers = Math.max(0, Math.max(own.consumers, partition < 0 ? again.consumers : 0) - leases().length)
-    const come = held()
-    if (come.length > 0 || depth + consumers + intake === 0) return come
+    const partitionState = await queueStateOf(channel, options, partitionQueueName(name, group, partition))
+    const againState = await queueStateOf(channel, options, againQueueName(name, group))
+    const depth = partitionState.ready + (partition === sharedPartition ? againState.ready : 0)
+    const consumers = Math.max(0, Math.max(partitionState.consumers, partition < 0 ? againState.consumers : 0) - leases().length)
+    const arrived = held()
+    if (arrived.length > 0 || depth + consumers + intake === 0) return arrived
     throw new HeadraceError(
       'queue-unsupported',
       `RabbitMQ cannot show messages without taking them. Partition ${partitionName(partition)} of '${name}' has ${depth} waiting for '${group}', in addition to the messages that its consumers in other processes (${consumers}) hold${intake === 0 ? '' : `, and the intake of the topic has ${intake}`}. Use counts, or peek in the process that consumes the partition.`,

@@ -3,30 +3,30 @@ import { connect } from 'amqplib'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { pause } from '../../../std/async/backoff.ts'
 import { deferred } from '../../../std/async/deferred.ts'
-import { within } from '../../../std/async/timeout.ts'
+import { withTimeout } from '../../../std/async/timeout.ts'
 import { type RabbitmqServer, serverMissing, startRabbitmq } from '../../../dev-servers/test-support/servers.ts'
 import { type QueueTopic, sharedPartition } from '../../contract.ts'
 import { trackHeader } from '../../partition.ts'
-import { meddled } from '../../test-support/protocol-proxy.ts'
+import { interceptedUrl } from '../../test-support/protocol-proxy.ts'
 import {
   closeClients,
   declare,
-  granted,
+  acquireLease,
   group,
-  home,
+  keyPartition,
   newClient,
   newTopic,
-  numbered,
+  numberedMessages,
   refusal,
-  takenUpTo,
+  takeMessages,
   upTo,
 } from '../../test-support/rabbitmq-fixture.ts'
 import { statusOf } from '../../status/status.ts'
 import { browse, browseMax } from './browse.ts'
-import { stateOf, withChannel } from '../channel-calls.ts'
+import { queueStateOf, withChannel } from '../channel-calls.ts'
 import type { RabbitmqQueueOptions } from '../options.ts'
 import type { RabbitTopic } from '../topic.ts'
-import { againName, deadName, intakeName, messagesName, statusesName } from '../topology.ts'
+import { againQueueName, deadLetterQueueName, intakeName, partitionQueueName, statusStreamName } from '../topology.ts'
 
 const missing = serverMissing('rabbitmq')
 const keyless = { key: '', partition: sharedPartition }
@@ -42,7 +42,9 @@ describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` 
   const opened = async (name = newTopic(), options: RabbitmqQueueOptions = {}) =>
     (await declare((await newClient(server, options)).engine, name)) as RabbitTopic
   const put = (topic: RabbitTopic, routingKey: string, count: number) =>
-    topic.keep(upTo(count).map((n) => ({ exchange: '', routingKey, content: Buffer.from(String(n)), properties: { messageId: `m-${n}` } })))
+    topic.sendConfirmed(
+      upTo(count).map((n) => ({ exchange: '', routingKey, content: Buffer.from(String(n)), properties: { messageId: `m-${n}` } })),
+    )
   const total = async (topic: QueueTopic, what: 'dead' | 'delayed') =>
     (await topic.counts(group)).reduce((sum, each) => sum + each[what], 0)
   const dead = async (topic: QueueTopic) => (await topic.deadLetters({ group, limit: 1_000 })).map(({ message }) => Number(message.body))
@@ -56,10 +58,15 @@ describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` 
   it('has no message delivered for a peek or a count, nor one of the intake for a list of the delayed', async () => {
     const topic = await opened(newTopic(), { prefetch: 2 })
     const { name } = topic
-    const queues = [messagesName(name, group, home), messagesName(name, group, sharedPartition), deadName(name, group), intakeName(name)]
+    const queues = [
+      partitionQueueName(name, group, keyPartition),
+      partitionQueueName(name, group, sharedPartition),
+      deadLetterQueueName(name, group),
+      intakeName(name),
+    ]
     for (const queue of queues) await put(topic, queue, 3)
     await Promise.allSettled([
-      topic.peek(group, home, 1),
+      topic.peek(group, keyPartition, 1),
       topic.peek(group, sharedPartition, 1),
       topic.counts(group),
       topic.delayed(group, 1),
@@ -91,10 +98,10 @@ describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` 
 
   it('keeps a tracked message once, whatever has become of the stream of statuses', async () => {
     const [topic, raw] = [await opened(), await rawChannel()]
-    await raw.assertQueue(statusesName(topic.name))
+    await raw.assertQueue(statusStreamName(topic.name))
     expect(await topic.append([tracked('a')])).toEqual(['kept'])
     for (const id of ['b', 'c']) {
-      await raw.deleteQueue(statusesName(topic.name))
+      await raw.deleteQueue(statusStreamName(topic.name))
       expect(await topic.append([tracked(id)])).toEqual(['kept'])
     }
     expect(await statusOf(topic, group, 'c', {})).toMatchObject({ state: 'open' })
@@ -104,7 +111,7 @@ describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` 
   it('ends the status of a message that the broker has made a dead letter when that is dropped', async () => {
     const [topic, raw] = [await opened(), await rawChannel()]
     await topic.append([tracked('a')])
-    await raw.consume(messagesName(topic.name, group, sharedPartition), (message) => message && raw.reject(message, false))
+    await raw.consume(partitionQueueName(topic.name, group, sharedPartition), (message) => message && raw.reject(message, false))
     await expect.poll(() => total(topic, 'dead')).toBe(1)
     await topic.drop({ group, letters: (await topic.deadLetters({ group, limit: 1 })).map(({ letter }) => letter) })
     expect(await statusOf(topic, group, 'a', {})).toMatchObject({ state: 'cancelled' })
@@ -112,14 +119,14 @@ describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` 
 
   it('tells how many wait where it cannot show them', async () => {
     const topic = await opened()
-    expect([await topic.peek(group, home, 1), await topic.delayed(group, 1)]).toEqual([[], []])
-    await put(topic, againName(topic.name, group), 2)
+    expect([await topic.peek(group, keyPartition, 1), await topic.delayed(group, 1)]).toEqual([[], []])
+    await put(topic, againQueueName(topic.name, group), 2)
     await expect(topic.peek(group, sharedPartition, 1)).rejects.toMatchObject({
       code: 'queue-unsupported',
       details: { depth: 2, consumers: 0 },
     })
     await put(topic, intakeName(topic.name), 3)
-    await expect(topic.peek(group, home, 1)).rejects.toMatchObject({ details: { depth: 0, intake: 3 } })
+    await expect(topic.peek(group, keyPartition, 1)).rejects.toMatchObject({ details: { depth: 0, intake: 3 } })
     await expect(topic.delayed(group, 1)).rejects.toMatchObject({ code: 'queue-unsupported', details: { intake: 3 } })
     expect(await total(topic, 'delayed')).toBe(3)
   })
@@ -131,32 +138,32 @@ describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` 
     await shared(topic)
     expect(await topic.peek(group, sharedPartition, 1)).toEqual([])
     await shared(other)
-    await topic.append(numbered(0, 2, keyless))
-    await takenUpTo(await shared(topic), 2)
+    await topic.append(numberedMessages(0, 2, keyless))
+    await takeMessages(await shared(topic), 2)
     expect(await topic.peek(group, sharedPartition, 1)).toMatchObject([{ id: 'm-0' }])
     await expect(other.peek(group, sharedPartition, 1)).rejects.toMatchObject({ details: { depth: 0, consumers: 2 } })
   })
 
   it('shows all, in order, to processes that look at the same time', async () => {
     const topic = await opened()
-    await put(topic, deadName(topic.name, group), 200)
-    await topic.append(numbered(0, 200, { availableAt: Date.now() + 3_600_000 }))
-    const look = async (by: QueueTopic): Promise<void> => {
+    await put(topic, deadLetterQueueName(topic.name, group), 200)
+    await topic.append(numberedMessages(0, 200, { availableAt: Date.now() + 3_600_000 }))
+    const inspect = async (by: QueueTopic): Promise<void> => {
       for (const _ of upTo(2)) {
         expect(await dead(by)).toEqual(upTo(200))
         expect(await by.delayed(group, 1_000)).toHaveLength(200)
         expect([await total(by, 'dead'), await total(by, 'delayed')]).toEqual([200, 200])
       }
     }
-    await Promise.all([topic, await opened(topic.name), await opened(topic.name)].map(look))
+    await Promise.all([topic, await opened(topic.name), await opened(topic.name)].map(inspect))
   })
 
   it('counts on while a process stands still in its look, and shows all when that is killed', async () => {
     const topic = await opened(newTopic(), { timeoutMs: 3_000 })
-    await put(topic, deadName(topic.name, group), 100)
+    await put(topic, deadLetterQueueName(topic.name, group), 100)
     expect(await total(topic, 'dead')).toBe(100)
     const holds = deferred<void>()
-    const url = await meddled(server.url, (piece) => (piece.includes('m-0') ? new Promise(() => holds.resolve()) : piece))
+    const url = await interceptedUrl(server.url, (piece) => (piece.includes('m-0') ? new Promise(() => holds.resolve()) : piece))
     const { engine, proxy } = await newClient({ ...server, port: Number(new URL(url).port) }, { timeoutMs: 600_000 })
     const killed = refusal(dead(await declare(engine, topic.name)))
     await holds.promise
@@ -170,50 +177,50 @@ describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` 
   it('does not say that nothing waits while a cancel holds the intake', async () => {
     const topic = await opened()
     await put(topic, intakeName(topic.name), 1)
-    let answers: Promise<unknown> | undefined
+    let results: Promise<unknown> | undefined
     await browse(topic, intakeName(topic.name), async () => {
-      answers = Promise.allSettled([topic.peek(group, home, 1), topic.delayed(group, 1)])
-      await within(answers, 1_000)
+      results = Promise.allSettled([topic.peek(group, keyPartition, 1), topic.delayed(group, 1)])
+      await withTimeout(results, 1_000)
     })
-    expect(await answers).toMatchObject([{ reason: { details: { intake: 1 } } }, { reason: { details: { intake: 1 } } }])
+    expect(await results).toMatchObject([{ reason: { details: { intake: 1 } } }, { reason: { details: { intake: 1 } } }])
   })
 
   it('refuses to show dead letters that another program consumes, and counts the rest', async () => {
     const topic = await opened()
-    await put(topic, deadName(topic.name, group), 3)
+    await put(topic, deadLetterQueueName(topic.name, group), 3)
     const raw = await rawChannel()
     await raw.prefetch(1)
-    await raw.consume(deadName(topic.name, group), () => {})
+    await raw.consume(deadLetterQueueName(topic.name, group), () => {})
     await expect(dead(topic)).rejects.toMatchObject({ code: 'engine-unavailable', details: { depth: 2, consumers: 1 } })
     expect(await total(topic, 'dead')).toBe(2)
   })
 
   it('does not hold so many delayed messages for a list that they would come late', async () => {
     const topic = await opened(newTopic(), { timeoutMs: 60_000 })
-    await topic.append(numbered(0, browseMax + 1, { availableAt: Date.now() + 3_600_000 }))
+    await topic.append(numberedMessages(0, browseMax + 1, { availableAt: Date.now() + 3_600_000 }))
     await expect(topic.delayed(group, 1)).rejects.toMatchObject({ code: 'queue-unsupported', details: { delayed: browseMax + 1 } })
   })
 
   it('does not take a busy queue for an empty one', async () => {
     const topic = await opened(newTopic(), { timeoutMs: 2_000 })
-    await topic.append(numbered(0, 1))
-    const queueProcess = `'%2F_${messagesName(topic.name, group, home)}'`
+    await topic.append(numberedMessages(0, 1))
+    const queueProcess = `'%2F_${partitionQueueName(topic.name, group, keyPartition)}'`
     await server.ctl('eval', `sys:suspend(${queueProcess}).`)
-    const answers = await Promise.allSettled([topic.peek(group, home, 1), topic.counts(group)])
+    const results = await Promise.allSettled([topic.peek(group, keyPartition, 1), topic.counts(group)])
     await server.ctl('eval', `sys:resume(${queueProcess}).`)
-    expect(answers).toMatchObject([{ reason: { code: 'engine-timeout' } }, { reason: { code: 'engine-timeout' } }])
-    await takenUpTo(await granted(topic), 1)
+    expect(results).toMatchObject([{ reason: { code: 'engine-timeout' } }, { reason: { code: 'engine-timeout' } }])
+    await takeMessages(await acquireLease(topic), 1)
   })
 
   it('does not take an empty queue that is far away for a busy one', async () => {
-    let wayMs = 0
-    const url = await meddled(server.url, (piece) => pause(wayMs).then(() => piece))
+    let latencyMs = 0
+    const url = await interceptedUrl(server.url, (piece) => pause(latencyMs).then(() => piece))
     const { consuming, options, name } = await opened(newTopic(), { url })
-    wayMs = 150
-    expect(await withChannel(consuming, options, (channel) => stateOf(channel, options, intakeName(name)))).toEqual({
+    latencyMs = 150
+    expect(await withChannel(consuming, options, (channel) => queueStateOf(channel, options, intakeName(name)))).toEqual({
       ready: 0,
       consumers: 0,
     })
-    wayMs = 0
+    latencyMs = 0
   })
 })

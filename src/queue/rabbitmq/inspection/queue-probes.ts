@@ -5,27 +5,27 @@
  * What must hold: a channel serves one look at a time, so a queue that is slow or missing fails no other look.
  */
 import type { Channel } from 'amqplib'
-import { closeChannel, openChannel, type QueueState, stateOf } from '../channel-calls.ts'
+import { closeChannel, openChannel, type QueueState, queueStateOf } from '../channel-calls.ts'
 import type { RabbitConnection } from '../connection.ts'
-import type { KnownOptions } from '../options.ts'
+import type { ResolvedOptions } from '../options.ts'
 
-const spares = new WeakMap<RabbitConnection, Channel>()
-const closed = new WeakSet<Channel>()
+const spareChannels = new WeakMap<RabbitConnection, Channel>()
+const closedChannels = new WeakSet<Channel>()
 
-export async function lookAt(connection: RabbitConnection, options: KnownOptions, queue: string): Promise<QueueState> {
-  const spare = spares.get(connection)
-  spares.delete(connection)
-  const channel = spare === undefined || closed.has(spare) ? await open(connection, options) : spare
+export async function probeQueue(connection: RabbitConnection, options: ResolvedOptions, queue: string): Promise<QueueState> {
+  const spare = spareChannels.get(connection)
+  spareChannels.delete(connection)
+  const channel = spare === undefined || closedChannels.has(spare) ? await open(connection, options) : spare
   try {
-    const state = await stateOf(channel, options, queue)
-    if (!spares.has(connection)) spares.set(connection, channel)
+    const state = await queueStateOf(channel, options, queue)
+    if (!spareChannels.has(connection)) spareChannels.set(connection, channel)
     return state
   } finally {
-    if (spares.get(connection) !== channel) await closeChannel(options, channel)
+    if (spareChannels.get(connection) !== channel) await closeChannel(options, channel)
   }
 }
 
-async function open(connection: RabbitConnection, options: KnownOptions): Promise<Channel> {
+async function open(connection: RabbitConnection, options: ResolvedOptions): Promise<Channel> {
   const channel = await openChannel(connection, options)
-  return channel.once('close', () => closed.add(channel))
+  return channel.once('close', () => closedChannels.add(channel))
 }

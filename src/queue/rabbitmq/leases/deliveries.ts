@@ -5,60 +5,60 @@
  */
 import type { ConsumeMessage } from 'amqplib'
 import { Deque } from '../../../std/collections/deque.ts'
-import { Numbered } from '../../../std/collections/sequence-map.ts'
+import { SequenceMap } from '../../../std/collections/sequence-map.ts'
 import type { MessagePosition } from '../../contract.ts'
 import { takeOrder } from '../../partition.ts'
 
 export interface Delivered extends MessagePosition {
   readonly raw: ConsumeMessage
   /** When the broker delivered it last, by `performance.now()`. */
-  at: number
+  deliveredAt: number
 }
 
 interface Source {
   /** Delivered and not taken. */
-  readonly next: Deque<Delivered>
+  readonly untaken: Deque<Delivered>
   /** How many were delivered and not acknowledged. */
   held: number
   /** Until when the next one may be on its way. */
-  moreUntil: number
+  expectMoreUntil: number
 }
 
 /**
  * How long the next message may take when one was acknowledged of as many as the
  * broker sends ahead, in milliseconds; then its queue is taken for empty.
  */
-const nextMs = 100
+const nextDeliveryMs = 100
 
 export class Deliveries {
   readonly #sources: ReadonlyMap<number, Source>
   /** By position, in the order of delivery. */
-  readonly #held = new Numbered<Delivered>()
+  readonly #held = new SequenceMap<Delivered>()
   /** Takes that gave something. */
-  #turns = 0
+  #takeCount = 0
 
   constructor(partitions: readonly number[]) {
-    this.#sources = new Map(partitions.map((partition) => [partition, { next: new Deque(), held: 0, moreUntil: 0 }]))
+    this.#sources = new Map(partitions.map((partition) => [partition, { untaken: new Deque(), held: 0, expectMoreUntil: 0 }]))
   }
 
   add(delivered: Delivered): void {
     const source = this.#sourceOf(delivered.partition)
-    this.#held.add(delivered.position, delivered)
-    source.next.push(delivered)
+    this.#held.set(delivered.position, delivered)
+    source.untaken.push(delivered)
     source.held += 1
-    source.moreUntil = 0
+    source.expectMoreUntil = 0
   }
 
   get(position: number): Delivered | undefined {
     return this.#held.get(position)
   }
 
-  /** It is acknowledged. `ahead`: how many of its source the broker sends before one is. */
-  remove({ position, partition }: Delivered, ahead: number): void {
+  /** It is acknowledged. `prefetch`: how many of its source the broker sends before one is. */
+  remove({ position, partition }: Delivered, prefetch: number): void {
     const source = this.#sourceOf(partition)
-    if (source.held >= ahead) source.moreUntil = performance.now() + nextMs
+    if (source.held >= prefetch) source.expectMoreUntil = performance.now() + nextDeliveryMs
     source.held -= 1
-    this.#held.take(position)
+    this.#held.remove(position)
   }
 
   /** Those of a partition, or all of them, that are not acknowledged. */
@@ -85,11 +85,11 @@ export class Deliveries {
   /** Those of these positions that were not taken. No take gets them any more. */
   withdraw(last: number, first = 0): Delivered[] {
     const withdrawn: Delivered[] = []
-    for (const { next } of this.#sources.values()) {
-      for (let left = next.length; left > 0; left--) {
-        const each = next.shift() as Delivered
+    for (const { untaken } of this.#sources.values()) {
+      for (let left = untaken.length; left > 0; left--) {
+        const each = untaken.shift() as Delivered
         if (each.position >= first && each.position <= last) withdrawn.push(each)
-        else next.push(each)
+        else untaken.push(each)
       }
     }
     return withdrawn
@@ -97,7 +97,7 @@ export class Deliveries {
 
   /** One that was taken or withdrawn can be taken again, unless it is acknowledged by now. */
   offerAgain(delivered: Delivered): void {
-    if (this.get(delivered.position) !== undefined) this.#sourceOf(delivered.partition).next.push(delivered)
+    if (this.get(delivered.position) !== undefined) this.#sourceOf(delivered.partition).untaken.push(delivered)
   }
 
   /**
@@ -106,17 +106,17 @@ export class Deliveries {
    * while they may be on their way.
    */
   take(messagesMax: number, bytesMax: number): Delivered[] | number {
-    let inMs = 0
-    for (const partition of this.#sources.size === 1 ? this.#sources.keys() : takeOrder(this.#turns)) {
-      const { next, moreUntil } = this.#sourceOf(partition)
-      if (next.length > 0) return inMs > 0 ? inMs : this.#shift(next, messagesMax, bytesMax)
-      inMs = Math.max(inMs, moreUntil - performance.now())
+    let waitMs = 0
+    for (const partition of this.#sources.size === 1 ? this.#sources.keys() : takeOrder(this.#takeCount)) {
+      const { untaken, expectMoreUntil } = this.#sourceOf(partition)
+      if (untaken.length > 0) return waitMs > 0 ? waitMs : this.#shift(untaken, messagesMax, bytesMax)
+      waitMs = Math.max(waitMs, expectMoreUntil - performance.now())
     }
     return Number.POSITIVE_INFINITY
   }
 
   #shift(next: Deque<Delivered>, messagesMax: number, bytesMax: number): Delivered[] {
-    this.#turns += 1
+    this.#takeCount += 1
     const messages: Delivered[] = []
     let bytes = 0
     for (let head = next.peek(); head !== undefined && messages.length < messagesMax; head = next.peek()) {

@@ -24,18 +24,18 @@ import type { Channel, ConsumeMessage } from 'amqplib'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Tries } from '../../contract.ts'
 import { type Deferred, deferred } from '../../../std/async/deferred.ts'
-import { isPassing } from '../../../std/async/retry.ts'
+import { isRetryable } from '../../../std/async/retry.ts'
 import { Lifetime } from '../../../std/async/lifetime.ts'
-import { Rounds } from '../../../std/async/coalescer.ts'
-import { within } from '../../../std/async/timeout.ts'
-import { answered, closeChannel, openChannel, stateOf } from '../channel-calls.ts'
+import { Coalescer } from '../../../std/async/coalescer.ts'
+import { withTimeout } from '../../../std/async/timeout.ts'
+import { brokerCall, closeChannel, openChannel, queueStateOf } from '../channel-calls.ts'
 import type { RabbitConnection } from '../connection.ts'
 import { channelError } from '../errors.ts'
-import type { KnownOptions } from '../options.ts'
+import type { ResolvedOptions } from '../options.ts'
 import type { Publisher } from '../publishing/publisher.ts'
 
-export interface TokenHost {
-  readonly options: KnownOptions
+export interface BrokerContext {
+  readonly options: ResolvedOptions
   readonly consuming: RabbitConnection
   readonly publisher: Publisher
 }
@@ -63,36 +63,36 @@ const recordAgeShare = 1 / 4
 const newNonce = (): string => randomBytes(9).toString('base64url')
 
 export class LeaseToken {
-  readonly #host: TokenHost
+  readonly #host: BrokerContext
   readonly #queue: string
-  readonly #awaited = new Map<string, Deferred<boolean>>()
-  readonly #tries = new Map<string, readonly [number, number]>()
-  readonly #held = new Set<{ readonly record: LeaseRecord | null; readonly raw: ConsumeMessage; readonly at: number }>()
+  readonly #awaitedEchoes = new Map<string, Deferred<boolean>>()
+  readonly #attemptCounts = new Map<string, readonly [number, number]>()
+  readonly #heldRecords = new Set<{ readonly record: LeaseRecord | null; readonly raw: ConsumeMessage; readonly at: number }>()
   readonly #channel: Channel
-  readonly #life = new Lifetime()
+  readonly #lifetime = new Lifetime()
   #granted = false
   #epoch = 0
   #base = 0
   #reserved = 0
   #previousDied = false
-  readonly #writes = new Rounds(() => this.#write())
+  readonly #writes = new Coalescer(() => this.#write())
   /** The nonce of the record that counts. */
-  #written = ''
-  #isGivenBack = false
+  #currentNonce = ''
+  #isReleased = false
   #stopRenewing = (): void => {}
 
-  private constructor(host: TokenHost, queue: string, channel: Channel) {
+  private constructor(host: BrokerContext, queue: string, channel: Channel) {
     this.#host = host
     this.#queue = queue
     this.#channel = channel
-    channel.on('close', () => this.#life.end())
-    this.#life.atClose(() => {
-      for (const back of this.#awaited.values()) back.resolve(false)
+    channel.on('close', () => this.#lifetime.end())
+    this.#lifetime.onClose(() => {
+      for (const echo of this.#awaitedEchoes.values()) echo.resolve(false)
     })
   }
 
   /** Asks for the lease; null when somebody else has it. */
-  static async claim(host: TokenHost, queue: string): Promise<LeaseToken | null> {
+  static async claim(host: BrokerContext, queue: string): Promise<LeaseToken | null> {
     const token = new LeaseToken(host, queue, await openChannel(host.consuming, host.options))
     try {
       if (await token.#claim()) return token
@@ -123,60 +123,60 @@ export class LeaseToken {
     return this.#reserved
   }
 
-  /** Calls `tell` once: when the token is lost, or now when it is. */
-  onLost(tell: () => void): void {
-    this.#life.atClose(tell)
+  /** Calls `listener` once: when the token is lost, or now when it is. */
+  onLost(listener: () => void): void {
+    this.#lifetime.onClose(listener)
   }
 
-  get hasTries(): boolean {
-    return this.#tries.size > 0
+  get hasAttempts(): boolean {
+    return this.#attemptCounts.size > 0
   }
 
-  triesOf(id: string): Tries {
-    const [attempts, crashes] = this.#tries.get(id) ?? [0, 0]
+  attemptCountsOf(id: string): Tries {
+    const [attempts, crashes] = this.#attemptCounts.get(id) ?? [0, 0]
     return { attempts, crashes }
   }
 
   /** Resolves when the next holder will know, by the ids of the messages. */
-  async note(notes: readonly (readonly [id: string, tries: Tries])[]): Promise<void> {
-    for (const [id, { attempts, crashes }] of notes) this.#tries.set(id, [attempts, crashes])
-    if (!(await this.#writes.next())) throw new HeadraceError('lease-lost', 'The lease has ended.')
+  async recordAttempts(entries: readonly (readonly [id: string, tries: Tries])[]): Promise<void> {
+    for (const [id, { attempts, crashes }] of entries) this.#attemptCounts.set(id, [attempts, crashes])
+    if (!(await this.#writes.run())) throw new HeadraceError('lease-lost', 'The lease has ended.')
   }
 
   /** Resolves when the broker has shown that the lease is still ours: by a record, or in an alarm by an answer on its channel. */
   async confirm(): Promise<void> {
     const { publisher, options } = this.#host
-    if ((await publisher.alarm()) === null) return this.note([])
-    await stateOf(this.#channel, options, this.#queue)
+    if ((await publisher.probeAlarm()) === null) return this.recordAttempts([])
+    await queueStateOf(this.#channel, options, this.#queue)
   }
 
   /** The message is done. */
-  forget(id: string): void {
-    this.#tries.delete(id)
+  clearAttempts(id: string): void {
+    this.#attemptCounts.delete(id)
   }
 
   /** Tells the next holder that this one did not die, and lets it have the lease. Its positions begin after `last`, the last one that was handed out. */
   async release(last: number): Promise<void> {
     this.#stopRenewing()
     this.#reserved = last
-    this.#isGivenBack = true
-    if (!this.#life.isOver) await this.#writes.next().catch(() => false)
+    this.#isReleased = true
+    if (!this.#lifetime.isClosed) await this.#writes.run().catch(() => false)
     await this.close()
   }
 
   /** Gives the lease to whoever asks next. */
   close(): Promise<void> {
-    this.#life.end()
+    this.#lifetime.end()
     return closeChannel(this.#host.options, this.#channel)
   }
 
   async #claim(): Promise<boolean> {
-    const consuming = this.#channel.consume(this.#queue, (raw) => this.#take(raw))
-    await answered(this.#host.options, `consuming '${this.#queue}'`, consuming)
+    const consuming = this.#channel.consume(this.#queue, (raw) => this.#onDelivery(raw))
+    await brokerCall(this.#host.options, `consuming '${this.#queue}'`, consuming)
     // Again and again: a holder that leaves in the middle has dropped the first ones.
     for (let claims = 1; !(await this.#send({ kind: 'claim', epoch: 0, reserved: 0, isHeld: false, tries: {} }, claimWaitMs)); claims++)
-      if (this.#life.isOver || claims >= claimsMax) return false
-    const records = [...this.#held].flatMap(({ record }) => (record?.kind === 'lease' ? record : []))
+      if (this.#lifetime.isClosed || claims >= claimsMax) return false
+    const records = [...this.#heldRecords].flatMap(({ record }) => (record?.kind === 'lease' ? record : []))
     // One that an earlier holder had sent off may come behind those of the next.
     const newest = Math.max(...records.map(({ epoch }) => epoch))
     const last = records.findLast(({ epoch }) => epoch === newest)
@@ -184,12 +184,12 @@ export class LeaseToken {
     this.#epoch = Math.max((last?.epoch ?? 0) + 1, Date.now() * 1_000)
     this.#base = last?.reserved ?? 0
     this.#previousDied = last?.isHeld === true
-    for (const [id, tries] of Object.entries(last?.tries ?? {})) this.#tries.set(id, tries)
+    for (const [id, attemptCounts] of Object.entries(last?.tries ?? {})) this.#attemptCounts.set(id, attemptCounts)
     this.#granted = true
     if (!(await this.#reserve())) return false
     const ageMs = Math.min(recordAgeMaxMs, this.#host.options.consumerTimeoutMs * recordAgeShare)
-    this.#life.every(ageMs, 'idle', () => this.#fetchAnew(ageMs * 1.5))
-    this.#stopRenewing = this.#life.every(ageMs, 'idle', () => this.#renew())
+    this.#lifetime.every(ageMs, 'idle', () => this.#requeueOldRecords(ageMs * 1.5))
+    this.#stopRenewing = this.#lifetime.every(ageMs, 'idle', () => this.#renew())
     return true
   }
 
@@ -198,15 +198,15 @@ export class LeaseToken {
    * the lease stays, and the next turn tries again. It is lost when a record does not come back.
    */
   async #renew(): Promise<void> {
-    if (!(await this.#reserve().catch(isPassing))) this.#life.end()
+    if (!(await this.#reserve().catch(isRetryable))) this.#lifetime.end()
   }
 
   /** A record that could not be replaced goes back, and comes to its single active consumer again: that takes no publishing. */
-  #fetchAnew(ageMaxMs: number): void {
-    for (const held of this.#held) {
+  #requeueOldRecords(ageMaxMs: number): void {
+    for (const held of this.#heldRecords) {
       if (performance.now() - held.at < ageMaxMs) continue
-      this.#held.delete(held)
-      this.#answer('nack', held.raw)
+      this.#heldRecords.delete(held)
+      this.#ackOrNack('nack', held.raw)
     }
   }
 
@@ -215,32 +215,32 @@ export class LeaseToken {
     this.#reserved = Math.max(this.#reserved, this.#base) + positionsBlock
     if (!Number.isSafeInteger(this.#reserved))
       throw new HeadraceError('engine-failed', `The lease queue '${this.#queue}' has no positions left. Use a topic of another name.`)
-    return this.#writes.next()
+    return this.#writes.run()
   }
 
   /** Replaces the record. False when the lease is lost. */
   async #write(): Promise<boolean> {
-    const tries = Object.fromEntries(this.#tries)
-    const record = { kind: 'lease', epoch: this.#epoch, reserved: this.#reserved, isHeld: !this.#isGivenBack, tries } as const
+    const attemptCounts = Object.fromEntries(this.#attemptCounts)
+    const record = { kind: 'lease', epoch: this.#epoch, reserved: this.#reserved, isHeld: !this.#isReleased, tries: attemptCounts } as const
     const nonce = newNonce()
     if (!(await this.#send(record, this.#host.options.timeoutMs, nonce))) return false
-    this.#written = nonce
-    for (const held of this.#held) {
+    this.#currentNonce = nonce
+    for (const held of this.#heldRecords) {
       if (held.record?.nonce === nonce) continue
-      this.#held.delete(held)
-      this.#answer('ack', held.raw)
+      this.#heldRecords.delete(held)
+      this.#ackOrNack('ack', held.raw)
     }
-    return !this.#life.isOver
+    return !this.#lifetime.isClosed
   }
 
   /** Sends a record and waits until it comes back to us. False when it did not in time, or the lease is lost. */
   async #send(content: Omit<LeaseRecord, 'nonce'>, waitMs: number, nonce = newNonce()): Promise<boolean> {
     const record: LeaseRecord = { ...content, nonce }
-    if (this.#life.isOver) return false
-    const back = deferred<boolean>()
-    this.#awaited.set(record.nonce, back)
+    if (this.#lifetime.isClosed) return false
+    const echo = deferred<boolean>()
+    this.#awaitedEchoes.set(record.nonce, echo)
     try {
-      const [answer] = await this.#host.publisher.send([
+      const [confirmation] = await this.#host.publisher.send([
         {
           exchange: '',
           routingKey: this.#queue,
@@ -248,37 +248,37 @@ export class LeaseToken {
           properties: { messageId: `lease-${record.nonce}`, contentType: 'application/json' },
         },
       ])
-      if (answer !== 'confirmed')
+      if (confirmation !== 'confirmed')
         throw new HeadraceError(
           'engine-failed',
-          `RabbitMQ did not store a record in '${this.#queue}' (${answer}). Remove the policies that limit that queue.`,
+          `RabbitMQ did not store a record in '${this.#queue}' (${confirmation}). Remove the policies that limit that queue.`,
         )
-      return (await within(back.promise, waitMs, () => false)) && !this.#life.isOver
+      return (await withTimeout(echo.promise, waitMs, () => false)) && !this.#lifetime.isClosed
     } finally {
-      this.#awaited.delete(record.nonce)
+      this.#awaitedEchoes.delete(record.nonce)
     }
   }
 
-  #take(raw: ConsumeMessage | null): void {
+  #onDelivery(raw: ConsumeMessage | null): void {
     // The broker has cancelled the consumer: the queue was deleted, or has no leader.
-    if (raw === null) return this.#life.end()
-    if (this.#life.isOver) return
+    if (raw === null) return this.#lifetime.end()
+    if (this.#lifetime.isClosed) return
     const record = recordFrom(raw)
-    const isOwn = record !== null && (this.#awaited.has(record.nonce) || record.nonce === this.#written)
+    const isOwn = record !== null && (this.#awaitedEchoes.has(record.nonce) || record.nonce === this.#currentNonce)
     if (this.#granted && !isOwn) {
-      this.#answer('ack', raw)
+      this.#ackOrNack('ack', raw)
       return
     }
-    this.#held.add({ record, raw, at: performance.now() })
-    if (isOwn) this.#awaited.get(record.nonce)?.resolve(true)
+    this.#heldRecords.add({ record, raw, at: performance.now() })
+    if (isOwn) this.#awaitedEchoes.get(record.nonce)?.resolve(true)
   }
 
-  #answer(how: 'ack' | 'nack', raw: ConsumeMessage): void {
+  #ackOrNack(method: 'ack' | 'nack', raw: ConsumeMessage): void {
     try {
-      this.#channel[how](raw)
+      this.#channel[method](raw)
     } catch {
       // The channel or its connection is closing.
-      this.#life.end()
+      this.#lifetime.end()
     }
   }
 }

@@ -10,146 +10,151 @@
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { detach } from '../../../std/async/detach.ts'
 import { Wakeup } from '../../../std/async/wakeup.ts'
-import { late, within } from '../../../std/async/timeout.ts'
+import { timedOut, withTimeout } from '../../../std/async/timeout.ts'
 import type { LeaseOptions, MessagePosition, QueueMessage, Tried, Tries } from '../../contract.ts'
-import { jobOf, workName } from '../../job-identity.ts'
-import { areBack } from '../inspection/browse.ts'
-import { closeChannel, openChannel, settled } from '../channel-calls.ts'
+import { jobOf, dedupeKey } from '../../job-identity.ts'
+import { waitForRequeue } from '../inspection/browse.ts'
+import { closeChannel, openChannel, flushAcknowledgements } from '../channel-calls.ts'
 import type { Delivered } from './deliveries.ts'
 import { finishMsMax, firstTag, type LeaseHost, RabbitLease } from './lease.ts'
-import { copyOf, returningAfter } from './requeue.ts'
+import { requeueCopyOf, requeueAfter } from './requeue.ts'
 import type { LeaseToken } from './lease-token.ts'
-import { messagesName } from '../topology.ts'
-import { headerNumber, idOf, redrivenHeader, workOf } from '../message-format.ts'
+import { partitionQueueName } from '../topology.ts'
+import { headerNumber, idOf, redrivenHeader, dedupeKeyOf } from '../message-format.ts'
 
 /** The share of the consumer timeout after which messages are fetched anew. Late, since a policy may limit their deliveries. */
 const ageShareMax = 2 / 3
 
 /** Under which name a token has the tries of a message. Those from before a redrive stay on record when their holder is killed. */
-const triedName = (work: string, redriven = 0): string => (redriven === 0 ? work : `${work} ${redriven}`)
-const triedNameOf = (message: QueueMessage): string => triedName(workName(message.id, jobOf(message)), message.redriven)
+const attemptsKey = (dedupeId: string, redriven = 0): string => (redriven === 0 ? dedupeId : `${dedupeId} ${redriven}`)
+const attemptsKeyOf = (message: QueueMessage): string => attemptsKey(dedupeKey(message.id, jobOf(message)), message.redriven)
 
 export class OrderedLease extends RabbitLease {
   readonly #token: LeaseToken
   readonly #queue: string
   /** Never rejects. */
-  #fetching: Promise<void> | null = null
+  #refetching: Promise<void> | null = null
   /** Those that have not come again yet, the next one last. */
-  #awaited: Delivered[] = []
-  readonly #allCame = new Wakeup()
+  #awaitingRedelivery: Delivered[] = []
+  readonly #allRedelivered = new Wakeup()
 
-  private constructor(host: LeaseHost, asked: LeaseOptions, token: LeaseToken, channel: Channel) {
-    super(host, asked, channel, token.epoch, token.base)
+  private constructor(host: LeaseHost, leaseOptions: LeaseOptions, token: LeaseToken, channel: Channel) {
+    super(host, leaseOptions, channel, token.epoch, token.base)
     this.#token = token
-    this.#queue = messagesName(host.name, asked.group, asked.partition)
-    token.onLost(() => this.lose())
+    this.#queue = partitionQueueName(host.name, leaseOptions.group, leaseOptions.partition)
+    token.onLost(() => this.markLost())
   }
 
   /** Begins to consume, under a token that was granted. */
-  static async open(host: LeaseHost, asked: LeaseOptions, token: LeaseToken): Promise<OrderedLease> {
-    const lease = new OrderedLease(host, asked, token, await openChannel(host.consuming, host.options))
-    return lease.begin(lease.#queue, asked.partition, host.options.prefetch)
+  static async open(host: LeaseHost, leaseOptions: LeaseOptions, token: LeaseToken): Promise<OrderedLease> {
+    const lease = new OrderedLease(host, leaseOptions, token, await openChannel(host.consuming, host.options))
+    return lease.begin(lease.#queue, leaseOptions.partition, host.options.prefetch)
   }
 
   override acknowledge(done: readonly MessagePosition[] | number): Promise<void> {
-    return this.#fetching === null ? super.acknowledge(done) : this.#fetching.then(() => this.acknowledge(done))
+    return this.#refetching === null ? super.acknowledge(done) : this.#refetching.then(() => this.acknowledge(done))
   }
 
-  async record(tried: readonly Tried[]): Promise<boolean> {
-    this.life.check()
-    if (tried.length === 0) await this.#token.confirm()
-    else await this.#token.note(tried.map(({ message, attempts, crashes }) => [triedNameOf(message), { attempts, crashes }]))
+  async record(records: readonly Tried[]): Promise<boolean> {
+    this.lifetime.throwIfClosed()
+    if (records.length === 0) await this.#token.confirm()
+    else await this.#token.recordAttempts(records.map(({ message, attempts, crashes }) => [attemptsKeyOf(message), { attempts, crashes }]))
     return true
   }
 
   /** To the end of its queue. */
-  async putBack({ position }: QueueMessage, tries: Tries, delayMs: number): Promise<void> {
-    this.life.check()
+  async putBack({ position }: QueueMessage, counts: Tries, delayMs: number): Promise<void> {
+    this.lifetime.throwIfClosed()
     const held = this.deliveries.get(position)
     if (held === undefined) return
-    await this.host.keep([copyOf(this.host.name, returningAfter(held, tries, delayMs), this.#queue)])
+    await this.host.sendConfirmed([requeueCopyOf(this.host.name, requeueAfter(held, counts, delayMs), this.#queue)])
     await this.acknowledge([held])
   }
 
   protected remove(held: Delivered): void {
     this.deliveries.remove(held, Number.POSITIVE_INFINITY)
-    if (this.#token.hasTries) this.#token.forget(triedName(workOf(held.raw), headerNumber(held.raw, redrivenHeader)))
+    if (this.#token.hasAttempts) this.#token.clearAttempts(attemptsKey(dedupeKeyOf(held.raw), headerNumber(held.raw, redrivenHeader)))
   }
 
-  protected override read(delivered: Delivered): QueueMessage {
-    const message = super.read(delivered)
-    return { ...message, ...this.#token.triesOf(triedNameOf(message)), interrupted: message.interrupted && this.#token.previousDied }
+  protected override toMessage(delivered: Delivered): QueueMessage {
+    const message = super.toMessage(delivered)
+    return {
+      ...message,
+      ...this.#token.attemptCountsOf(attemptsKeyOf(message)),
+      interrupted: message.interrupted && this.#token.previousDied,
+    }
   }
 
   protected override deliver(raw: ConsumeMessage, partition: number): void {
-    const awaited = this.#awaited.pop()
-    if (awaited !== undefined) return this.#cameAgain(awaited, raw)
+    const awaited = this.#awaitingRedelivery.pop()
+    if (awaited !== undefined) return this.#onRedelivered(awaited, raw)
     // Cannot be, by the size of a block; but a position must never be given twice.
-    if (this.last >= this.#token.reserved) return this.lose()
+    if (this.lastPosition >= this.#token.reserved) return this.markLost()
     super.deliver(raw, partition)
   }
 
   protected async refresh(): Promise<void> {
     const { consuming, options } = this.host
     const { first } = this.deliveries
-    if (first === undefined || performance.now() - first.at < options.consumerTimeoutMs * ageShareMax) return
-    const next = await this.life.during(openChannel(consuming, options), (unwanted) => closeChannel(options, unwanted))
-    this.#fetching = this.#fetchOn(next)
+    if (first === undefined || performance.now() - first.deliveredAt < options.consumerTimeoutMs * ageShareMax) return
+    const next = await this.lifetime.untilClosed(openChannel(consuming, options), (unwanted) => closeChannel(options, unwanted))
+    this.#refetching = this.#refetchOn(next)
       .catch(() => {
-        this.lose()
+        this.markLost()
         return closeChannel(options, next)
       })
       .finally(() => {
-        this.#fetching = null
+        this.#refetching = null
       })
-    await this.#fetching
+    await this.#refetching
   }
 
   protected async finish(): Promise<void> {
-    if ((await within(this.life.settled(), finishMsMax)) !== late) await within(this.#settle(), finishMsMax)
+    if ((await withTimeout(this.lifetime.settled(), finishMsMax)) !== timedOut) await withTimeout(this.#flushAcks(), finishMsMax)
   }
 
   protected override async close(isReleased: boolean): Promise<void> {
     // The messages first: who gets the token finds them in their queue.
     await super.close(isReleased)
-    await (isReleased ? this.#token.release(this.last) : this.#token.close())
+    await (isReleased ? this.#token.release(this.lastPosition) : this.#token.close())
   }
 
-  async #settle(): Promise<void> {
-    if (this.unsettled > 0) await settled(this.channel, this.host.options, this.#queue)
-    this.unsettled = 0
+  async #flushAcks(): Promise<void> {
+    if (this.unflushedAcks > 0) await flushAcknowledgements(this.channel, this.host.options, this.#queue)
+    this.unflushedAcks = 0
   }
 
-  async #fetchOn(next: Channel): Promise<void> {
-    const { life, channel: old } = this
+  async #refetchOn(next: Channel): Promise<void> {
+    const { lifetime, channel: old } = this
     const { options } = this.host
     try {
-      await this.#settle()
+      await this.#flushAcks()
     } catch {
       // Nothing was given back yet, so the next look tries again. Not awaited: acknowledgements wait for us.
       return detach(closeChannel(options, next))
     }
-    life.check()
-    this.channel = this.watched(next)
-    this.#awaited = this.deliveries.all().reverse()
+    lifetime.throwIfClosed()
+    this.channel = this.watchChannel(next)
+    this.#awaitingRedelivery = this.deliveries.all().reverse()
     await closeChannel(options, old)
     // A policy may have evicted them, and handlers must not go on with dead letters.
-    if (!(await life.during(areBack(next, options, this.#queue, this.#awaited.length, options.timeoutMs)))) return this.lose()
-    await life.during(this.consume(firstTag, this.#queue, this.partition, options.prefetch))
+    if (!(await lifetime.untilClosed(waitForRequeue(next, options, this.#queue, this.#awaitingRedelivery.length, options.timeoutMs))))
+      return this.markLost()
+    await lifetime.untilClosed(this.consume(firstTag, this.#queue, this.partition, options.prefetch))
     // The time limit is for a silence. Two in a row: the first may be this process standing still.
-    for (let silences = 0; this.#awaited.length > 0 && !life.isOver; ) {
-      const before = this.#awaited.length
-      await this.#allCame.wait({ ms: options.timeoutMs / 2, signal: life.signal })
-      silences = this.#awaited.length < before ? 0 : silences + 1
-      if (silences > 1) this.lose()
+    for (let idleWaits = 0; this.#awaitingRedelivery.length > 0 && !lifetime.isClosed; ) {
+      const before = this.#awaitingRedelivery.length
+      await this.#allRedelivered.wait({ ms: options.timeoutMs / 2, signal: lifetime.signal })
+      idleWaits = this.#awaitingRedelivery.length < before ? 0 : idleWaits + 1
+      if (idleWaits > 1) this.markLost()
     }
   }
 
-  #cameAgain(held: Delivered, raw: ConsumeMessage): void {
-    if (!raw.content.equals(held.raw.content) || idOf(raw) !== idOf(held.raw)) return this.lose()
+  #onRedelivered(held: Delivered, raw: ConsumeMessage): void {
+    if (!raw.content.equals(held.raw.content) || idOf(raw) !== idOf(held.raw)) return this.markLost()
     // Nothing else: it would count as interrupted.
     held.raw.fields.deliveryTag = raw.fields.deliveryTag
-    held.at = performance.now()
-    if (this.#awaited.length === 0) this.#allCame.wake()
+    held.deliveredAt = performance.now()
+    if (this.#awaitingRedelivery.length === 0) this.#allRedelivered.wake()
   }
 }

@@ -2,16 +2,16 @@
 import type { Tries } from '../../contract.ts'
 import type { Delivered } from './deliveries.ts'
 import type { Outgoing } from '../publishing/publisher.ts'
-import { delayed } from '../delay-queues.ts'
-import { attemptsHeader, crashesHeader, headerNumber, propertiesAgain } from '../message-format.ts'
+import { toDelayed } from '../delay-queues.ts'
+import { attemptsHeader, crashesHeader, headerNumber, republishProperties } from '../message-format.ts'
 
-export interface Returning extends Tries {
+export interface Requeue extends Tries {
   readonly held: Delivered
   /** When its next try may begin, in milliseconds since 1970; 0 for at once. */
   readonly dueAt: number
 }
 
-export const returningAfter = (held: Delivered, { attempts, crashes }: Tries, delayMs: number): Returning => ({
+export const requeueAfter = (held: Delivered, { attempts, crashes }: Tries, delayMs: number): Requeue => ({
   held,
   attempts,
   crashes,
@@ -19,20 +19,20 @@ export const returningAfter = (held: Delivered, { attempts, crashes }: Tries, de
 })
 
 /** One that was not begun. A copy does not show that it came `redelivered`: that try goes on record. */
-export function returning(held: Delivered): Returning {
+export function requeueUnstarted(held: Delivered): Requeue {
   const count = (header: string): number => (headerNumber(held.raw, header) ?? 0) + (held.raw.fields.redelivered ? 1 : 0)
   return { held, attempts: count(attemptsHeader), crashes: count(crashesHeader), dueAt: 0 }
 }
 
-export const headersOf = ({ attempts, crashes }: Tries): Record<string, string> => ({
+export const attemptHeadersOf = ({ attempts, crashes }: Tries): Record<string, string> => ({
   [attemptsHeader]: String(attempts),
   [crashesHeader]: String(crashes),
 })
 
-export function copyOf(topic: string, message: Returning, queue: string): Outgoing {
+export function requeueCopyOf(topic: string, message: Requeue, queue: string): Outgoing {
   const { raw } = message.held
-  const properties = propertiesAgain(raw, headersOf(message))
+  const properties = republishProperties(raw, attemptHeadersOf(message))
   return message.dueAt > 0
-    ? delayed(topic, raw.content, properties, message.dueAt, queue)
+    ? toDelayed(topic, raw.content, properties, message.dueAt, queue)
     : { exchange: '', routingKey: queue, content: raw.content, properties }
 }

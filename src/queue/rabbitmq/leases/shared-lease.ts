@@ -15,35 +15,35 @@
 import { randomUUID } from 'node:crypto'
 import type { ConsumeMessage } from 'amqplib'
 import { pause } from '../../../std/async/backoff.ts'
-import { late, within } from '../../../std/async/timeout.ts'
+import { timedOut, withTimeout } from '../../../std/async/timeout.ts'
 import type { LeaseOptions, QueueMessage, Tried, Tries } from '../../contract.ts'
-import { withoutKey } from '../../partition.ts'
-import { answered, openChannel, stateOf } from '../channel-calls.ts'
+import { keylessPartitions } from '../../partition.ts'
+import { brokerCall, openChannel, queueStateOf } from '../channel-calls.ts'
 import type { Delivered } from './deliveries.ts'
 import { finishMsMax, firstTag, type LeaseHost, RabbitLease } from './lease.ts'
-import { checkKept } from '../publishing/publisher.ts'
-import { copyOf, headersOf, type Returning, returning, returningAfter } from './requeue.ts'
-import { againName, messagesName } from '../topology.ts'
-import { workOf } from '../message-format.ts'
+import { checkConfirmed } from '../publishing/publisher.ts'
+import { requeueCopyOf, attemptHeadersOf, type Requeue, requeueUnstarted, requeueAfter } from './requeue.ts'
+import { againQueueName, partitionQueueName } from '../topology.ts'
+import { dedupeKeyOf } from '../message-format.ts'
 
 /** The share of the consumer timeout that a message may wait for its handler. */
 const waitShareMax = 1 / 6
 /** The same for one that rests. A policy may limit how often it is requeued. */
-const restShareMax = 2 / 3
+const parkShareMax = 2 / 3
 
 /** Acknowledgements that the broker passes on at once, at least, and how long it may hold back others, about, in milliseconds. */
-const passedOnMin = 30
-const settleMs = 250
+const immediateAcksMin = 30
+const ackFlushMs = 250
 
 /** How long a lease that is given back waits for what is on its way to it, in milliseconds, and how often it looks. */
-const filledMsMax = 1_000
-const filledLookMs = 5
+const fillWaitMsMax = 1_000
+const fillPollMs = 5
 
 /** Requeued messages that are remembered. One that is not, or goes to another consumer, comes as interrupted. */
 const requeuedMax = 20_000
 
 /** Whether a message that stays here is not about to be taken again. */
-const restsOn = ({ held, dueAt }: Returning): boolean => held.raw.fields.redelivered || dueAt > Date.now()
+const staysParked = ({ held, dueAt }: Requeue): boolean => held.raw.fields.redelivered || dueAt > Date.now()
 
 export class SharedLease extends RabbitLease {
   /** Of each queue, and its consumers. They are named here: the broker has one whose answer came too late all the same. */
@@ -52,175 +52,180 @@ export class SharedLease extends RabbitLease {
   #firstPrefetch = 0
   #overdue = 0
   /** With what ends the timer of each. */
-  readonly #resting = new Map<Returning, (() => void) | null>()
+  readonly #parked = new Map<Requeue, (() => void) | null>()
   /** By id and job. */
-  readonly #requeued = new Map<string, Omit<Returning, 'held'> & { readonly isInterrupted: boolean }>()
+  readonly #requeued = new Map<string, Omit<Requeue, 'held'> & { readonly isInterrupted: boolean }>()
 
   /** Of the queues of the priorities it consumes only when it is asked for messages. */
-  static async open(host: LeaseHost, asked: LeaseOptions): Promise<SharedLease> {
+  static async open(host: LeaseHost, leaseOptions: LeaseOptions): Promise<SharedLease> {
     const channel = await openChannel(host.consuming, host.options)
     const epoch = Date.now() * 1_000
-    return new SharedLease(host, asked, channel, epoch, epoch).begin(againName(host.name, asked.group), null, 1)
+    return new SharedLease(host, leaseOptions, channel, epoch, epoch).begin(againQueueName(host.name, leaseOptions.group), null, 1)
   }
 
   get overdue(): number {
     return this.#overdue
   }
 
-  async record(tried: readonly Tried[]): Promise<boolean> {
-    this.life.check()
-    await Promise.all(tried.map(({ message, ...tries }) => this.putBack(message, tries, 0)))
+  async record(records: readonly Tried[]): Promise<boolean> {
+    this.lifetime.throwIfClosed()
+    await Promise.all(records.map(({ message, ...counts }) => this.putBack(message, counts, 0)))
     return false
   }
 
-  async putBack({ position }: QueueMessage, tries: Tries, delayMs: number): Promise<void> {
-    this.life.check()
+  async putBack({ position }: QueueMessage, counts: Tries, delayMs: number): Promise<void> {
+    this.lifetime.throwIfClosed()
     const held = this.deliveries.get(position)
-    if (held !== undefined) await this.#sendBack([returningAfter(held, tries, delayMs)])
+    if (held !== undefined) await this.#sendBack([requeueAfter(held, counts, delayMs)])
   }
 
   protected remove(held: Delivered): void {
     this.deliveries.remove(held, this.#prefetch)
   }
 
-  protected override widen(messagesMax: number): Promise<void> | null {
+  protected override growPrefetch(messagesMax: number): Promise<void> | null {
     const { prefetch } = this.host.options
     let wanted = Math.max(messagesMax, this.#firstPrefetch)
-    for (const message of this.#resting.keys()) if (restsOn(message)) wanted += 1
+    for (const message of this.#parked.keys()) if (staysParked(message)) wanted += 1
     if (Math.min(wanted, prefetch) <= this.#prefetch) return null
     return this.#setPrefetch(Math.min(Math.max(wanted, this.#prefetch * 2), prefetch))
   }
 
   protected override deliver(raw: ConsumeMessage, partition: number): void {
-    const id = this.#requeued.size > 0 && raw.fields.redelivered ? workOf(raw) : null
-    const known = id === null ? undefined : this.#requeued.get(id)
+    const id = this.#requeued.size > 0 && raw.fields.redelivered ? dedupeKeyOf(raw) : null
+    const remembered = id === null ? undefined : this.#requeued.get(id)
     super.deliver(raw, partition)
-    if (id === null || known === undefined) return
+    if (id === null || remembered === undefined) return
     this.#requeued.delete(id)
-    raw.fields.redelivered = known.isInterrupted
-    for (const held of this.deliveries.withdraw(this.last, this.last)) this.#keepHere({ ...known, held })
+    raw.fields.redelivered = remembered.isInterrupted
+    for (const held of this.deliveries.withdraw(this.lastPosition, this.lastPosition)) this.#park({ ...remembered, held })
   }
 
   protected async refresh(): Promise<void> {
     const overdue = this.deliveries.all().findLast((held) => this.#isOverdue(held))?.position ?? 0
     // The broker tells of an alarm only who publishes.
-    if (overdue > 0) await this.life.during(this.host.publisher.alarm())
+    if (overdue > 0) await this.lifetime.untilClosed(this.host.publisher.probeAlarm())
     this.#overdue = overdue
-    const waiting = this.deliveries.withdraw(overdue).map(returning)
-    const returned = [...waiting, ...this.#resting.keys()]
-    const isTooWide = waiting.length > 0 && this.#resting.size === 0 && this.#prefetch > this.#firstPrefetch
-    this.#endRests()
+    const waiting = this.deliveries.withdraw(overdue).map(requeueUnstarted)
+    const returned = [...waiting, ...this.#parked.keys()]
+    const isTooWide = waiting.length > 0 && this.#parked.size === 0 && this.#prefetch > this.#firstPrefetch
+    this.#clearParked()
     try {
-      if (isTooWide) await this.life.during(this.#setPrefetch(this.#firstPrefetch))
+      if (isTooWide) await this.lifetime.untilClosed(this.#setPrefetch(this.#firstPrefetch))
       await this.#sendBack(returned)
     } catch {
-      for (const message of returned) this.#keepHere(message)
+      for (const message of returned) this.#park(message)
     }
   }
 
   /** What was not begun goes back as new: else it would count as interrupted. */
   protected async finish(): Promise<void> {
-    if ((await within(this.#stopConsuming(), finishMsMax)) === late) return
-    const resting = new Map([...this.#resting.keys()].map((message) => [message.held, message]))
-    this.#endRests()
+    if ((await withTimeout(this.#stopConsuming(), finishMsMax)) === timedOut) return
+    const parked = new Map([...this.#parked.keys()].map((message) => [message.held, message]))
+    this.#clearParked()
     const fresh = this.deliveries.all().filter(({ raw }) => !raw.fields.redelivered)
-    await this.#sendBack(fresh.map((held) => resting.get(held) ?? returning(held)))
+    await this.#sendBack(fresh.map((held) => parked.get(held) ?? requeueUnstarted(held)))
     // One by one, since others are between them: no consumer is left whose end could tell that the broker has all.
-    if (this.unsettled > passedOnMin) await pause(settleMs)
+    if (this.unflushedAcks > immediateAcksMin) await pause(ackFlushMs)
   }
 
-  #isOverdue({ at }: Delivered, share = waitShareMax): boolean {
-    return performance.now() - at > this.host.options.consumerTimeoutMs * share
+  #isOverdue({ deliveredAt }: Delivered, share = waitShareMax): boolean {
+    return performance.now() - deliveredAt > this.host.options.consumerTimeoutMs * share
   }
 
-  /** What its own queue refuses goes to `again`, which no publisher fills. */
-  async #sendBack(messages: readonly Returning[]): Promise<void> {
+  /** What its own queue refuses goes to `againQueue`, which no publisher fills. */
+  async #sendBack(messages: readonly Requeue[]): Promise<void> {
     const { name } = this.host
-    const again = againName(name, this.group)
-    const refused = await this.#copy(messages, ({ held, crashes }) =>
-      crashes > 1 ? again : messagesName(name, this.group, held.partition),
+    const againQueue = againQueueName(name, this.group)
+    const refused = await this.#publishCopies(messages, ({ held, crashes }) =>
+      crashes > 1 ? againQueue : partitionQueueName(name, this.group, held.partition),
     )
-    await this.#copy(
+    await this.#publishCopies(
       refused.filter(({ dueAt }) => dueAt === 0),
-      () => again,
+      () => againQueue,
     )
-    for (const message of refused) this.#keepHere(message)
+    for (const message of refused) this.#park(message)
   }
 
   /** Answers those that were not taken. No bound of ours comes between the copies and the acknowledgement, or both would be there. */
-  async #copy(asked: readonly Returning[], queueOf: (message: Returning) => string): Promise<Returning[]> {
+  async #publishCopies(candidates: readonly Requeue[], queueOf: (message: Requeue) => string): Promise<Requeue[]> {
     const { name, publisher } = this.host
     // Others were purged, or went back with the channel.
-    const messages = asked.filter(({ held }) => this.#holds(held))
+    const messages = candidates.filter(({ held }) => this.#holds(held))
     // What is sent into an alarm arrives when that is over, beside the messages themselves.
     if (messages.length === 0 || publisher.isBlocked) return messages
-    const copies = messages.map((message) => copyOf(name, message, queueOf(message)))
-    const answers = await publisher.send(copies)
-    await this.acknowledge(messages.flatMap(({ held }, index) => (answers[index] === 'confirmed' ? held : [])))
-    if (answers.includes('returned')) checkKept(copies, answers)
-    return messages.filter((_, index) => answers[index] === 'refused')
+    const copies = messages.map((message) => requeueCopyOf(name, message, queueOf(message)))
+    const confirmations = await publisher.send(copies)
+    await this.acknowledge(messages.flatMap(({ held }, index) => (confirmations[index] === 'confirmed' ? held : [])))
+    if (confirmations.includes('returned')) checkConfirmed(copies, confirmations)
+    return messages.filter((_, index) => confirmations[index] === 'refused')
   }
 
   #holds({ position }: Delivered): boolean {
-    return !this.life.isOver && this.deliveries.get(position) !== undefined
+    return !this.lifetime.isClosed && this.deliveries.get(position) !== undefined
   }
 
-  #keepHere(message: Returning): void {
+  #park(message: Requeue): void {
     const { held, dueAt } = message
     if (!this.#holds(held)) return
     const isInterrupted = held.raw.fields.redelivered
-    if (this.#isOverdue(held, restShareMax)) return this.#requeue(message)
-    this.#resting.set(message, isInterrupted ? null : this.life.after(Math.max(0, dueAt - Date.now()), 'idle', () => this.#offer(message)))
+    if (this.#isOverdue(held, parkShareMax)) return this.#requeue(message)
+    this.#parked.set(
+      message,
+      isInterrupted ? null : this.lifetime.after(Math.max(0, dueAt - Date.now()), 'idle', () => this.#unpark(message)),
+    )
     // A take makes room beside it.
-    if (restsOn(message)) this.wake()
+    if (staysParked(message)) this.wake()
   }
 
-  #offer(message: Returning): void {
+  #unpark(message: Requeue): void {
     const { held } = message
-    this.#resting.delete(message)
+    this.#parked.delete(message)
     if (!this.#holds(held)) return
     if (this.#isOverdue(held)) return this.#requeue(message)
-    held.raw.properties.headers = { ...held.raw.properties.headers, ...headersOf(message) }
+    held.raw.properties.headers = { ...held.raw.properties.headers, ...attemptHeadersOf(message) }
     this.deliveries.offerAgain(held)
     this.wake()
   }
 
-  #endRests(): void {
-    for (const cancel of this.#resting.values()) cancel?.()
-    this.#resting.clear()
+  #clearParked(): void {
+    for (const cancel of this.#parked.values()) cancel?.()
+    this.#parked.clear()
   }
 
-  #requeue({ held, ...known }: Returning): void {
+  #requeue({ held, ...remembered }: Requeue): void {
     if (this.#requeued.size >= requeuedMax) this.#requeued.clear()
-    this.#requeued.set(workOf(held.raw), { ...known, isInterrupted: held.raw.fields.redelivered })
+    this.#requeued.set(dedupeKeyOf(held.raw), { ...remembered, isInterrupted: held.raw.fields.redelivered })
     this.remove(held)
     try {
       this.channel.nack(held.raw)
     } catch {
       // The channel or its connection is closing.
-      this.lose()
+      this.markLost()
     }
   }
 
   /** When the consumers are gone, the queues have what was acknowledged until then. */
   async #stopConsuming(): Promise<void> {
     const { options, name } = this.host
-    await this.life.settled()
-    await Promise.all(this.#tags.map((tag, index) => this.#filled(tag, messagesName(name, this.group, withoutKey[index] as number))))
-    for (const tag of [...this.#tags, firstTag]) await answered(options, 'ending a consumer', this.channel.cancel(tag))
-    await answered(options, 'acknowledging', this.channel.prefetch(1))
-    this.unsettled = 0
+    await this.lifetime.settled()
+    await Promise.all(
+      this.#tags.map((tag, index) => this.#waitUntilFilled(tag, partitionQueueName(name, this.group, keylessPartitions[index] as number))),
+    )
+    for (const tag of [...this.#tags, firstTag]) await brokerCall(options, 'ending a consumer', this.channel.cancel(tag))
+    await brokerCall(options, 'acknowledging', this.channel.prefetch(1))
+    this.unflushedAcks = 0
   }
 
   /**
    * Resolves when a consumer has all that it can have. What the broker sends it while
    * it ends would count as interrupted.
    */
-  async #filled(tag: string, queue: string): Promise<void> {
+  async #waitUntilFilled(tag: string, queue: string): Promise<void> {
     const held = (): number => this.deliveries.all().filter(({ raw }) => raw.fields.consumerTag === tag).length
-    for (const deadline = performance.now() + filledMsMax; performance.now() < deadline; await pause(filledLookMs)) {
+    for (const deadline = performance.now() + fillWaitMsMax; performance.now() < deadline; await pause(fillPollMs)) {
       if (held() >= this.#prefetch) return
-      const { ready } = await stateOf(this.channel, this.host.options, queue)
+      const { ready } = await queueStateOf(this.channel, this.host.options, queue)
       if (ready === 0) return
     }
   }
@@ -231,12 +236,12 @@ export class SharedLease extends RabbitLease {
     this.#prefetch = prefetch
     this.#firstPrefetch ||= prefetch
     const before = this.#tags
-    const tags = new Map(withoutKey.map((partition) => [randomUUID(), partition]))
+    const tags = new Map(keylessPartitions.map((partition) => [randomUUID(), partition]))
     this.#tags = [...tags.keys()]
     // In one go: the channel makes these calls in order, also when nobody waits for them any more.
     await Promise.all([
-      ...[...tags].map(([tag, partition]) => this.consume(tag, messagesName(name, this.group, partition), partition, prefetch)),
-      ...before.map((tag) => answered(options, 'ending a consumer', this.channel.cancel(tag))),
+      ...[...tags].map(([tag, partition]) => this.consume(tag, partitionQueueName(name, this.group, partition), partition, prefetch)),
+      ...before.map((tag) => brokerCall(options, 'ending a consumer', this.channel.cancel(tag))),
     ])
   }
 }

@@ -28,7 +28,7 @@ function run(window: ConfirmWindow, broker: Broker, ms: number, noise: () => num
     const group = Math.max(1, Math.round(window.size / 4))
     const took = group / (perMs(broker, window.size) * (1 + noise()))
     now += took
-    window.confirmed(group, true, now)
+    window.recordConfirms(group, true, now)
     if (now < (ms * 2) / 3) continue
     confirmed += group
     lastMs += took
@@ -87,7 +87,7 @@ describe('the confirm window', () => {
 
   it('learns nothing while it is not the limit', () => {
     const window = new ConfirmWindow(bounds)
-    for (let now = 0; now < 60_000; now += 10) window.confirmed(window.size * 10, false, now)
+    for (let now = 0; now < 60_000; now += 10) window.recordConfirms(window.size * 10, false, now)
     expect(window.size).toBe(1_024)
   })
 })

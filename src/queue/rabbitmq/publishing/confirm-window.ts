@@ -42,17 +42,17 @@ export class ConfirmWindow {
   #size: number
   #state: 'growing' | 'holding' | 'trying-half' = 'growing'
   /** The size to go back to, and what it confirmed in a millisecond; its rate is 0 before the first trial. */
-  #known: { readonly size: number; readonly rate: number }
-  #held = 0
+  #baseline: { readonly size: number; readonly rate: number }
+  #steadyTrials = 0
   #halfIsNext = true
   /** The trial that runs; it begins with the first full window. */
-  #since: number | null = null
+  #trialStartedAt: number | null = null
   #confirmed = 0
 
   constructor(bounds: WindowBounds) {
     this.#bounds = bounds
-    this.#size = this.#bounded(startSize)
-    this.#known = { size: this.#size, rate: 0 }
+    this.#size = this.#clamp(startSize)
+    this.#baseline = { size: this.#size, rate: 0 }
   }
 
   /** Messages that may be unconfirmed. */
@@ -61,63 +61,63 @@ export class ConfirmWindow {
   }
 
   /** Messages were confirmed. `full`: more of them wait to be published, so the window is what holds them back. */
-  confirmed(count: number, full: boolean, now: number): void {
+  recordConfirms(count: number, full: boolean, now: number): void {
     if (this.#bounds.min === this.#bounds.max) return
     if (!full) {
-      this.#since = null
+      this.#trialStartedAt = null
       return
     }
     this.#confirmed += count
-    if (this.#since !== null) {
-      const ms = now - this.#since
+    if (this.#trialStartedAt !== null) {
+      const ms = now - this.#trialStartedAt
       if (ms < trialMs || (ms < trialMsMax && this.#confirmed < this.#size * trialWindows)) return
-      this.#judge({ size: this.#size, rate: this.#confirmed / ms })
+      this.#evaluateTrial({ size: this.#size, rate: this.#confirmed / ms })
     }
-    this.#since = now
+    this.#trialStartedAt = now
     this.#confirmed = 0
   }
 
-  #judge(trial: { readonly size: number; readonly rate: number }): void {
-    const known = this.#known
+  #evaluateTrial(trial: { readonly size: number; readonly rate: number }): void {
+    const baseline = this.#baseline
     switch (this.#state) {
       case 'growing':
-        if (trial.rate > known.rate * gain) this.#grow(trial)
-        else this.#hold(known)
+        if (trial.rate > baseline.rate * gain) this.#grow(trial)
+        else this.#holdSize(baseline)
         return
       case 'trying-half':
-        this.#hold(trial.rate > known.rate * loss ? trial : known)
+        this.#holdSize(trial.rate > baseline.rate * loss ? trial : baseline)
         return
       case 'holding':
-        this.#known = { size: trial.size, rate: known.rate + (trial.rate - known.rate) / 4 }
-        this.#held += 1
-        if (this.#held >= holdTrials) this.#try()
+        this.#baseline = { size: trial.size, rate: baseline.rate + (trial.rate - baseline.rate) / 4 }
+        this.#steadyTrials += 1
+        if (this.#steadyTrials >= holdTrials) this.#tryOtherSize()
     }
   }
 
   #grow(trial: { readonly size: number; readonly rate: number }): void {
-    this.#known = trial
-    this.#size = this.#bounded(trial.size * 2)
-    if (this.#size === trial.size) this.#hold(trial)
+    this.#baseline = trial
+    this.#size = this.#clamp(trial.size * 2)
+    if (this.#size === trial.size) this.#holdSize(trial)
   }
 
-  #hold(known: { readonly size: number; readonly rate: number }): void {
+  #holdSize(baseline: { readonly size: number; readonly rate: number }): void {
     this.#state = 'holding'
-    this.#known = known
-    this.#size = known.size
-    this.#held = 0
+    this.#baseline = baseline
+    this.#size = baseline.size
+    this.#steadyTrials = 0
   }
 
-  #try(): void {
+  #tryOtherSize(): void {
     const isHalf = this.#halfIsNext
     this.#halfIsNext = !isHalf
-    this.#held = 0
-    const size = this.#bounded(isHalf ? this.#size / 2 : this.#size * 2)
+    this.#steadyTrials = 0
+    const size = this.#clamp(isHalf ? this.#size / 2 : this.#size * 2)
     if (size === this.#size) return
     this.#size = size
     this.#state = isHalf ? 'trying-half' : 'growing'
   }
 
-  #bounded(size: number): number {
+  #clamp(size: number): number {
     return Math.min(this.#bounds.max, Math.max(this.#bounds.min, Math.round(size)))
   }
 }

@@ -7,77 +7,77 @@
  * processes add within `ageMaxMs`, nor what consumers hold.
  */
 import type { Channel } from 'amqplib'
-import { Rounds } from '../../../std/async/coalescer.ts'
-import { stateOf, withChannel } from '../channel-calls.ts'
-import type { TokenHost } from '../leases/lease-token.ts'
-import { messagesName } from '../topology.ts'
+import { Coalescer } from '../../../std/async/coalescer.ts'
+import { queueStateOf, withChannel } from '../channel-calls.ts'
+import type { BrokerContext } from '../leases/lease-token.ts'
+import { partitionQueueName } from '../topology.ts'
 
 /** How long an answer of the broker is good, in milliseconds. */
 const ageMaxMs = 1_000
 
 interface Depth {
   count: number
-  askedAt: number
+  fetchedAt: number
 }
 
-export class Depths {
-  readonly #host: TokenHost
+export class DepthLimit {
+  readonly #host: BrokerContext
   readonly #topic: string
   readonly #groups: () => Iterable<string>
   readonly #depths = new Map<number, Depth>()
-  readonly #questions = new Rounds(() => this.#askAll())
-  #wanted = new Set<number>()
+  readonly #refreshes = new Coalescer(() => this.#refreshRequested())
+  #stalePartitions = new Set<number>()
 
-  constructor(host: TokenHost, topic: string, groups: () => Iterable<string>) {
+  constructor(host: BrokerContext, topic: string, groups: () => Iterable<string>) {
     this.#host = host
     this.#topic = topic
     this.#groups = groups
   }
 
   /** How many of the messages asked for, by partition, have room. Those are counted as added. */
-  async reserve(asked: ReadonlyMap<number, number>, messagesMax: number): Promise<Map<number, number>> {
+  async reserve(requested: ReadonlyMap<number, number>, messagesMax: number): Promise<Map<number, number>> {
     const now = performance.now()
     const urgent = new Set<number>()
-    for (const [partition, count] of asked) {
+    for (const [partition, count] of requested) {
       const depth = this.#depths.get(partition)
       if (depth === undefined || depth.count + count > messagesMax) urgent.add(partition)
-      else if (now - depth.askedAt > ageMaxMs) {
+      else if (now - depth.fetchedAt > ageMaxMs) {
         // Far from the bound: the answer may come later.
-        depth.askedAt = now
-        this.#ask([partition]).catch(() => {})
+        depth.fetchedAt = now
+        this.#refresh([partition]).catch(() => {})
       }
     }
-    if (urgent.size > 0) await this.#ask(urgent)
-    const room = new Map<number, number>()
-    for (const [partition, count] of asked) {
-      const depth = this.#depths.get(partition) ?? { count: 0, askedAt: now }
+    if (urgent.size > 0) await this.#refresh(urgent)
+    const capacity = new Map<number, number>()
+    for (const [partition, count] of requested) {
+      const depth = this.#depths.get(partition) ?? { count: 0, fetchedAt: now }
       const granted = Math.max(0, Math.min(count, messagesMax - depth.count))
       depth.count += granted
       this.#depths.set(partition, depth)
-      room.set(partition, granted)
+      capacity.set(partition, granted)
     }
-    return room
+    return capacity
   }
 
-  #ask(partitions: Iterable<number>): Promise<void> {
-    for (const partition of partitions) this.#wanted.add(partition)
-    return this.#questions.next()
+  #refresh(partitions: Iterable<number>): Promise<void> {
+    for (const partition of partitions) this.#stalePartitions.add(partition)
+    return this.#refreshes.run()
   }
 
-  async #askAll(): Promise<void> {
-    const wanted = [...this.#wanted]
-    this.#wanted = new Set()
+  async #refreshRequested(): Promise<void> {
+    const partitions = [...this.#stalePartitions]
+    this.#stalePartitions = new Set()
     const { consuming, options } = this.#host
     await withChannel(consuming, options, async (channel) => {
-      for (const partition of wanted)
-        this.#depths.set(partition, { count: await this.#slowest(channel, partition), askedAt: performance.now() })
+      for (const partition of partitions)
+        this.#depths.set(partition, { count: await this.#slowestGroupDepth(channel, partition), fetchedAt: performance.now() })
     })
   }
 
-  async #slowest(channel: Channel, partition: number): Promise<number> {
+  async #slowestGroupDepth(channel: Channel, partition: number): Promise<number> {
     let depth = 0
     for (const group of this.#groups()) {
-      const { ready } = await stateOf(channel, this.#host.options, messagesName(this.#topic, group, partition))
+      const { ready } = await queueStateOf(channel, this.#host.options, partitionQueueName(this.#topic, group, partition))
       depth = Math.max(depth, ready)
     }
     return depth

@@ -5,7 +5,7 @@ import { exchangeName } from '../topology.ts'
 import { type Properties, propertiesOf } from '../message-format.ts'
 
 /** A message of an append. Its bytes are made when it is published: until then it waits as it is. */
-export class Appending implements Outgoing {
+export class OutgoingMessage implements Outgoing {
   readonly exchange: string
   readonly #message: NewMessage
 

@@ -22,11 +22,11 @@ import { Deque } from '../../../std/collections/deque.ts'
 import { detach } from '../../../std/async/detach.ts'
 import { Lifetime } from '../../../std/async/lifetime.ts'
 import { errorMessage } from '../../../std/errors/thrown.ts'
-import { bounded, within } from '../../../std/async/timeout.ts'
+import { withCancellation, withTimeout } from '../../../std/async/timeout.ts'
 import { queueClosed } from '../../contract.ts'
 import type { RabbitConnection } from '../connection.ts'
-import { channelError, reasonIn, replyCode } from '../errors.ts'
-import type { KnownOptions } from '../options.ts'
+import { channelError, brokerReasonOf, replyCode } from '../errors.ts'
+import type { ResolvedOptions } from '../options.ts'
 import { ConfirmWindow } from './confirm-window.ts'
 
 export interface Outgoing {
@@ -43,11 +43,11 @@ export interface Outgoing {
 export type Confirmation = 'confirmed' | 'refused' | 'returned'
 
 /** Throws unless all messages, each sent straight to a queue, were confirmed. */
-export function checkKept(messages: readonly Outgoing[], answers: readonly Confirmation[]): void {
-  const index = answers.findIndex((answer) => answer !== 'confirmed')
+export function checkConfirmed(messages: readonly Outgoing[], confirmations: readonly Confirmation[]): void {
+  const index = confirmations.findIndex((confirmation) => confirmation !== 'confirmed')
   if (index === -1) return
   const queue = messages[index]?.routingKey
-  if (answers[index] === 'refused')
+  if (confirmations[index] === 'refused')
     throw new HeadraceError(
       'queue-full',
       `RabbitMQ refused messages for '${queue}': a policy limits the size of that queue. Make room in the queue, or raise the limit.`,
@@ -55,31 +55,31 @@ export function checkKept(messages: readonly Outgoing[], answers: readonly Confi
   throw new HeadraceError('topic-unknown', `The queue '${queue}' is gone. Declare its topic again.`)
 }
 
-interface Call {
-  readonly answers: Confirmation[]
-  readonly answer: Deferred<Confirmation[]>
-  left: number
-  over: boolean
+interface SendCall {
+  readonly confirmations: Confirmation[]
+  readonly result: Deferred<Confirmation[]>
+  remaining: number
+  isDone: boolean
 }
 
-interface Item {
-  readonly call: Call
+interface SendItem {
+  readonly call: SendCall
   readonly index: number
   readonly message: Outgoing
   readonly bytes: number
   returned: boolean
   /** The broker has confirmed or refused it. */
-  answered: boolean
+  isSettled: boolean
 }
 
 /** What the broker says of messages, by their number on the channel. */
-interface Answer {
+interface ConfirmFrame {
   readonly deliveryTag: number
   readonly multiple: boolean
 }
 
 /** No queue of a topic has this name. */
-const nowhere = 'headrace:'
+const unroutableKey = 'headrace:'
 /** Bytes of a message beside its body, about. */
 const overheadBytes = 300
 /** How much of the window is free before it is filled again. */
@@ -87,16 +87,16 @@ const refillShare = 0.25
 const reopenBaseMs = 20
 const reopenMaxMs = 1_000
 /** How long the largest size of a message is known, in milliseconds: the broker may be told another. */
-const bytesMaxKnownMs = 10 * 60_000
+const bytesMaxTtlMs = 10 * 60_000
 
 export class Publisher {
   readonly #connection: RabbitConnection
-  readonly #options: KnownOptions
+  readonly #options: ResolvedOptions
   readonly #window: ConfirmWindow
-  readonly #life = new Lifetime(queueClosed)
-  #waiting = new Deque<Item>()
+  readonly #lifetime = new Lifetime(queueClosed)
+  #waiting = new Deque<SendItem>()
   /** In the order of publishing on this channel, from the first that is not answered; the broker numbers them from 1. */
-  #sent = new Deque<Item>()
+  #sent = new Deque<SendItem>()
   #firstTag = 1
   #inFlight = 0
   #inFlightBytes = 0
@@ -108,7 +108,7 @@ export class Publisher {
   #bytesMax = Number.POSITIVE_INFINITY
   #bytesMaxUntil = 0
 
-  constructor(connection: RabbitConnection, options: KnownOptions) {
+  constructor(connection: RabbitConnection, options: ResolvedOptions) {
     this.#connection = connection
     this.#options = options
     this.#window = new ConfirmWindow(options.confirmWindow)
@@ -142,12 +142,12 @@ export class Publisher {
 
   /** Resolves when the broker has answered every message. A rejection may have kept any of them. */
   send(messages: readonly Outgoing[], timeoutMs = this.#options.timeoutMs): Promise<Confirmation[]> {
-    if (this.#life.isOver) return Promise.reject(queueClosed())
+    if (this.#lifetime.isClosed) return Promise.reject(queueClosed())
     if (messages.length === 0) return Promise.resolve([])
-    if (this.#hasWork() && this.#waiting.length + messages.length > this.#options.waitingMax) return Promise.reject(this.#overloaded())
+    if (this.#hasWork() && this.#waiting.length + messages.length > this.#options.waitingMax) return Promise.reject(this.#overloadedError())
     const large = performance.now() < this.#bytesMaxUntil ? messages.find((message) => this.#isTooLarge(message)) : undefined
-    if (large !== undefined) return Promise.reject(this.#tooLarge(large))
-    const call: Call = { answers: [], answer: deferred(), left: messages.length, over: false }
+    if (large !== undefined) return Promise.reject(this.#tooLargeError(large))
+    const call: SendCall = { confirmations: [], result: deferred(), remaining: messages.length, isDone: false }
     for (const [index, message] of messages.entries())
       this.#waiting.push({
         call,
@@ -155,39 +155,39 @@ export class Publisher {
         message,
         bytes: (message.bytes ?? message.content.length) + overheadBytes,
         returned: false,
-        answered: false,
+        isSettled: false,
       })
     this.#pump()
-    return within(call.answer.promise, timeoutMs, () => {
-      call.over = true
-      throw this.#late(timeoutMs)
+    return withTimeout(call.result.promise, timeoutMs, () => {
+      call.isDone = true
+      throw this.#timeoutError(timeoutMs)
     })
   }
 
   /** Why the broker takes no messages; null when it has not said so. It tells only who publishes: this sends one that goes nowhere. */
-  async alarm(): Promise<string | null> {
+  async probeAlarm(): Promise<string | null> {
     const connection = this.#connection
     if (connection.blocked !== null) return connection.blocked
-    const probe = { exchange: '', routingKey: nowhere, content: Buffer.from('?'), properties: { messageId: 'probe' } }
+    const probe = { exchange: '', routingKey: unroutableKey, content: Buffer.from('?'), properties: { messageId: 'probe' } }
     const sent = this.send([probe]).catch(() => null)
-    await bounded(
+    await withCancellation(
       sent,
-      (cut) => connection.onBlocked(cut),
+      (onBlocked) => connection.onBlocked(onBlocked),
       () => null,
     )
     return connection.blocked
   }
 
   close(): void {
-    this.#life.end()
-    for (const { call } of [...this.#unanswered(), ...this.#waiting]) this.#end(call, queueClosed())
+    this.#lifetime.end()
+    for (const { call } of [...this.#unsettled(), ...this.#waiting]) this.#failCall(call, queueClosed())
     this.#waiting = new Deque()
-    this.#forgetSent()
+    this.#resetSent()
     this.#channel = null
   }
 
   #pump(): void {
-    if (this.#life.isOver || this.#waiting.length === 0) return
+    if (this.#lifetime.isClosed || this.#waiting.length === 0) return
     const channel = this.#channel
     if (channel === null) {
       if (!this.#isOpening) detach(this.#open())
@@ -196,7 +196,7 @@ export class Publisher {
     while (this.#connection.blocked === null && this.#channel === channel) {
       const item = this.#waiting.peek()
       if (item === undefined) return
-      if (item.call.over) {
+      if (item.call.isDone) {
         this.#waiting.shift()
         continue
       }
@@ -208,7 +208,7 @@ export class Publisher {
   }
 
   /** False when the channel takes nothing any more. */
-  #publish(channel: ConfirmChannel, item: Item): boolean {
+  #publish(channel: ConfirmChannel, item: SendItem): boolean {
     const { exchange, routingKey, content, properties } = item.message
     properties.persistent = true
     properties.mandatory = true
@@ -216,7 +216,7 @@ export class Publisher {
       channel.publish(exchange, routingKey, content, properties)
     } catch (error) {
       if (error instanceof RangeError || error instanceof TypeError) {
-        this.#end(
+        this.#failCall(
           item.call,
           new HeadraceError('message-invalid', `AMQP cannot carry the message '${properties.messageId}': ${error.message}.`, {
             details: { id: properties.messageId },
@@ -226,7 +226,7 @@ export class Publisher {
       }
       // Its event may never follow: it can have ended in one piece with its beginning, before anybody listened.
       this.#waiting.unshift(item)
-      this.#lost(channel, null)
+      this.#onChannelLost(channel, null)
       return false
     }
     this.#sent.push(item)
@@ -236,53 +236,53 @@ export class Publisher {
   }
 
   /** The broker has answered a message of the channel, or all up to it. */
-  #settle(channel: ConfirmChannel, { deliveryTag, multiple }: Answer, isKept: boolean): void {
+  #settle(channel: ConfirmChannel, { deliveryTag, multiple }: ConfirmFrame, isAck: boolean): void {
     if (this.#channel !== channel) return
     const before = this.#inFlight
     for (let tag = multiple ? this.#firstTag : deliveryTag; tag <= deliveryTag; tag++) {
       const item = this.#sent.at(tag - this.#firstTag)
-      if (item !== undefined && !item.answered) this.#answer(item, isKept ? (item.returned ? 'returned' : 'confirmed') : 'refused')
+      if (item !== undefined && !item.isSettled) this.#settleItem(item, isAck ? (item.returned ? 'returned' : 'confirmed') : 'refused')
     }
-    for (let head = this.#sent.peek(); head?.answered === true; head = this.#sent.peek()) {
+    for (let head = this.#sent.peek(); head?.isSettled === true; head = this.#sent.peek()) {
       this.#sent.shift()
       this.#firstTag += 1
     }
-    this.#window.confirmed(before - this.#inFlight, this.#waiting.length > 0, performance.now())
+    this.#window.recordConfirms(before - this.#inFlight, this.#waiting.length > 0, performance.now())
     // Confirms come in ones and twos; what is published in larger bunches costs the system and the broker less.
     if (this.#inFlight <= this.#window.size * (1 - refillShare)) this.#pump()
   }
 
-  #answer(item: Item, answer: Confirmation): void {
-    item.answered = true
+  #settleItem(item: SendItem, confirmation: Confirmation): void {
+    item.isSettled = true
     this.#inFlight -= 1
     this.#inFlightBytes -= item.bytes
     const { call } = item
-    if (call.over) return
-    call.answers[item.index] = answer
-    call.left -= 1
-    if (call.left > 0) return
-    call.over = true
-    call.answer.resolve(call.answers)
+    if (call.isDone) return
+    call.confirmations[item.index] = confirmation
+    call.remaining -= 1
+    if (call.remaining > 0) return
+    call.isDone = true
+    call.result.resolve(call.confirmations)
   }
 
-  #end(call: Call, error: HeadraceError): void {
-    if (call.over) return
-    call.over = true
-    call.answer.reject(error)
+  #failCall(call: SendCall, error: HeadraceError): void {
+    if (call.isDone) return
+    call.isDone = true
+    call.result.reject(error)
   }
 
   async #open(): Promise<void> {
     this.#isOpening = true
     while (this.#channel === null && this.#hasWork()) {
       try {
-        if (this.#failures > 0) await pause(backoffMs(this.#failures - 1, reopenBaseMs, reopenMaxMs), this.#life.signal)
+        if (this.#failures > 0) await pause(backoffMs(this.#failures - 1, reopenBaseMs, reopenMaxMs), this.#lifetime.signal)
         const model = await this.#connection.acquire(this.#options.timeoutMs)
         // No time limit: the calls have theirs, and a broker that is blocked would not read a second request either.
-        this.#use(await this.#life.during(model.createConfirmChannel()))
+        this.#attachChannel(await this.#lifetime.untilClosed(model.createConfirmChannel()))
       } catch (error) {
-        const why = channelError(this.#options.target, 'opening a channel', error)
+        const cause = channelError(this.#options.target, 'opening a channel', error)
         this.#failures += 1
-        if (!why.retryable) for (const { call } of this.#waiting) this.#end(call, why)
+        if (!cause.retryable) for (const { call } of this.#waiting) this.#failCall(call, cause)
       }
     }
     this.#isOpening = false
@@ -291,18 +291,18 @@ export class Publisher {
 
   /** Drops what nobody waits for: that takes no room, and the connection is not opened for it. */
   #hasWork(): boolean {
-    for (let head = this.#waiting.peek(); head?.call.over === true; head = this.#waiting.peek()) this.#waiting.shift()
+    for (let head = this.#waiting.peek(); head?.call.isDone === true; head = this.#waiting.peek()) this.#waiting.shift()
     return this.#waiting.length > 0
   }
 
-  #use(channel: ConfirmChannel): void {
-    let why: unknown = null
+  #attachChannel(channel: ConfirmChannel): void {
+    let cause: unknown = null
     this.#channel = channel
     channel.on('error', (error) => {
-      why = error
+      cause = error
     })
     channel.on('return', ({ fields, properties }) => {
-      for (const item of this.#unanswered()) {
+      for (const item of this.#unsettled()) {
         const { exchange, routingKey, properties: own } = item.message
         if (item.returned || own.messageId !== properties.messageId) continue
         // One id may be on its way to several topics.
@@ -311,23 +311,23 @@ export class Publisher {
         break
       }
     })
-    channel.on('ack', (answer: Answer) => {
+    channel.on('ack', (frame: ConfirmFrame) => {
       this.#failures = 0
-      this.#settle(channel, answer, true)
+      this.#settle(channel, frame, true)
     })
-    channel.on('nack', (answer: Answer) => this.#settle(channel, answer, false))
-    channel.on('close', () => this.#lost(channel, why))
+    channel.on('nack', (frame: ConfirmFrame) => this.#settle(channel, frame, false))
+    channel.on('close', () => this.#onChannelLost(channel, cause))
   }
 
-  #lost(channel: ConfirmChannel, why: unknown): void {
+  #onChannelLost(channel: ConfirmChannel, cause: unknown): void {
     if (this.#channel !== channel) return
     this.#channel = null
     this.#failures += 1
-    if (why !== null) this.#blame(why)
-    const unanswered = [...this.#unanswered()]
-    this.#forgetSent()
-    for (const item of unanswered.reverse()) {
-      if (item.call.over) continue
+    if (cause !== null) this.#failOffendingCalls(cause)
+    const unsettled = [...this.#unsettled()]
+    this.#resetSent()
+    for (const item of unsettled.reverse()) {
+      if (item.call.isDone) continue
       item.returned = false
       this.#republished += 1
       this.#waiting.unshift(item)
@@ -336,42 +336,42 @@ export class Publisher {
   }
 
   /** Ends the calls whose message made the broker close the channel. */
-  #blame(why: unknown): void {
+  #failOffendingCalls(cause: unknown): void {
     const { target } = this.#options
-    const said = target.clean(errorMessage(why))
-    const code = replyCode(why)
-    const size = code === 406 ? /message size \d+ is larger than (?:configured )?max size (\d+)/.exec(said) : null
+    const text = target.redact(errorMessage(cause))
+    const code = replyCode(cause)
+    const size = code === 406 ? /message size \d+ is larger than (?:configured )?max size (\d+)/.exec(text) : null
     if (size !== null) {
       this.#bytesMax = Number(size[1])
-      this.#bytesMaxUntil = performance.now() + bytesMaxKnownMs
-      for (const { call, message } of this.#unanswered()) if (this.#isTooLarge(message)) this.#end(call, this.#tooLarge(message))
+      this.#bytesMaxUntil = performance.now() + bytesMaxTtlMs
+      for (const { call, message } of this.#unsettled()) if (this.#isTooLarge(message)) this.#failCall(call, this.#tooLargeError(message))
       return
     }
     if (code !== 403 && code !== 404) return
-    const named = /exchange '([^']*)'/.exec(said)?.[1]
+    const named = /exchange '([^']*)'/.exec(text)?.[1]
     const exchange = named === 'amq.default' ? '' : named
     const error = channelError(
       target,
       exchange === undefined ? 'publishing' : `publishing to '${exchange}'`,
-      Object.assign(new Error(reasonIn(said)), { code }),
+      Object.assign(new Error(brokerReasonOf(text)), { code }),
     )
-    for (const { call, message } of [...this.#unanswered(), ...this.#waiting])
-      if (exchange === undefined || message.exchange === exchange) this.#end(call, error)
+    for (const { call, message } of [...this.#unsettled(), ...this.#waiting])
+      if (exchange === undefined || message.exchange === exchange) this.#failCall(call, error)
   }
 
-  *#unanswered(): Generator<Item> {
-    for (const item of this.#sent) if (!item.answered) yield item
+  *#unsettled(): Generator<SendItem> {
+    for (const item of this.#sent) if (!item.isSettled) yield item
   }
 
   /** The next channel numbers anew. */
-  #forgetSent(): void {
+  #resetSent(): void {
     this.#sent = new Deque()
     this.#firstTag = 1
     this.#inFlight = 0
     this.#inFlightBytes = 0
   }
 
-  #late(timeoutMs: number): HeadraceError {
+  #timeoutError(timeoutMs: number): HeadraceError {
     const { target } = this.#options
     const { blocked, isUp, lastError } = this.#connection
     if (blocked !== null)
@@ -391,7 +391,7 @@ export class Publisher {
     return (message.bytes ?? Number.POSITIVE_INFINITY) * 3 > this.#bytesMax && message.content.length > this.#bytesMax
   }
 
-  #tooLarge({ content, properties: { messageId: id } }: Outgoing): HeadraceError {
+  #tooLargeError({ content, properties: { messageId: id } }: Outgoing): HeadraceError {
     const bytes = content.length
     const bytesMax = this.#bytesMax
     return new HeadraceError(
@@ -401,7 +401,7 @@ export class Publisher {
     )
   }
 
-  #overloaded(): HeadraceError {
+  #overloadedError(): HeadraceError {
     return new HeadraceError(
       'overloaded',
       `${this.#waiting.length} messages are queued for RabbitMQ at ${this.#options.target.address}${this.#connection.blocked === null ? '' : ', which is not accepting messages'}. Publish later, or raise waitingMax.`,

@@ -1,18 +1,18 @@
 import { expect, it } from 'vitest'
-import { allGroups, type Change, Standings } from './status-index.ts'
+import { allGroups, type Change, StatusIndex } from './status-index.ts'
 import { statusLogBytes } from '../topology.ts'
 
-type Step = (standings: Standings) => void
+type Step = (index: StatusIndex) => void
 const note =
   (change: Change, job = '', stay = '1 0', dueAt = 0): Step =>
-  (standings) =>
-    standings.note(allGroups, { change, messages: [['a', job, stay, dueAt]] })
+  (index) =>
+    index.applyNote(allGroups, { change, messages: [['a', job, stay, dueAt]] })
 const report =
   (state: string, job = ''): Step =>
-  (standings) =>
-    standings.report('g', 'a', job, JSON.stringify({ state, job, death: '1 0' }))
-const purge: Step = (standings) => standings.note('g', { beganAt: 5, purgedAt: 10 })
-const flood: Step = (standings) => standings.report('g', 'b', '', 'x'.repeat(statusLogBytes))
+  (index) =>
+    index.applyStatus('g', 'a', job, JSON.stringify({ state, job, death: '1 0' }))
+const purge: Step = (index) => index.applyNote('g', { beganAt: 5, purgedAt: 10 })
+const flood: Step = (index) => index.applyStatus('g', 'b', '', 'x'.repeat(statusLogBytes))
 
 it.each<[string, Step[], string]>([
   ['a result comes before the note of its message', [report('done'), note('queued')], 'gone done'],
@@ -28,15 +28,15 @@ it.each<[string, Step[], string]>([
   ['it runs during a purge', [note('queued'), report('open'), purge], 'unseen nothing'],
   [
     'a death of 0.2.0 is undone',
-    [(standings) => standings.report('g', 'a', '', '{"state":"dead"}'), note('queued', '', '1 1')],
+    [(index) => index.applyStatus('g', 'a', '', '{"state":"dead"}'), note('queued', '', '1 1')],
     'queued dead',
   ],
   ['a purge finds it rescheduled', [note('queued', '', '1 0', 9), note('moved', '', '1 0', 11), purge], 'queued nothing'],
   ['a purge has missed it', [note('queued'), purge, report('open')], 'queued open'],
   ['newer entries have taken its place', [note('queued'), flood], 'unseen nothing'],
 ])('knows how a message stands when %s', (_, steps, expected) => {
-  const standings = new Standings()
-  for (const step of steps) step(standings)
-  const { status, queued } = standings.standing('g', 'a')
+  const index = new StatusIndex()
+  for (const step of steps) step(index)
+  const { status, queued } = index.queueStatus('g', 'a')
   expect(`${typeof queued === 'string' ? queued : 'queued'} ${status === null ? 'nothing' : JSON.parse(status).state}`).toBe(expected)
 })

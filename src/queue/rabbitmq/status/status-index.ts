@@ -8,15 +8,15 @@
  * Like the stream, it forgets the oldest first.
  */
 import type { QueueMessage, Standing } from '../../contract.ts'
-import { queuedOf, workName } from '../../job-identity.ts'
-import { cancelledText, keptIn } from '../../status/status-contract.ts'
+import { queuedIdentityOf, dedupeKey } from '../../job-identity.ts'
+import { cancelledText, parseStatus } from '../../status/status-contract.ts'
 import { statusLogBytes } from '../topology.ts'
 
 /** In the place of a group's name. */
 export const allGroups = '*'
 
 /** `dueAt`: in milliseconds since 1970; 0 when it is not delayed. */
-type Noted = readonly [id: string, job: string, stay: string, dueAt: number]
+type NoteEntry = readonly [id: string, job: string, stay: string, dueAt: number]
 
 /** When it began and ended, in milliseconds since 1970. */
 interface Purge {
@@ -26,12 +26,12 @@ interface Purge {
 
 /** 'moved' is 'queued' for a job that need not be the newest of its id. */
 export type Change = 'queued' | 'moved' | 'cancelled'
-export type Note = { readonly change: Change; readonly messages: readonly Noted[] } | Purge
+export type Note = { readonly change: Change; readonly messages: readonly NoteEntry[] } | Purge
 
 export type NotedMessage = Pick<QueueMessage, 'id' | 'headers' | 'publishedAt' | 'availableAt'> & { readonly redriven?: number }
 
-export function noted(message: NotedMessage): Noted {
-  const { job, stay } = queuedOf({ redriven: 0, ...message })
+export function toNoteEntry(message: NotedMessage): NoteEntry {
+  const { job, stay } = queuedIdentityOf({ redriven: 0, ...message })
   return [message.id, job, stay, message.availableAt ?? 0]
 }
 
@@ -48,38 +48,38 @@ type Kind = 'status' | 'stay' | 'job' | 'reported'
 /** Dropped at once: each walk from the start of a Map passes all that was deleted there. */
 const droppedCharacters = statusLogBytes / 64
 
-export class Standings {
+export class StatusIndex {
   readonly #entries = new Map<string, Entry>()
   readonly #purges = new Map<string, Purge & { readonly order: number }>()
   #characters = 0
   #order = 0
 
-  report(group: string, id: string, job: string, status: string): void {
+  applyStatus(group: string, id: string, job: string, status: string): void {
     if (job !== '') this.#set('reported', group, id, job)
-    this.#set('status', group, workName(id, job), status)
+    this.#set('status', group, dedupeKey(id, job), status)
   }
 
-  note(group: string, note: Note): void {
+  applyNote(group: string, note: Note): void {
     if ('purgedAt' in note) this.#purges.set(group, { ...note, order: ++this.#order })
     else
       for (const [id, job, stay, dueAt] of note.messages) {
         const namesJob = job !== '' || this.#jobOf(group, id) !== ''
         if (note.change === 'queued' && namesJob) this.#set('job', group, id, job)
-        this.#set('stay', group, workName(id, job), note.change === 'cancelled' ? '' : stay, dueAt)
+        this.#set('stay', group, dedupeKey(id, job), note.change === 'cancelled' ? '' : stay, dueAt)
       }
   }
 
   status(group: string, id: string, job = ''): string | null {
-    return this.#get('status', group, workName(id, job))?.text ?? null
+    return this.#get('status', group, dedupeKey(id, job))?.text ?? null
   }
 
-  standing(group: string, id: string, job = this.#jobOf(group, id)): Standing {
-    const report = this.#get('status', group, workName(id, job))
-    const stay = this.#get('stay', group, workName(id, job))
+  queueStatus(group: string, id: string, job = this.#jobOf(group, id)): Standing {
+    const report = this.#get('status', group, dedupeKey(id, job))
+    const stay = this.#get('stay', group, dedupeKey(id, job))
     const newest = newer(report, stay)
     if (newest === undefined) return { status: null, queued: 'unseen' }
     const status = report?.text ?? null
-    const { state, death } = keptIn(status)
+    const { state, death } = parseStatus(status)
     const [publishedAt = 0] = (stay?.text ?? '').split(' ').map(Number)
     // Consumers of 0.2.0 name no stay.
     const isDead = state === 'dead' && (newest === report || (death ?? `${publishedAt} 0`) === stay?.text)

@@ -9,13 +9,13 @@ import {
   type ListRequest,
   newRunRow,
   type NewRun,
-  type OwnerBeat,
+  type OwnerHeartbeat,
   type RunCensus,
   type RunRow,
   type RunWrite,
   type SagaLog,
   type StoredRun,
-  storedRun,
+  parseRunRow,
 } from '../log-contract.ts'
 
 export type SagaLogCall = Exclude<keyof SagaLog, 'engine' | 'close'>
@@ -55,7 +55,7 @@ class MemoryLog implements MemorySagaLog {
   readonly engine = 'memory'
   readonly store: MemorySagaStore
   readonly #options: MemorySagaLogOptions
-  #dead = false
+  #isKilled = false
 
   constructor(options: MemorySagaLogOptions) {
     this.#options = options
@@ -63,18 +63,18 @@ class MemoryLog implements MemorySagaLog {
   }
 
   kill(): void {
-    this.#dead = true
+    this.#isKilled = true
   }
 
   start(run: NewRun): Promise<{ created: boolean; run: StoredRun }> {
     return this.#call('start', () => {
       const { runs, journals } = this.store
-      const known = runs.get(run.id)
-      if (known !== undefined) return { created: false, run: storedRun(known) }
+      const existing = runs.get(run.id)
+      if (existing !== undefined) return { created: false, run: parseRunRow(existing) }
       const row = newRunRow(run, Date.now())
       runs.set(run.id, row)
       journals.set(run.id, [])
-      return { created: true, run: storedRun(row) }
+      return { created: true, run: parseRunRow(row) }
     })
   }
 
@@ -85,7 +85,7 @@ class MemoryLog implements MemorySagaLog {
         .filter((row) => !except.includes(row.id))
         .sort((a, b) => a.changed_at - b.changed_at || (a.id < b.id ? -1 : 1))
         .slice(0, limit)
-        .map((row) => storedRun(this.#change(row, { owner, epoch: row.epoch + 1 }))),
+        .map((row) => parseRunRow(this.#update(row, { owner, epoch: row.epoch + 1 }))),
     )
   }
 
@@ -95,7 +95,7 @@ class MemoryLog implements MemorySagaLog {
       if (row === undefined || row.epoch !== epoch || row.status !== 'running' || row.records !== after)
         throw new HeadraceError('saga-taken', `The run '${id}' no longer belongs to the owner of epoch ${epoch}.`)
       this.store.journals.get(id)?.push(...records)
-      this.#change(row, { records: after + records.length, ...(end === undefined ? {} : { ...end, owner: '' }) })
+      this.#update(row, { records: after + records.length, ...(end === undefined ? {} : { ...end, owner: '' }) })
     })
   }
 
@@ -103,7 +103,7 @@ class MemoryLog implements MemorySagaLog {
     return this.#call('read', () =>
       [...new Set(ids)].flatMap((id) => {
         const row = this.store.runs.get(id)
-        return row === undefined ? [] : [storedRun(row)]
+        return row === undefined ? [] : [parseRunRow(row)]
       }),
     )
   }
@@ -118,7 +118,7 @@ class MemoryLog implements MemorySagaLog {
         .filter((row) => row.id > after && (status === undefined || row.status === status) && (names?.includes(row.name) ?? true))
         .sort((a, b) => (a.id < b.id ? -1 : 1))
         .slice(0, limit)
-        .map(storedRun),
+        .map(parseRunRow),
     )
   }
 
@@ -127,9 +127,9 @@ class MemoryLog implements MemorySagaLog {
       const found = new Map<string, RunCensus>()
       for (const { name, status, started_at: startedAt } of this.store.runs.values()) {
         if ((status !== 'running' && status !== 'parked') || names?.includes(name) === false) continue
-        const known = found.get(`${status} ${name}`)
-        const oldestStartedAt = Math.min(known?.oldestStartedAt ?? startedAt, startedAt)
-        found.set(`${status} ${name}`, { name, status, count: (known?.count ?? 0) + 1, oldestStartedAt })
+        const existing = found.get(`${status} ${name}`)
+        const oldestStartedAt = Math.min(existing?.oldestStartedAt ?? startedAt, startedAt)
+        found.set(`${status} ${name}`, { name, status, count: (existing?.count ?? 0) + 1, oldestStartedAt })
       }
       return [...found.values()]
     })
@@ -140,12 +140,12 @@ class MemoryLog implements MemorySagaLog {
       const row = this.store.runs.get(id)
       if (row === undefined || row.status !== 'parked') return false
       this.store.journals.get(id)?.push(record)
-      this.#change(row, { status: 'running', owner: '', epoch: row.epoch + 1, records: row.records + 1, error: null })
+      this.#update(row, { status: 'running', owner: '', epoch: row.epoch + 1, records: row.records + 1, error: null })
       return true
     })
   }
 
-  beat(owner: string): Promise<OwnerBeat[]> {
+  beat(owner: string): Promise<OwnerHeartbeat[]> {
     return this.#call('beat', () => {
       const { beats, runs } = this.store
       beats.set(owner, (beats.get(owner) ?? 0) + 1)
@@ -159,7 +159,7 @@ class MemoryLog implements MemorySagaLog {
 
   leave(owner: string): Promise<void> {
     return this.#call('leave', () => {
-      for (const row of this.store.runs.values()) if (row.owner === owner && row.status === 'running') this.#change(row, { owner: '' })
+      for (const row of this.store.runs.values()) if (row.owner === owner && row.status === 'running') this.#update(row, { owner: '' })
       this.store.beats.delete(owner)
     })
   }
@@ -167,23 +167,23 @@ class MemoryLog implements MemorySagaLog {
   prune(before: number, limit: number, names?: readonly string[]): Promise<number> {
     return this.#call('prune', () => {
       const { runs, journals } = this.store
-      const old = [...runs.values()]
+      const expired = [...runs.values()]
         .filter((row) => (row.status === 'completed' || row.status === 'undone') && row.changed_at < before)
         .filter(({ name }) => names?.includes(name) ?? true)
         .slice(0, limit)
-      for (const { id } of old) {
+      for (const { id } of expired) {
         runs.delete(id)
         journals.delete(id)
       }
-      return old.length
+      return expired.length
     })
   }
 
   async close(): Promise<void> {
-    this.#dead = true
+    this.#isKilled = true
   }
 
-  #change(row: RunRow, change: Partial<RunRow>): RunRow {
+  #update(row: RunRow, change: Partial<RunRow>): RunRow {
     const next = { ...row, ...change, changed_at: Date.now() }
     this.store.runs.set(row.id, next)
     return next
@@ -191,16 +191,16 @@ class MemoryLog implements MemorySagaLog {
 
   async #call<T>(call: SagaLogCall, run: () => T): Promise<T> {
     await this.#options.travel?.(call)
-    if (this.#dead) throw lost()
+    if (this.#isKilled) throw unavailableError()
     const fault = this.#options.fault?.(call) ?? null
-    if (fault === 'lost-before') throw lost()
-    const answer = run()
+    if (fault === 'lost-before') throw unavailableError()
+    const result = run()
     await this.#options.travel?.(call)
-    if (fault === 'lost-after' || this.#dead) throw lost()
-    return answer
+    if (fault === 'lost-after' || this.#isKilled) throw unavailableError()
+    return result
   }
 }
 
-function lost(): HeadraceError {
+function unavailableError(): HeadraceError {
   return new HeadraceError('engine-unavailable', 'The saga log in memory cannot be reached.')
 }

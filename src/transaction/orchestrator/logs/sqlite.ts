@@ -9,7 +9,7 @@
  * commands then start runs in their own commit (`enqueueSaga`).
  */
 import type { StatementSyncInstance } from '@photostructure/sqlite'
-import { checkNames, checkWhole } from '../../../std/options/bounds.ts'
+import { checkNames, checkInteger } from '../../../std/options/bounds.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { Lifetime } from '../../../std/async/lifetime.ts'
 import {
@@ -17,16 +17,16 @@ import {
   type ListRequest,
   newRunRow,
   type NewRun,
-  type OwnerBeat,
+  type OwnerHeartbeat,
   type RunCensus,
-  runCensus,
+  parseRunCountRow,
   type RunWrite,
   type SagaLog,
   type StoredRun,
-  storedRun,
+  parseRunRow,
 } from '../log-contract.ts'
 import { checkFile } from '../../../connections/sqlite/file.ts'
-import { CommitGroups } from '../../../connections/sqlite/group-commit.ts'
+import { GroupCommit } from '../../../connections/sqlite/group-commit.ts'
 import { SqliteWriter } from '../../../connections/sqlite/writer.ts'
 import { stepsSetUp } from '../../../connections/sqlite/migration-steps.ts'
 import { sagaTables } from '../../../connections/user-tables/saga-log.ts'
@@ -54,11 +54,11 @@ const statements = {
   run: 'select * from saga_run where id = ?',
   runs: 'select * from saga_run where id in (select value from json_each(?))',
   records: 'select body from saga_record where id = ? order by seq',
-  open: `select * from saga_run where status = 'running' and owner in (select value from json_each(?)) and name in (select value from json_each(?))
+  claimable: `select * from saga_run where status = 'running' and owner in (select value from json_each(?)) and name in (select value from json_each(?))
     order by changed_at, id limit ?`,
-  take: 'update saga_run set owner = ?, epoch = epoch + 1, changed_at = ? where id = ? returning *',
+  claim: 'update saga_run set owner = ?, epoch = epoch + 1, changed_at = ? where id = ? returning *',
   // One statement checks the epoch and moves the run: no row, no right.
-  move: `update saga_run set records = records + ?4, status = ?5, owner = iif(?5 = 'running', owner, ''), error = ?6, changed_at = ?7
+  advance: `update saga_run set records = records + ?4, status = ?5, owner = iif(?5 = 'running', owner, ''), error = ?6, changed_at = ?7
     where id = ?1 and epoch = ?2 and records = ?3 and status = 'running'`,
   record: 'insert into saga_record (id, seq, body) values (?, ?, ?)',
   redrive: `update saga_run set status = 'running', owner = '', epoch = epoch + 1, records = records + 1, error = null, changed_at = ?
@@ -70,12 +70,12 @@ const statements = {
   beat: 'insert into saga_owner (owner, beats) values (?, 1) on conflict (owner) do update set beats = beats + 1',
   owners: `select owner, beats from saga_owner union all
     select distinct owner, 0 from saga_run where status = 'running' and owner <> '' and owner not in (select owner from saga_owner)`,
-  free: "update saga_run set owner = '' where status = 'running' and owner = ?",
-  forgetOwner: 'delete from saga_owner where owner = ?',
-  old: `select id from saga_run where status in ('completed', 'undone') and changed_at < ?1
+  releaseRuns: "update saga_run set owner = '' where status = 'running' and owner = ?",
+  deleteOwner: 'delete from saga_owner where owner = ?',
+  expired: `select id from saga_run where status in ('completed', 'undone') and changed_at < ?1
     and (?3 = '' or name in (select value from json_each(?3))) limit ?2`,
-  dropRun: 'delete from saga_run where id = ?',
-  dropRecords: 'delete from saga_record where id = ?',
+  deleteRun: 'delete from saga_run where id = ?',
+  deleteRecords: 'delete from saga_record where id = ?',
 } as const
 
 type Statements = { readonly [K in keyof typeof statements]: StatementSyncInstance }
@@ -91,20 +91,20 @@ class SqliteLog implements SagaLog {
   readonly #path: string
   readonly #callsMax: number
   readonly #file: SqliteWriter
-  readonly #groups: CommitGroups
+  readonly #groupCommit: GroupCommit
   readonly #sql: Statements
-  readonly #life = new Lifetime(closed)
+  readonly #lifetime = new Lifetime(closedError)
 
   constructor(options: SqliteSagaLogOptions) {
     const { file, timeoutMs = 5_000, callsMax = 10_000 } = options
     checkFile(file)
-    checkWhole('timeoutMs', timeoutMs, 10, 600_000)
-    checkWhole('callsMax', callsMax, 1, 1_000_000)
+    checkInteger('timeoutMs', timeoutMs, 10, 600_000)
+    checkInteger('callsMax', callsMax, 1, 1_000_000)
     this.#path = file
     this.#callsMax = callsMax
     // Not under its lifetime: calls that were taken are written after close(), too.
     this.#file = new SqliteWriter('sagas', file, { synchronous: 'full', cacheKiB, setUp: stepsSetUp(sagaTables.sqlite, file) })
-    this.#groups = new CommitGroups(this.#file, { groupCallsMax, timeoutMs })
+    this.#groupCommit = new GroupCommit(this.#file, { groupCallsMax, timeoutMs })
     this.#sql = this.#file.prepare(statements)
   }
 
@@ -112,30 +112,30 @@ class SqliteLog implements SagaLog {
     return this.#write(() => {
       const { id, name, gid, input, owner, epoch, started_at, changed_at } = newRunRow(run, Date.now())
       const { changes } = this.#sql.start.run(id, name, gid, input, owner, epoch, started_at, changed_at)
-      return { created: Number(changes) === 1, run: storedRun(this.#sql.run.get(id) as object as Record<string, unknown>) }
+      return { created: Number(changes) === 1, run: parseRunRow(this.#sql.run.get(id) as object as Record<string, unknown>) }
     })
   }
 
   claim({ owner, from, names, limit, except = [] }: ClaimRequest): Promise<StoredRun[]> {
     return this.#write(() => {
-      const open = this.#sql.open.all(JSON.stringify(from), JSON.stringify(names), limit + except.length) as { id: string }[]
-      const known = new Set(except)
-      const wanted = open.filter(({ id }) => !known.has(id)).slice(0, limit)
-      return wanted.map(({ id }) => storedRun(this.#sql.take.get(owner, Date.now(), id) as Record<string, unknown>))
+      const claimable = this.#sql.claimable.all(JSON.stringify(from), JSON.stringify(names), limit + except.length) as { id: string }[]
+      const excluded = new Set(except)
+      const wanted = claimable.filter(({ id }) => !excluded.has(id)).slice(0, limit)
+      return wanted.map(({ id }) => parseRunRow(this.#sql.claim.get(owner, Date.now(), id) as Record<string, unknown>))
     })
   }
 
   append({ id, epoch, after, records, end }: RunWrite): Promise<void> {
     return this.#write(() => {
       const { status, error } = end ?? { status: 'running', error: null }
-      const { changes } = this.#sql.move.run(id, epoch, after, records.length, status, error, Date.now())
+      const { changes } = this.#sql.advance.run(id, epoch, after, records.length, status, error, Date.now())
       if (Number(changes) === 0) throw new HeadraceError('saga-taken', `The run '${id}' no longer belongs to the owner of epoch ${epoch}.`)
       for (const [index, body] of records.entries()) this.#sql.record.run(id, after + 1 + index, body)
     })
   }
 
   async read(ids: readonly string[]): Promise<StoredRun[]> {
-    return this.#read(() => this.#sql.runs.all(JSON.stringify(ids)).map((row) => storedRun(row as Record<string, unknown>)))
+    return this.#read(() => this.#sql.runs.all(JSON.stringify(ids)).map((row) => parseRunRow(row as Record<string, unknown>)))
   }
 
   async records(id: string): Promise<string[]> {
@@ -146,13 +146,13 @@ class SqliteLog implements SagaLog {
     return this.#read(() =>
       this.#sql.list
         .all(after, status ?? '', names === undefined ? '' : JSON.stringify(names), limit)
-        .map((row) => storedRun(row as Record<string, unknown>)),
+        .map((row) => parseRunRow(row as Record<string, unknown>)),
     )
   }
 
   async census(names?: readonly string[]): Promise<RunCensus[]> {
     return this.#read(() =>
-      this.#sql.census.all(names === undefined ? '' : JSON.stringify(names)).map((row) => runCensus(row as Record<string, unknown>)),
+      this.#sql.census.all(names === undefined ? '' : JSON.stringify(names)).map((row) => parseRunCountRow(row as Record<string, unknown>)),
     )
   }
 
@@ -165,7 +165,7 @@ class SqliteLog implements SagaLog {
     })
   }
 
-  beat(owner: string): Promise<OwnerBeat[]> {
+  beat(owner: string): Promise<OwnerHeartbeat[]> {
     return this.#write(() => {
       this.#sql.beat.run(owner)
       return this.#sql.owners.all() as { owner: string; beats: number }[]
@@ -174,44 +174,44 @@ class SqliteLog implements SagaLog {
 
   leave(owner: string): Promise<void> {
     return this.#write(() => {
-      this.#sql.free.run(owner)
-      this.#sql.forgetOwner.run(owner)
+      this.#sql.releaseRuns.run(owner)
+      this.#sql.deleteOwner.run(owner)
     })
   }
 
   prune(before: number, limit: number, names?: readonly string[]): Promise<number> {
     return this.#write(() => {
-      const old = this.#sql.old.all(before, limit, names === undefined ? '' : JSON.stringify(names)) as { id: string }[]
-      for (const { id } of old) {
-        this.#sql.dropRecords.run(id)
-        this.#sql.dropRun.run(id)
+      const expired = this.#sql.expired.all(before, limit, names === undefined ? '' : JSON.stringify(names)) as { id: string }[]
+      for (const { id } of expired) {
+        this.#sql.deleteRecords.run(id)
+        this.#sql.deleteRun.run(id)
       }
-      return old.length
+      return expired.length
     })
   }
 
   close(): Promise<void> {
-    return this.#life.close(async () => {
-      await this.#groups.settled()
+    return this.#lifetime.close(async () => {
+      await this.#groupCommit.settled()
       this.#file.close()
     })
   }
 
   #read<T>(run: () => T): T {
-    this.#life.check()
+    this.#lifetime.throwIfClosed()
     return this.#file.read(run)
   }
 
   #write<T>(run: () => T): Promise<T> {
-    if (this.#life.isOver) return Promise.reject(closed())
-    const { waiting } = this.#groups
-    if (waiting < this.#callsMax) return this.#groups.call(run, true)
+    if (this.#lifetime.isClosed) return Promise.reject(closedError())
+    const { waiting } = this.#groupCommit
+    if (waiting < this.#callsMax) return this.#groupCommit.call(run, true)
     return Promise.reject(
       new HeadraceError('overloaded', `${waiting} calls are waiting for the saga log ${this.#path}; callsMax is ${this.#callsMax}.`),
     )
   }
 }
 
-function closed(): HeadraceError {
+function closedError(): HeadraceError {
   return new HeadraceError('stopping', 'The saga log is closed.')
 }

@@ -10,7 +10,7 @@ import { createOrchestrator, defineSaga, defineTcc, defineThreePhase, StepRefuse
 import { sqliteSagaLog } from '../../../../dist/entries/sqlite.js'
 
 const { mode, file, world, ids = [], kind = 'saga', node } = JSON.parse(process.argv[2])
-const say = (line) => process.stdout.write(`${JSON.stringify(line)}\n`)
+const report = (line) => process.stdout.write(`${JSON.stringify(line)}\n`)
 
 const database = new DatabaseSync(world)
 database.exec('pragma busy_timeout = 5000')
@@ -20,7 +20,7 @@ database.exec('create table if not exists held (run text, branch text, by_operat
 const called = database.prepare('insert into called (run, branch, operation, attempt) values (?, ?, ?, ?)')
 const hold = database.prepare('insert into held (run, branch, by_operation) values (?, ?, ?) on conflict do nothing')
 const drop = database.prepare('delete from held where run = ? and branch = ?')
-const keep = database.prepare("update held set by_operation = 'confirmed' where run = ? and branch = ?")
+const markConfirmed = database.prepare("update held set by_operation = 'confirmed' where run = ? and branch = ?")
 
 const act =
   (change) =>
@@ -31,8 +31,8 @@ const act =
     return `${branch}-${operation}`
   }
 const forward = act((id, branch, operation) => hold.run(id, branch, operation))
-const back = act((id, branch) => drop.run(id, branch))
-const confirm = act((id, branch) => keep.run(id, branch))
+const compensate = act((id, branch) => drop.run(id, branch))
+const confirm = act((id, branch) => markConfirmed.run(id, branch))
 // Runs whose id says so fail at their end.
 const last = act((id, branch, operation) => {
   if (id.includes('bad')) throw new StepRefused('no')
@@ -41,9 +41,9 @@ const last = act((id, branch, operation) => {
 
 const quick = { retryBaseMs: 1, retryMaxMs: 5 }
 const input = z.object({ id: z.string() })
-const step = { do: forward, undo: back, ...quick }
-const participant = (attempt) => ({ try: attempt, confirm, cancel: back, tryLimits: quick, finishLimits: quick })
-const phases = (canCommit) => ({ canCommit, preCommit: act(() => undefined), doCommit: confirm, abort: back })
+const step = { do: forward, undo: compensate, ...quick }
+const participant = (attempt) => ({ try: attempt, confirm, cancel: compensate, tryLimits: quick, finishLimits: quick })
+const phases = (canCommit) => ({ canCommit, preCommit: act(() => undefined), doCommit: confirm, abort: compensate })
 const definitions = {
   saga: defineSaga('saga', {
     input,
@@ -72,9 +72,9 @@ const definition = definitions[kind]
 if (mode === 'work') {
   for (const id of ids) {
     const run = await orchestrator.start(definition, id, { id })
-    say({ started: id })
+    report({ started: id })
     await run.wait()
-    say({ ended: id })
+    report({ ended: id })
   }
 } else {
   // Until nothing goes on any more.

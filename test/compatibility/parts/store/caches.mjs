@@ -26,23 +26,23 @@ export async function store({ release, folder, start }) {
     await cache.invalidateTag('author', 9)
     await cache.close()
   }
-  const kept = { redis: {}, memcached: {} }
+  const entries = { redis: {}, memcached: {} }
   const redis = new Redis(urls.redis)
-  for (const key of await redis.keys('*')) kept.redis[key] = { value: (await redis.getBuffer(key)).toString('base64') }
+  for (const key of await redis.keys('*')) entries.redis[key] = { value: (await redis.getBuffer(key)).toString('base64') }
   redis.disconnect()
   const socket = connect(Number(port), host)
-  const ask = async (line) => {
+  const sendCommand = async (line) => {
     socket.write(`${line}\r\n`)
-    let answer = ''
-    while (!answer.endsWith('END\r\n')) answer += (await once(socket, 'data'))[0].toString('latin1')
-    return answer
+    let reply = ''
+    while (!reply.endsWith('END\r\n')) reply += (await once(socket, 'data'))[0].toString('latin1')
+    return reply
   }
-  for (const [, name] of (await ask('lru_crawler metadump hash')).matchAll(/key=(\S+)/g)) {
+  for (const [, name] of (await sendCommand('lru_crawler metadump hash')).matchAll(/key=(\S+)/g)) {
     const key = decodeURIComponent(name)
-    const answer = await ask(`get ${key}`)
-    const value = Buffer.from(answer.slice(answer.indexOf('\n') + 1, -'\r\nEND\r\n'.length), 'latin1').toString('base64')
-    kept.memcached[key] = { value, flags: Number(answer.split(' ')[2]) }
+    const reply = await sendCommand(`get ${key}`)
+    const value = Buffer.from(reply.slice(reply.indexOf('\n') + 1, -'\r\nEND\r\n'.length), 'latin1').toString('base64')
+    entries.memcached[key] = { value, flags: Number(reply.split(' ')[2]) }
   }
   socket.destroy()
-  writeFileSync(join(folder, 'caches.json'), JSON.stringify(kept))
+  writeFileSync(join(folder, 'caches.json'), JSON.stringify(entries))
 }

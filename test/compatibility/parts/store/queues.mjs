@@ -36,7 +36,7 @@ export async function store({ release, folder, start, dumpOf }) {
   writeFileSync(join(folder, 'postgres.sql'), dumpOf(url))
   await close()
 
-  const [broker, beside] = [await start('rabbitmq'), await start('mariadb')]
+  const [broker, mariadbUrl] = [await start('rabbitmq'), await start('mariadb')]
   const connection = await amqp.connect(broker)
   const channel = await connection.createChannel()
   await channel.prefetch(1_000)
@@ -46,11 +46,11 @@ export async function store({ release, folder, start, dumpOf }) {
   close = await fill(
     release,
     { engine: rabbitmqQueue({ url: broker }), ...more },
-    mysql('shop', { url: beside, schema: schemaOf('mysql') }),
+    mysql('shop', { url: mariadbUrl, schema: schemaOf('mysql') }),
   )
   await close()
   if (more.companion) keep('companion.sqlite')
-  writeFileSync(join(folder, 'mariadb.sql'), dumpOf(beside))
+  writeFileSync(join(folder, 'mariadb.sql'), dumpOf(mariadbUrl))
   await sleep(1_000)
   const messages = []
   for (const [method, queue, options] of declarations.values()) {
@@ -68,9 +68,9 @@ function recordDeclarations(channel) {
   const prototype = Object.getPrototypeOf(channel)
   for (const method of ['assertQueue', 'assertExchange', 'bindQueue']) {
     const call = prototype[method]
-    prototype[method] = function (...given) {
-      declarations.set(`${method} ${given[0]}`, [method, ...given])
-      return call.apply(this, given)
+    prototype[method] = function (...args) {
+      declarations.set(`${method} ${args[0]}`, [method, ...args])
+      return call.apply(this, args)
     }
   }
   return declarations
@@ -107,7 +107,7 @@ async function fill(release, options, database) {
     if (state !== 'done') await never
   }
   const handled = async (count) => {
-    for (let tries = 0; seen.size < count; tries++, await sleep(100)) if (tries > 300) throw new Error(`Only ${[...seen]} came.`)
+    for (let attempts = 0; seen.size < count; attempts++, await sleep(100)) if (attempts > 300) throw new Error(`Only ${[...seen]} came.`)
     await sleep(500)
   }
 
