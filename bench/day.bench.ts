@@ -4,7 +4,7 @@ import { backupComparison } from './day/backup.ts'
 import { fileWith, idsOf } from './day/homes.ts'
 import { indexAlone } from './day/fingerprints.ts'
 import { cleanUp, onPostgres, onSqlite } from './day/nodes.ts'
-import { waiting } from './day/waiting.ts'
+import { waiting } from './day/backlog.ts'
 import { bench } from './harness.ts'
 
 const appFile = fileURLToPath(new URL('./embedded/app.ts', import.meta.url))

@@ -3,7 +3,7 @@ import { load } from './embedded/load.ts'
 import { bench, comparison, type ContenderFactory, type Sample, shared } from './harness.ts'
 import { Group, names } from './nodes/group.ts'
 import { orderDuring } from './nodes/orders.ts'
-import { homeFaults, nodeFaults, Site } from './nodes/site.ts'
+import { homeFaults, nodeFaults, Site } from './nodes/fault-injection.ts'
 import { newPostgres } from './servers/database.ts'
 
 const group = shared(async ({ directory }) => {

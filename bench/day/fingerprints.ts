@@ -1,6 +1,6 @@
 /** The index of ids alone, as a command uses it: the id is hashed, looked up and added, and the oldest expires. */
 import { randomFillSync, randomUUID } from 'node:crypto'
-import { createFingerprinter, FingerprintIndex } from '../../dist/home/fingerprints.js'
+import { createFingerprinter, FingerprintIndex } from '../../dist/home/fingerprint-index.js'
 import { type Comparison, comparison, type ContenderFactory } from '../harness.ts'
 import { idsOf } from './homes.ts'
 

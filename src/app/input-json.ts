@@ -1,6 +1,6 @@
 /** An input as JSON text, from code in this process: what callers over HTTP send as a body. */
 import { HeadraceError } from '../std/errors/errors.ts'
-import { jsonDepth } from '../std/json/json-limits.ts'
+import { jsonDepth } from '../std/json/json-checks.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
 import type { Limits } from './options.ts'
 

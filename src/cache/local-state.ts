@@ -9,7 +9,7 @@
 import type { Change } from './contract.ts'
 import { hash32 } from '../std/hash.ts'
 import { DefensiveCopies } from './defensive-copies.ts'
-import type { CacheCore } from './shared-state.ts'
+import type { CacheCore } from './core.ts'
 import { type EntryContent, Entry } from './l1/entry.ts'
 import { InFlightLoads } from './loading/in-flight-loads.ts'
 import type { Flight, StaleValue } from './loading/single-flight.ts'

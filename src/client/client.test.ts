@@ -1,7 +1,7 @@
 /** The client against a real app, served over HTTP. */
 import { describe, expect, test } from 'vitest'
 import { blockEcho, type Shop, type shop, startShop } from '../../test/http/fixture.ts'
-import { refusingAddress } from '../../test/support/nowhere.ts'
+import { refusingAddress } from '../../test/support/refusing-address.ts'
 import { useSteppedClock } from '../../test/support/stepped-clock.ts'
 import { type Client, ClientError, type ClientOptions, createClient, type Fetch } from './index.ts'
 

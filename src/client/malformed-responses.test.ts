@@ -13,7 +13,7 @@ import {
 } from 'undici'
 import { describe, expect, test } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
-import { refusingAddress } from '../../test/support/nowhere.ts'
+import { refusingAddress } from '../../test/support/refusing-address.ts'
 import { freezeFor, useSteppedClock } from '../../test/support/stepped-clock.ts'
 import { deferred } from '../std/async/deferred.ts'
 import { sendCommand, sendQuery } from './call.ts'

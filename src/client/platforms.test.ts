@@ -2,7 +2,7 @@
 import { Readable } from 'node:stream'
 import { expect, test, vi } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
-import { refusingAddress } from '../../test/support/nowhere.ts'
+import { refusingAddress } from '../../test/support/refusing-address.ts'
 import { createClient, type FetchReply } from './index.ts'
 import { replyBytesMax } from './response-body.ts'
 

@@ -1,5 +1,5 @@
 /**
- * A 1,024th of the fingerprints of a home (fingerprints.ts): the *rest* of each, 30 bits, with its place.
+ * A 1,024th of the fingerprints of a home (fingerprint-index.ts): the *rest* of each, 30 bits, with its place.
  *
  * The first bits of a rest choose a bucket of 8 to 16 entries. An entry is 32 bits: the other
  * bits of the rest, and the place. When the part has grown to twice the buckets, each entry

@@ -7,7 +7,7 @@ import { HandlerCall } from './consumer/handler-call.ts'
 import { type LaneItem, itemsOf, KeyLanes, type LaneBatch } from './consumer/key-lanes.ts'
 import { partitionOf } from './partition.ts'
 import { PartitionAssignment } from './consumer/partition-assignment.ts'
-import { PrefetchTuner } from './consumer/prefetch-tuning.ts'
+import { PrefetchTuner } from './consumer/prefetch-tuner.ts'
 
 describe('partitionOf', () => {
   it('puts keys where the producers of Kafka put them, and spreads them', () => {

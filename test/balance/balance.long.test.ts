@@ -8,8 +8,8 @@ import { type RunningBalancer, configurationOf, startBalancer } from '../../src/
 import type { HeadraceError } from '../../src/std/errors/errors.ts'
 import { freePort, type Server, serverMissing, startBalancerProgram } from '../../src/dev-servers/test-support/servers.ts'
 import { afterTest, codeOf, temporaryFolder } from '../support/apps.ts'
-import { FakeCluster, countResponders } from './answering.ts'
-import { startTestBalancer, describeBalancer, urls } from './in-front.ts'
+import { FakeCluster, countResponders } from './fake-cluster.ts'
+import { startTestBalancer, describeBalancer, urls } from './balancer-suite.ts'
 
 describeBalancer('haproxy')
 

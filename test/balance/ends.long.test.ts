@@ -13,8 +13,8 @@ import { pause } from '../../src/std/async/backoff.ts'
 import { freePort, serverMissing, startBalancerProgram } from '../../src/dev-servers/test-support/servers.ts'
 import { spawnHeadrace } from '../cli/headrace.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
-import { FakeCluster, type FakeNode, countResponders } from './answering.ts'
-import { startTestBalancer, urls } from './in-front.ts'
+import { FakeCluster, type FakeNode, countResponders } from './fake-cluster.ts'
+import { startTestBalancer, urls } from './balancer-suite.ts'
 
 const host = '127.0.0.1'
 

@@ -16,8 +16,8 @@ import { get, social, spawnHeadrace, startNode } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { newDatabase } from '../support/shared-servers.ts'
-import { FakeCluster, countResponders } from './answering.ts'
-import { startTestBalancer } from './in-front.ts'
+import { FakeCluster, countResponders } from './fake-cluster.ts'
+import { startTestBalancer } from './balancer-suite.ts'
 
 interface Inside {
   readonly url: string

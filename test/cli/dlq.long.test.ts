@@ -11,7 +11,7 @@ import { openHome } from '../../src/home/open.ts'
 import { accept, command, defineApp } from '../../src/index.ts'
 import { freePort } from '../../src/dev-servers/test-support/servers.ts'
 import { afterTest } from '../support/apps.ts'
-import { refusingAddress } from '../support/nowhere.ts'
+import { refusingAddress } from '../support/refusing-address.ts'
 import { breakingApp, type ListedDeadLetter, listDeadLetters } from './breaking-app.ts'
 import { get, headrace, type Node, onlyDocument, post, startNode, temporaryFolder } from './headrace.ts'
 

@@ -4,7 +4,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { refusingAddress } from '../support/nowhere.ts'
+import { refusingAddress } from '../support/refusing-address.ts'
 import { get, headrace, onlyDocument, spawnHeadrace } from './headrace.ts'
 import { openSale, type Sale, type Summary } from './loaded-sale.ts'
 

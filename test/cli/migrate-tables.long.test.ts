@@ -1,6 +1,6 @@
 /** `headrace migrate`: prints, checks and makes the tables. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { refusingAddress } from '../support/nowhere.ts'
+import { refusingAddress } from '../support/refusing-address.ts'
 import { onMysql, onPostgres } from './databases.ts'
 import { onlyDocument } from './headrace.ts'
 import { type Migration, missing, openMigrationFixture, type MigrationFixture } from './migration.ts'

@@ -17,7 +17,7 @@ import {
   StepRefused,
 } from '../../src/transaction/index.ts'
 import type { RunListing, RunStory } from '../../src/transaction/orchestrator/inspect.ts'
-import { refusingAddress } from '../support/nowhere.ts'
+import { refusingAddress } from '../support/refusing-address.ts'
 import { newDatabase, roleWithPassword } from '../support/shared-servers.ts'
 import { withAccount, onPostgres } from './databases.ts'
 import { type CliResult, headrace, onlyDocument, temporaryFolder } from './headrace.ts'

@@ -9,7 +9,7 @@ import { postgres } from '../../src/entries/postgres.ts'
 import { type Server, serverMissing, startMariadb, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
 import type { Doubt } from '../../src/transaction/coordinator/in-doubt.ts'
 import { homeTag } from '../../src/transaction/coordinator/gid.ts'
-import { refusingAddress } from '../support/nowhere.ts'
+import { refusingAddress } from '../support/refusing-address.ts'
 import { runAppKilledAt, appText, endOnMysql, runTransferKilledAt, onMysql, onPostgres } from './databases.ts'
 import { type CliResult, headrace, onlyDocument, post, spawnHeadrace, startNode, temporaryFolder } from './headrace.ts'
 

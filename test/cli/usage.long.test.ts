@@ -1,6 +1,6 @@
 /** What the command line says to each command that is asked for help, and to wrong usage. */
 import { describe, expect, it } from 'vitest'
-import { refusingAddress } from '../support/nowhere.ts'
+import { refusingAddress } from '../support/refusing-address.ts'
 import { headrace } from './headrace.ts'
 
 const commands = [

@@ -15,7 +15,7 @@ import { sampled } from '../support/sample.ts'
 import { skipSuffix, whyNoStrace } from './disk.ts'
 import { Load } from './load.ts'
 import { AppProcess, type Submission } from './process.ts'
-import { findViolations, findLostCommands } from './verdict.ts'
+import { findViolations, findLostCommands } from './invariants.ts'
 import { temporaryFolder } from './world.ts'
 
 const syncs = 'fdatasync,fsync'

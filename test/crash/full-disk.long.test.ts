@@ -8,7 +8,7 @@ import { skipSuffix, fill, smallDisk, whyNoSmallDisk } from './disk.ts'
 import { Load } from './load.ts'
 import { AppProcess } from './process.ts'
 import { readRows } from './home.ts'
-import { findViolations, findLostCommands } from './verdict.ts'
+import { findViolations, findLostCommands } from './invariants.ts'
 
 const diskBytes = 48 * 1024 ** 2
 const limits = { HEADRACE_BATCH_RETRIES_MAX: 2 }

@@ -22,7 +22,7 @@ import {
   startServers,
   stopServers,
 } from './servers.ts'
-import { type ProcessPlan, assertInvariants, runScenario } from './story.ts'
+import { type ProcessPlan, assertInvariants, runScenario } from './scenario.ts'
 import { type Places, temporaryFolder } from './world.ts'
 
 const sets = {

@@ -8,7 +8,7 @@ import { sampled } from '../support/sample.ts'
 import { type FaultName, planted } from './planted.ts'
 import { powerCuts } from './power-cuts.ts'
 import { AppProcess, type CrashPlace, type Submission } from './process.ts'
-import { runScenario } from './story.ts'
+import { runScenario } from './scenario.ts'
 import { readRows } from './home.ts'
 import { temporaryFolder } from './world.ts'
 

@@ -7,7 +7,7 @@ import type { CrashPointName } from '../../src/std/crash-point.ts'
 import { crashPointNames } from '../../src/std/crash-point.ts'
 import { sampled } from '../support/sample.ts'
 import type { LoadShape } from './load.ts'
-import { type ProcessPlan, assertInvariants, runScenario } from './story.ts'
+import { type ProcessPlan, assertInvariants, runScenario } from './scenario.ts'
 import { temporaryFolder } from './world.ts'
 
 interface Mode {

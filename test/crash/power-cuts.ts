@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { pause } from '../../src/std/async/backoff.ts'
 import type { Disk } from './disk.ts'
 import type { AppProcess } from './process.ts'
-import type { ProcessPlan, Scenario } from './story.ts'
+import type { ProcessPlan, Scenario } from './scenario.ts'
 
 /**
  * When the power fails: after a number of acknowledgements, or during the first start. `startingMs` counts from the

@@ -9,7 +9,7 @@ import { testSeed } from '../../src/testing/seed.ts'
 import { repeatCount } from '../support/sample.ts'
 import { skipSuffix, Disk, whyNoPowerCut } from './disk.ts'
 import { powerCuts } from './power-cuts.ts'
-import { assertInvariants, runScenario } from './story.ts'
+import { assertInvariants, runScenario } from './scenario.ts'
 
 const cutsPerStory = 3
 /** The first cut comes while the node creates its files. The other cuts come while it applies commands. */

@@ -12,7 +12,7 @@ import { newDatabase, newVirtualHost } from '../support/shared-servers.ts'
 import type { LoadShape } from './load.ts'
 import { type FaultName, planted } from './planted.ts'
 import type { CrashPlace } from './process.ts'
-import { assertInvariants, runScenario } from './story.ts'
+import { assertInvariants, runScenario } from './scenario.ts'
 import { temporaryFolder } from './world.ts'
 
 type Point = CrashPointName | QueueCrashPointName

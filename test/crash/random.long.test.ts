@@ -11,7 +11,7 @@ import { crashPointNames } from '../../src/std/crash-point.ts'
 import { createRandom, type Random } from '../../src/std/random.ts'
 import { testSeed } from '../../src/testing/seed.ts'
 import { repeatCount } from '../support/sample.ts'
-import { type ProcessPlan, assertInvariants, type Scenario, runScenario } from './story.ts'
+import { type ProcessPlan, assertInvariants, type Scenario, runScenario } from './scenario.ts'
 import { temporaryFolder } from './world.ts'
 
 const stories = repeatCount({ some: 2, all: 4 })

@@ -8,7 +8,7 @@ import { sampled } from '../support/sample.ts'
 import { type FaultName, planted } from './planted.ts'
 import type { CrashPlace } from './process.ts'
 import { newPlaces, type Servers, serversMissing, startServers, stopServers } from './servers.ts'
-import { runScenario } from './story.ts'
+import { runScenario } from './scenario.ts'
 import { temporaryFolder } from './world.ts'
 
 interface Fault {

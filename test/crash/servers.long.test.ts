@@ -10,7 +10,7 @@ import type { LoadShape } from './load.ts'
 import type { CrashPlace } from './process.ts'
 import { type DatabaseSet, newPlaces, type Servers, serversMissing, startServers, stopServers } from './servers.ts'
 import { sampled } from '../support/sample.ts'
-import { assertInvariants, runScenario } from './story.ts'
+import { assertInvariants, runScenario } from './scenario.ts'
 import { temporaryFolder } from './world.ts'
 
 const sets = {

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { onlyDocument } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'
-import { refusingAddress } from '../support/nowhere.ts'
+import { refusingAddress } from '../support/refusing-address.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 import { sell } from './sale.ts'
 

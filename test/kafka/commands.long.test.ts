@@ -7,7 +7,7 @@ import { pause } from '../../src/std/async/backoff.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { type CompiledPage, compile, run } from '../docs/run.ts'
 import { afterTest, errorOf, Gates, collectEvents, stateOf, sendCommand } from '../support/apps.ts'
-import { refusingAddress } from '../support/nowhere.ts'
+import { refusingAddress } from '../support/refusing-address.ts'
 import { expectOnceInOrder, kcat, logHealthMetrics, KafkaFixture, listDeadEvents, skipped, spawnKcat, steps, useKafka } from './harness.ts'
 
 const lines = (from: number, to: number): string =>

@@ -9,7 +9,7 @@ import { skipSuffix } from '../crash/disk.ts'
 import { temporaryFolder } from '../support/apps.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 
-const app = fileURLToPath(new URL('connection-limit.mjs', import.meta.url))
+const app = fileURLToPath(new URL('overload-app.mjs', import.meta.url))
 const schema = 'create table if not exists note (id text primary key, n bigint not null)'
 
 /** Requests that the greedy tenant always has on their way: five times what a batch takes. */

@@ -2,7 +2,7 @@
 import { parseArgs } from 'node:util'
 import { type ComponentName, components } from './components.ts'
 import { type Layout, layouts } from './databases.ts'
-import { faults } from './faults/problems.ts'
+import { faults } from './faults/inject.ts'
 import { wrapped } from './text.ts'
 
 export const usage = `npm run simulate -- [options]

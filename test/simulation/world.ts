@@ -6,7 +6,7 @@
  * on every machine.
  */
 import { createRandom, type Random } from '../../dist/std/random.js'
-import type { SessionEvent } from './postgres/received.ts'
+import type { SessionEvent } from './postgres/session-event.ts'
 
 const nextTurn = globalThis.setImmediate
 /** Promises run to their end after each turn, and only after so many does Node.js ask the system for what is new. */

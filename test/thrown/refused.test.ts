@@ -15,7 +15,7 @@ import type { QueueEngine } from '../../src/queue/contract.ts'
 import { createQueue } from '../../src/queue/index.ts'
 import { createHttpClient } from '../../src/transaction/index.ts'
 import { afterTest, errorOf } from '../support/apps.ts'
-import { refusingAddress } from '../support/nowhere.ts'
+import { refusingAddress } from '../support/refusing-address.ts'
 import { useSteppedClock } from '../support/stepped-clock.ts'
 
 const host = refusingAddress.replace('127.0.0.1', 'localhost')

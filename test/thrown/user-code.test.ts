@@ -13,7 +13,7 @@ import { logEvents } from '../../src/observe/log.ts'
 import { createQueue } from '../../src/queue/index.ts'
 import { createCoordinator, createOrchestrator, defineSaga, defineTcc, defineThreePhase, receiveCall } from '../../src/transaction/index.ts'
 import { afterTest, errorOf, startForTest, temporaryFolder } from '../support/apps.ts'
-import { refusingAddress } from '../support/nowhere.ts'
+import { refusingAddress } from '../support/refusing-address.ts'
 import { oddThrows } from '../support/odd-throws.ts'
 import { useSteppedClock } from '../support/stepped-clock.ts'
 

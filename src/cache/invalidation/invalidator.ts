@@ -15,8 +15,8 @@ import { backoffMs } from '../../std/async/backoff.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
 import { allKeysTag } from './tags.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
-import type { CacheCore } from '../shared-state.ts'
-import type { GuardedStore } from '../l2/circuit-breaker.ts'
+import type { CacheCore } from '../core.ts'
+import type { GuardedStore } from '../l2/guarded-store.ts'
 import type { RendezvousHash } from '../l2/rendezvous-hash.ts'
 
 interface PendingChange {

@@ -8,12 +8,12 @@
 import { detach } from '../../std/async/detach.ts'
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { CacheCore } from '../shared-state.ts'
+import type { CacheCore } from '../core.ts'
 import type { LocalState } from '../local-state.ts'
 import { allKeysTag } from '../invalidation/tags.ts'
 import type { Serializer } from './codec.ts'
 import { newToken } from './record.ts'
-import type { GuardedStore } from './circuit-breaker.ts'
+import type { GuardedStore } from './guarded-store.ts'
 
 /** What one store has said of the namespace. */
 interface EraState {

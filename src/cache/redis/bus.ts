@@ -38,7 +38,7 @@ import {
   redisScript as script,
 } from '../../connections/redis/connection.ts'
 import { RedisSubscription } from '../../connections/redis/subscription.ts'
-import { unpipelined } from '../../connections/redis/unpipelined.ts'
+import { unpipelined } from '../../connections/redis/unpipelined-commands.ts'
 
 export interface RedisCacheBusOptions extends RedisConnectionOptions {
   /** Starts every key and channel; the same in all nodes. Default: 'headrace:bus:'. */

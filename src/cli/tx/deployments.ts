@@ -10,7 +10,7 @@
 import { resolve } from 'node:path'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
-import { protectNotedMarkers } from '../../home/servers/lost-batches.ts'
+import { protectNotedMarkers } from '../../home/servers/lost-batch-detector.ts'
 import { type Deployment, openDeployment } from '../../transaction/coordinator/deployment.ts'
 import { type Doubt, listDoubts } from '../../transaction/coordinator/in-doubt.ts'
 import { gidPrefix, homeTag, parseGid } from '../../transaction/coordinator/gid.ts'

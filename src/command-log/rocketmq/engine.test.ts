@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { refusingAddress } from '../../../test/support/nowhere.ts'
+import { refusingAddress } from '../../../test/support/refusing-address.ts'
 import { logFromUrl } from '../../engines/open-engine.ts'
 import { rocketmqUrl } from '../../connections/rocketmq/url.ts'
 import { rocketmqLog } from './engine.ts'

@@ -4,7 +4,7 @@ import { connect as connectHttp2, createServer as createHttp2Server } from 'node
 import type { AddressInfo, Server as NetServer } from 'node:net'
 import { inspect } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import { refusingAddress } from '../../../test/support/nowhere.ts'
+import { refusingAddress } from '../../../test/support/refusing-address.ts'
 import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { type Server, serverMissing, startEtcd } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'

@@ -25,7 +25,7 @@ import { backoffMs } from '../../std/async/backoff.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
 import { firstLine, isReadOnly, redisRefusal } from './errors.ts'
-import { type Unpipelined, unpipelined } from './unpipelined.ts'
+import { type Unpipelined, unpipelined } from './unpipelined-commands.ts'
 import { parseUrl } from './url.ts'
 import { tlsFailure } from '../tls.ts'
 

@@ -12,7 +12,7 @@
 import assert from 'node:assert/strict'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Branch, BranchEnd, BranchStart, Decision, PartitionEpoch, Participant } from '../participant-contract.ts'
-import { databaseConformance } from './conformance.ts'
+import { databaseConformance } from './method-conformance.ts'
 import { codeOf } from '../../testing/assertions.ts'
 import type { TcpProxy } from '../../testing/tcp-proxy.ts'
 

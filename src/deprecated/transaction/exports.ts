@@ -95,7 +95,7 @@ export type {
 } from '../../transaction/orchestrator/journal.ts'
 export type {
   /** @deprecated */ CallContext,
-} from '../../transaction/orchestrator/run.ts'
+} from '../../transaction/orchestrator/owned-run.ts'
 export type {
   /** @deprecated */ Saga,
   /** @deprecated */ SagaSteps,

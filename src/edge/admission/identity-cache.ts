@@ -9,7 +9,7 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import type { IdentityRule, Link, Sender } from '../../link/contract.ts'
 import { digestOf } from '../../std/hash.ts'
-import type { Request } from '../routes/exchange.ts'
+import type { Request } from '../routes/request-reply.ts'
 
 /** Answers that are kept at once, and calls that are under way; the oldest goes first. */
 const entriesMax = 20_000

@@ -1,7 +1,7 @@
 /** A reply on the short way: the bytes that Fastify and Node would write, as one text. */
 import { STATUS_CODES } from 'node:http'
 import { Readable } from 'node:stream'
-import type { Reply, Request } from '../routes/exchange.ts'
+import type { Reply, Request } from '../routes/request-reply.ts'
 import { handleAllErrors } from '../routes/routes.ts'
 import type { FastPathConnection } from './connection.ts'
 

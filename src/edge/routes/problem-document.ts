@@ -12,7 +12,7 @@ import type { FastifyBaseLogger } from 'fastify'
 import { type ErrorCode, errorTable } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { logThrown, textFieldOf } from '../../std/errors/thrown.ts'
-import type { Reply } from './exchange.ts'
+import type { Reply } from './request-reply.ts'
 
 /** So many commands in so many seconds; `policy` names the rate, such as `tenant` or `order.buy/key`. */
 interface RateLimit {

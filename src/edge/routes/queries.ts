@@ -1,7 +1,7 @@
 /** GET /queries/:name?…: runs a query, whose input is in the parameters (`query-input.ts`). */
 import { jsonMediaType } from './responses.ts'
 import type { Edge } from '../edge.ts'
-import type { NamedRequest, Reply } from './exchange.ts'
+import type { NamedRequest, Reply } from './request-reply.ts'
 import { asHeadraceError } from './problem-document.ts'
 import { parseQueryInput } from './query-input.ts'
 

@@ -10,7 +10,7 @@
  * that checks a parameter has checked what the query gets. JSON is held to the rules of a body (`std/json/json-body.ts`).
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { jsonText } from '../../std/json/json-limits.ts'
+import { jsonText } from '../../std/json/json-checks.ts'
 import { isBareText, isValidParameterName } from '../../std/net/query-parameter-text.ts'
 import { parseBody } from '../../std/json/json-body.ts'
 

@@ -1,6 +1,6 @@
 /** The forms of an answer about a command: its outcome, or that it waits. */
 import type { Settled } from '../../link/contract.ts'
-import type { Reply } from './exchange.ts'
+import type { Reply } from './request-reply.ts'
 
 export const jsonMediaType = 'application/json; charset=utf-8'
 

@@ -11,7 +11,7 @@ import { decisionPart, raiseEpochsPart } from '../../databases/postgres/system-t
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { homeServerOf } from '../file-locations.ts'
-import { createFingerprinter } from '../fingerprints.ts'
+import { createFingerprinter } from '../fingerprint-index.ts'
 import { insertOutcomes, locatorOf } from '../postgres/outcome-statements.ts'
 import { prepareHomeDatabase, refuseOtherHome } from '../postgres/start.ts'
 import * as sql from '../postgres/statements.ts'

@@ -140,7 +140,7 @@ const takeoversMax = 4
 /**
  * The name of an opening of home. It also names the reign before it, when that
  * ended in order: then no batch that a node has seen of it is lost. And it names the
- * last servers, each with the lowest batch at which home was taken there (`lost-batches.ts`).
+ * last servers, each with the lowest batch at which home was taken there (`lost-batch-detector.ts`).
  */
 export function nextOwnerName({ ownership: before, server, batch }: ClusterState, name: string): string {
   const earlier = takeoversOf(before)

@@ -35,7 +35,7 @@ import type {
 import { closeWithTimeout, retryWhileUnavailable } from '../servers/recovery.ts'
 import { lostBatchesError } from './fenced-writer.ts'
 import type { PostgresHome } from './home.ts'
-import { LostBatchDetector } from './lost-batches.ts'
+import { LostBatchDetector } from './lost-batch-detector.ts'
 import * as sql from './cluster-statements.ts'
 import { prepareHomeDatabase, openPostgresHome, refuseOtherHome, type Takeover } from './start.ts'
 

@@ -13,7 +13,7 @@
  * a page has the turn of its table in it.
  */
 import { pause } from '../../std/async/backoff.ts'
-import { shardCount } from '../fingerprints.ts'
+import { shardCount } from '../fingerprint-index.ts'
 import type { WriteRotation } from './commit-changes.ts'
 import * as sql from './outcome-statements.ts'
 import type { PostgresOutcomes, Segment } from './outcomes.ts'

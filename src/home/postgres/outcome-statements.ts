@@ -8,7 +8,7 @@ import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import type { Row } from '../../databases/contract.ts'
 import { idPageTable, outcomeTables } from '../../databases/postgres/system-tables/home-tables.ts'
 import type { StoredOutcome } from '../contract.ts'
-import { fingerprintEnd } from '../fingerprints.ts'
+import { fingerprintEnd } from '../fingerprint-index.ts'
 import { query, selectByIds, list, listOf, uncachedQuery, write } from './statements.ts'
 
 const tableName = (table: number): string => `headrace.${outcomeTables[table]}`

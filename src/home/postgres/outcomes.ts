@@ -1,7 +1,7 @@
 /**
  * Finds and writes the outcomes of a home in PostgreSQL.
  *
- * Fingerprints in memory (`../fingerprints.ts`) say in which segment an id may be; for a new id
+ * Fingerprints in memory (`../fingerprint-index.ts`) say in which segment an id may be; for a new id
  * the server is not asked. A new owner reads them beside its work (load-fingerprints.ts), and
  * asks every segment that was there before it and is not read yet.
  *
@@ -13,7 +13,7 @@ import type { Row } from '../../databases/contract.ts'
 import { firstLocatedTable } from '../../databases/postgres/system-tables/home-tables.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import type { StoredOutcome } from '../contract.ts'
-import { createFingerprinter, FingerprintIndex } from '../fingerprints.ts'
+import { createFingerprinter, FingerprintIndex } from '../fingerprint-index.ts'
 import * as sql from './outcome-statements.ts'
 import { tablesInUse, lastSegment, needsPages, type TableRotation, withOutcomes } from './table-rotation.ts'
 

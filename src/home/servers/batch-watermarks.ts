@@ -1,5 +1,5 @@
 /**
- * The rows by which home and a server beside it are compared (lost-batches.ts). Both
+ * The rows by which home and a server beside it are compared (lost-batch-detector.ts). Both
  * are kept among the decisions, as claims are, under names that are no gids.
  *
  *   note        in home, committed with the batch: "batch 81 wrote to this server under this gid"

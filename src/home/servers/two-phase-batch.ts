@@ -15,7 +15,7 @@
  * - a prepared branch is rolled back only when home can never decide to commit it;
  * - while a database does not show what was decided for it, no batch begins on
  *   it: a handler would decide by what is old;
- * - a database that loses what it has committed is named in the log (lost-batches.ts);
+ * - a database that loses what it has committed is named in the log (lost-batch-detector.ts);
  * - a database that is away holds up no batch: `begin` says so at once (server-monitor.ts);
  * - no command is blamed for a database that does not answer: a statement that
  *   ran out of time is the command's own only when the database answers others.
@@ -40,7 +40,7 @@ import {
   timeoutAsUnavailable,
   rowWaitMs,
 } from '../batch-failures.ts'
-import { ServerLossDetector } from './lost-batches.ts'
+import { ServerLossDetector } from './lost-batch-detector.ts'
 import { deploymentOf, takeOver, retryWhileUnavailable } from './recovery.ts'
 import { ServerMonitor } from './server-monitor.ts'
 

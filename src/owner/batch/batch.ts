@@ -23,7 +23,7 @@ import { callHandlers } from './handlers.ts'
 import { isStorageError, isRowLocked, type RetryDecision, postpone } from '../failures/retry-policy.ts'
 import type { LogRecord } from '../command-log/lane-progress.ts'
 import { isBatchedWithTables, segmentsOf } from './segments.ts'
-import type { Stalls } from '../health/stalls.ts'
+import type { Stalls } from '../health/stall-tracker.ts'
 import { trackRejections } from './unhandled-rejections.ts'
 import { CommandsFailed, type Failure, type HandlerContext, type BatchInputs, type HandlerResults } from './attempt-state.ts'
 

@@ -1,7 +1,7 @@
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { z } from 'zod'
 import { codeOf, collectEvents, nextEvent, rowsOf, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
-import { refusingAddress } from '../../../test/support/nowhere.ts'
+import { refusingAddress } from '../../../test/support/refusing-address.ts'
 import { useSteppedClock } from '../../../test/support/stepped-clock.ts'
 import type { Database } from '../../databases/contract.ts'
 import { redisLocks } from '../../entries/redis.ts'

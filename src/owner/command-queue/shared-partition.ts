@@ -11,7 +11,7 @@ import { checkConsumerLimits, type ConsumerLimits } from '../../queue/options.ts
 import { deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { abortable } from '../backlog/abortable-wait.ts'
+import { abortable } from '../abortable-wait.ts'
 import { newestOfSameCommand } from './deferred-messages.ts'
 import { commandGroup } from './message.ts'
 import type { CommandPartitionContext, Delivery } from './partition.ts'

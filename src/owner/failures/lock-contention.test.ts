@@ -5,7 +5,7 @@ import type { Batch } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
 import { LockContention } from './lock-contention.ts'
-import { Stalls } from '../health/stalls.ts'
+import { Stalls } from '../health/stall-tracker.ts'
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ['Date', 'performance'] }))
 afterEach(() => void vi.useRealTimers())

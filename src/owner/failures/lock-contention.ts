@@ -24,7 +24,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
 import { ConflictLog } from './conflict-log.ts'
 import { conflictIn, isClosed, isStorageError } from './retry-policy.ts'
-import type { Stalls } from '../health/stalls.ts'
+import type { Stalls } from '../health/stall-tracker.ts'
 import { type RowAccess, createRowAccesses, type RowSelector, type ContendedRows, contendedRowsOf } from './contended-rows.ts'
 
 /** How long a batch that may hold rows waits for another one, and for how long after a conflict, in milliseconds. */

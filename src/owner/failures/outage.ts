@@ -25,7 +25,7 @@ import { type Command, usesDatabase } from '../command.ts'
 import type { WriteHealth } from '../health/write-health.ts'
 import { unavailableDatabase, isFatal, mayBeCausedByCommand } from './retry-policy.ts'
 import { reportRetry } from '../diagnostics.ts'
-import type { Stalls } from '../health/stalls.ts'
+import type { Stalls } from '../health/stall-tracker.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 
 /** Failures in a row, with a write that went through after each, until a batch is split; and until a lone command is blamed. */

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import type { Finding } from '../../link/finding-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
-import { Stalls } from './stalls.ts'
+import { Stalls } from './stall-tracker.ts'
 import { TenantCounts } from '../admission/tenant-counts.ts'
 import { HealthChecks, type HealthCheckSources } from './health-checks.ts'
 

@@ -18,7 +18,7 @@ import { groupsOf, keyFindings, type DeadLetterSummary, deadLetterFindings, form
 import type { CommandLog } from '../command-log/command-log.ts'
 import type { EventRelay } from '../command-queue/event-relay.ts'
 import type { CapacityMonitor } from '../capacity/monitor.ts'
-import type { LockBlockedKey, Stalls, BatchPhase, CurrentWork } from './stalls.ts'
+import type { LockBlockedKey, Stalls, BatchPhase, CurrentWork } from './stall-tracker.ts'
 import type { TenantCounts, RecentTenantCounts } from '../admission/tenant-counts.ts'
 import type { DetectedProblem } from './problem-log.ts'
 import type { Backlog } from '../backlog/backlog.ts'

@@ -2,7 +2,7 @@
 import { isOutOfConnections, isTemporaryFileError } from '../../databases/failure-contract.ts'
 import type { OwnerHealthMetrics, StorageFault } from '../../link/health-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { Stalls } from './stalls.ts'
+import type { Stalls } from './stall-tracker.ts'
 import type { TenantCounts } from '../admission/tenant-counts.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 

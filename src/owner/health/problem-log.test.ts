@@ -3,7 +3,7 @@ import { afterEach, beforeEach, expect, test, vi } from 'vitest'
 import { collectEvents } from '../../../test/support/apps.ts'
 import { finding } from '../../link/finding-contract.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { Stalls } from './stalls.ts'
+import { Stalls } from './stall-tracker.ts'
 import { ProblemLog } from './problem-log.ts'
 
 beforeEach(() => void vi.useFakeTimers())

@@ -15,7 +15,7 @@ import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { nearestWord } from '../../std/text/nearest-word.ts'
-import { abortable } from '../backlog/abortable-wait.ts'
+import { abortable } from '../abortable-wait.ts'
 
 export class Queries {
   readonly #app: string

@@ -1,7 +1,7 @@
 /** Tables without batching: each call is one statement. Queries read this way, and so does a command that runs alone under a savepoint. */
 import type { Tables } from '../../app/table.ts'
 import type { ReadDatabase, Row, InternalSelectOptions, SqlValue } from '../../databases/contract.ts'
-import { TableAccess, type ReadCall } from './access.ts'
+import { TableAccess, type ReadCall } from './table-access.ts'
 import { findRowsMax, ReadHandle, type TableReader, tablesOf, tooManyRows } from './table-handle.ts'
 import type { Binding, BoundTable, PredictedRow } from './bound-tables.ts'
 import { asArguments, sendWrites, type Write } from './writes.ts'

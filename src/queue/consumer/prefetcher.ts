@@ -15,7 +15,7 @@ import type { Dispatcher } from './dispatcher.ts'
 import { type LaneItem, type KeyLanes, type LaneBatch, attemptCountsOf } from './key-lanes.ts'
 import type { LeaseCalls } from './lease-calls.ts'
 import type { ConsumerLimits } from '../options.ts'
-import { PrefetchTuner } from './prefetch-tuning.ts'
+import { PrefetchTuner } from './prefetch-tuner.ts'
 
 export interface PrefetcherOptions {
   readonly lease: QueueLease

@@ -40,7 +40,7 @@ import { PostgresLease } from './lease.ts'
 import { appendedOf, messageFromRow, messageToRow } from './rows.ts'
 import { recordChanged } from './schedule-sql.ts'
 import { callInTransaction } from './user-transaction.ts'
-import { Poller } from './polling.ts'
+import { Poller } from './poller.ts'
 import { withOldCapabilities } from '../../deprecated/queue/capabilities.ts'
 
 export interface PostgresQueueOptions extends SchemaOptions {

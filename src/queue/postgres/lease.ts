@@ -30,7 +30,7 @@ import { takeOrder } from '../partition.ts'
 import { rangesOf } from '../ack-ranges.ts'
 import type { QueueClient, QueueRow } from './client.ts'
 import { messageFromRow } from './rows.ts'
-import type { LeaseKey, Poller } from './polling.ts'
+import type { LeaseKey, Poller } from './poller.ts'
 
 /** Calls that do something with a message for good. */
 const durableCalls: ReadonlySet<string> = new Set(['acknowledge', 'putBack', 'bury'])

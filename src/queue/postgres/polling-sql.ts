@@ -1,5 +1,5 @@
 /**
- * The statements of `polling.ts`. Each takes a JSON array of questions, and gives at most one row
+ * The statements of `poller.ts`. Each takes a JSON array of questions, and gives at most one row
  * for each, under its number `ord`, from 1. None waits for a locked row. They look up whole keys
  * in subqueries, so the planner has no join to get wrong.
  */

@@ -3,7 +3,7 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { repeatCount } from '../../../test/support/sample.ts'
 import { utf8Of } from './encoding.ts'
 import { HeadraceError } from '../errors/errors.ts'
-import { jsonDepth, jsonText } from './json-limits.ts'
+import { jsonDepth, jsonText } from './json-checks.ts'
 import { bodyText, parseBody, isTooDeep } from './json-body.ts'
 
 function codeOf(body: string | Buffer, depthMax = 32): string {

@@ -12,7 +12,7 @@
 import { utf8Of } from './encoding.ts'
 import { HeadraceError } from '../errors/errors.ts'
 import { checkUtf8, type JsonSource, parseJson } from './json-input.ts'
-import { jsonText } from './json-limits.ts'
+import { jsonText } from './json-checks.ts'
 
 const quote = 0x22
 const backslash = 0x5c

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { refusingAddress } from '../../../test/support/nowhere.ts'
+import { refusingAddress } from '../../../test/support/refusing-address.ts'
 import { type InterceptedRequest, type RequestProxy, startRequestProxy } from '../../connections/etcd/test-support/request-proxy.ts'
 import { memory } from '../../entries/memory.ts'
 import { detach } from '../../std/async/detach.ts'

@@ -1,6 +1,6 @@
 /** What the answer of a service means: its JSON, a refusal, or a failure after which the call may have been done. */
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { jsonDepth } from '../../std/json/json-limits.ts'
+import { jsonDepth } from '../../std/json/json-checks.ts'
 
 export interface HttpAnswer {
   readonly status: number

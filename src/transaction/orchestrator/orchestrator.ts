@@ -29,7 +29,7 @@ import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { isInstance } from '../../std/errors/thrown.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import { combineSignals } from '../combine-signals.ts'
-import { RunCountPublisher } from './run-counts.ts'
+import { RunCountPublisher } from './run-count-publisher.ts'
 import { RunClaims } from './run-claims.ts'
 import { checkDefinition, type RunDefinition } from './definition.ts'
 import { redriveRun } from './inspect.ts'
@@ -39,7 +39,7 @@ import type { Orchestrator, OrchestratorOptions, RunEnd, RunView, StartedRun, Wa
 import { Ownership } from './ownership.ts'
 import { errorOf, namesOf, viewOf } from './run-view.ts'
 import { ParkRun, type RunError, runError, RunLeft, RunState } from './journal.ts'
-import { OwnedRun, type RunDependencies } from './run.ts'
+import { OwnedRun, type RunDependencies } from './owned-run.ts'
 import { Waiters } from './waiters.ts'
 
 const listMax = 1_000

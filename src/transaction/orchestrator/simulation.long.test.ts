@@ -18,7 +18,7 @@ import type { RunDefinition } from './definition.ts'
 import { createOrchestrator } from './orchestrator.ts'
 import type { Orchestrator } from './orchestrator-contract.ts'
 import { RunState, StepRefused } from './journal.ts'
-import type { CallContext } from './run.ts'
+import type { CallContext } from './owned-run.ts'
 import { defineSaga } from '../saga/saga.ts'
 
 /** A history that takes longer goes round in circles. */

@@ -31,7 +31,7 @@ import type { Optional } from '../../std/options/optional.ts'
 import { type CallLimits, callLimitNames, checkCallLimits, finishLimits, forwardLimits } from '../orchestrator/call-limits.ts'
 import { checkBranch, checkFunction, checkKeys, type RunDefinition, type RunFinish, storedName } from '../orchestrator/definition.ts'
 import { ParkRun, type RunError, runError, type RunState } from '../orchestrator/journal.ts'
-import { settleAllOrThrow, type CallContext, type CallResult, recordFailure, type OwnedRun } from '../orchestrator/run.ts'
+import { settleAllOrThrow, type CallContext, type CallResult, recordFailure, type OwnedRun } from '../orchestrator/owned-run.ts'
 
 /** What a step is told. */
 export interface StepContext<Input, Results> extends CallContext {

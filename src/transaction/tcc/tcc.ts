@@ -27,7 +27,7 @@ import type { Optional } from '../../std/options/optional.ts'
 import { type CallLimits, checkCallLimits, finishLimits, forwardLimits } from '../orchestrator/call-limits.ts'
 import { checkBranch, checkFunction, checkKeys, type RunDefinition, type RunFinish, storedName } from '../orchestrator/definition.ts'
 import { ParkRun, type RunError, runError, type RunState } from '../orchestrator/journal.ts'
-import { settleAllOrThrow, type CallContext, type CallResult, recordFailure, type OwnedRun } from '../orchestrator/run.ts'
+import { settleAllOrThrow, type CallContext, type CallResult, recordFailure, type OwnedRun } from '../orchestrator/owned-run.ts'
 
 export interface TccTryContext<Input> extends CallContext {
   readonly input: Input

@@ -4,7 +4,7 @@ import { writeFileSync } from 'node:fs'
 import type { ComponentName } from '../components.ts'
 import type { Layout } from '../databases.ts'
 import { installSimulatedGlobals } from '../globals.ts'
-import type { SessionEvent } from '../postgres/received.ts'
+import type { SessionEvent } from '../postgres/session-event.ts'
 
 for (const module of ['pg', '../../../dist/home/postgres/cluster.js', '../../../dist/home/postgres/start.js']) await import(module)
 const [file = '', seed, layout, component] = process.argv.slice(2)

@@ -8,7 +8,7 @@
  * in turn, where the real one locks less.
  */
 import pg from 'pg'
-import type { SessionEvent } from '../postgres/received.ts'
+import type { SessionEvent } from '../postgres/session-event.ts'
 
 type QueryEvent = Extract<SessionEvent, { kind: 'asked' }>
 type ResultEvent = Extract<SessionEvent, { kind: 'answered' }>

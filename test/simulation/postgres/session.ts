@@ -5,7 +5,7 @@
 import type { Socket } from '../net/socket.ts'
 import { type Event, world } from '../world.ts'
 import type { Result, Server, Session, Wait } from './contract.ts'
-import type { SessionEvent } from './received.ts'
+import type { SessionEvent } from './session-event.ts'
 import type { Lock, Waiter } from './locks.ts'
 import { type ParsedStatement, parseStatement } from './statement.ts'
 import { type Key, type Settings, SqlError, Transaction } from './transaction.ts'

@@ -8,11 +8,11 @@ import { fresh } from './fresh.ts'
 import { once } from './once.ts'
 import { oneOwner } from './one-owner.ts'
 import { order } from './order.ts'
-import { boundedWait } from './patience.ts'
+import { boundedWait } from './bounded-wait.ts'
 import type { Command, MakeRule, Rule } from './rule.ts'
 import { sameResponse } from './same-response.ts'
-import { eventsDelivered } from './reported.ts'
-import { sagaAtomicity } from './whole.ts'
+import { eventsDelivered } from './events-delivered.ts'
+import { sagaAtomicity } from './saga-atomicity.ts'
 
 export const rules: Readonly<Record<string, MakeRule>> = {
   'durable': durable,

@@ -31,7 +31,7 @@ import {
   valueRefusedError,
 } from '../../sql/validation.ts'
 import { allRows, type BindValue, isTooLarge, semicolons } from './all-rows.ts'
-import { canGrow, asStatementFailure } from '../full-errors.ts'
+import { canGrow, asStatementFailure } from '../disk-full-errors.ts'
 import { isLargeInteger, LegacyKeys, findArithmeticOperands } from './large-numbers.ts'
 import { type PackedRows, packRows } from './packed-rows.ts'
 import { predicatesOf, TableKeys } from '../catalog/table-keys.ts'

@@ -2,11 +2,11 @@
  * The ids of the outcomes in a file, by their fingerprints: in pages on disk, and in an index in memory.
  *
  * A page has the fingerprint and the row of a few thousand ids, in the order of the rows. The
- * ids since the last page are the *tail*. The index (`../../fingerprints.ts`) names the page or the
+ * ids since the last page are the *tail*. The index (`../../fingerprint-index.ts`) names the page or the
  * tail, and that names the row. A start makes the index from the pages, and reads no outcome for it.
  */
 import { crc32 } from 'node:zlib'
-import { FingerprintIndex, type BulkLoad } from '../../fingerprints.ts'
+import { FingerprintIndex, type BulkLoad } from '../../fingerprint-index.ts'
 import { corruptFileError } from './checksum.ts'
 import type { AppFile } from '../file.ts'
 

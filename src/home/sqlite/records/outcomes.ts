@@ -8,7 +8,7 @@
  * Outcomes expire by the time that home was open, some rows at a time, oldest first.
  */
 import type { StoredOutcome } from '../../contract.ts'
-import { createFingerprinter } from '../../fingerprints.ts'
+import { createFingerprinter } from '../../fingerprint-index.ts'
 import { corruptFileError, withChecksum, parseChecked } from './checksum.ts'
 import type { AppFile } from '../file.ts'
 import { IdPages } from './id-pages.ts'

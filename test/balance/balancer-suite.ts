@@ -5,7 +5,7 @@ import { type RunningBalancer, type BalanceOptions, configurationOf, startBalanc
 import { freePort, serverMissing, startBalancerProgram } from '../../src/dev-servers/test-support/servers.ts'
 import { spawnHeadrace } from '../cli/headrace.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
-import { FakeCluster, countResponders } from './answering.ts'
+import { FakeCluster, countResponders } from './fake-cluster.ts'
 
 export async function startTestBalancer(options: BalanceOptions): Promise<RunningBalancer & { readonly url: string }> {
   const balance = await startBalancer(options)

@@ -8,7 +8,7 @@ import { createRandom } from '../../src/std/random.ts'
 import { Load, type LoadShape, type Refusals } from './load.ts'
 import { AppProcess, type CrashPlace, type ProcessExit, type ProcessOptions } from './process.ts'
 import { epochOf } from './home.ts'
-import { findViolations, findLostCommands } from './verdict.ts'
+import { findViolations, findLostCommands } from './invariants.ts'
 import type { Places } from './world.ts'
 
 export interface ProcessPlan {

@@ -1,4 +1,4 @@
-/** A server beside home that loses batches: what the log names. The server is in memory; lost-batches.long.test.ts has a real failover. */
+/** A server beside home that loses batches: what the log names. The server is in memory; lost-batch-detector.long.test.ts has a real failover. */
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { collectEvents } from '../../../test/support/apps.ts'
 import { cleanUp, commit, crash, newFolder, openTestHome, RemoteDatabase } from '../../../test/support/server-homes.ts'
@@ -7,7 +7,7 @@ import type { Exchange } from '../../databases/sql/system-tables.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { BatchNotes, pageMax } from './batch-watermarks.ts'
 import type { DecidingHome, Home } from '../contract.ts'
-import { protectNotedMarkers } from './lost-batches.ts'
+import { protectNotedMarkers } from './lost-batch-detector.ts'
 import { deploymentOf } from './recovery.ts'
 import { recordOf } from '../test-support/harness.ts'
 

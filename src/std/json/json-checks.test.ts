@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { jsonDepth, jsonText } from './json-limits.ts'
+import { jsonDepth, jsonText } from './json-checks.ts'
 
 /** The definition, as plain recursion. */
 function depthOf(value: unknown): number {

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { repeatCount } from '../../test/support/sample.ts'
-import { fingerprintEnd, createFingerprinter, FingerprintIndex, shardCount } from './fingerprints.ts'
+import { fingerprintEnd, createFingerprinter, FingerprintIndex, shardCount } from './fingerprint-index.ts'
 
 const of = createFingerprinter('a home')
 const wordsOf = (fingerprint: number): [number, number] => [Math.floor(fingerprint / 2 ** 32), fingerprint | 0]

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import type { StoredOutcome } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
-import { Stalls } from './stalls.ts'
+import { Stalls } from './stall-tracker.ts'
 
 const commandOf = (key: string) => ({ entry: { key, command: 'order.buy' } }) as Command
 const locked = new HeadraceError('row-locked', undefined, { details: { database: 'shop' } })

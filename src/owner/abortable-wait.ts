@@ -1,6 +1,6 @@
 /** Waiting that its caller can end. */
-import { HeadraceError } from '../../std/errors/errors.ts'
-import { withAbort } from '../../std/async/timeout.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { withAbort } from '../std/async/timeout.ts'
 
 /** Waits for a promise until the signal aborts. Throws 'wait-aborted'. What was waited for goes on. */
 export function abortable<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {

@@ -1,6 +1,6 @@
 /**
  * Finds out that a server beside home has lost batches, as after a failover to a standby
- * that was behind, and names them in the log. (A home on a server: home/postgres/lost-batches.ts.)
+ * that was behind, and names them in the log. (A home on a server: home/postgres/lost-batch-detector.ts.)
  *
  * A batch leaves a note in home and a marker on the server (batch-watermarks.ts). Markers are
  * dropped only here, in exchange for a watermark that covers them. So whatever moment a

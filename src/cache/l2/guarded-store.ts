@@ -5,7 +5,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
 import { detach } from '../../std/async/detach.ts'
 import type { Release } from '../../std/async/timeout.ts'
-import type { CacheCore } from '../shared-state.ts'
+import type { CacheCore } from '../core.ts'
 import type { TimedWait } from '../loading/deadlines.ts'
 
 export class GuardedStore {

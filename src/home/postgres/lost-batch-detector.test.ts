@@ -1,7 +1,7 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { listen } from '../../std/diagnostics.ts'
 import type { ClusterState } from '../cluster-contract.ts'
-import { LostBatchDetector } from './lost-batches.ts'
+import { LostBatchDetector } from './lost-batch-detector.ts'
 import { nextOwnerName } from './cluster-statements.ts'
 
 const clusterState = (server: string, batch: number): ClusterState => ({ server, batch, ownership: null, secret: '', nodes: [] })

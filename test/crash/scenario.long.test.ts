@@ -2,7 +2,7 @@
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { runScenario } from './story.ts'
+import { runScenario } from './scenario.ts'
 import { temporaryFolder } from './world.ts'
 
 test('a start that loses its disk, and ends before it is killed, need not have raised the epoch', async () => {
