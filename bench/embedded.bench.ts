@@ -13,7 +13,7 @@ import { bench, comparison, type ContenderFactory, perSecond, recordLatencies, t
 
 const batchCommands = 512
 const inFlight = 4 * batchCommands
-/** Below this the short way is not worth its code. */
+/** Below this the fast path is not worth its code. */
 const pays = { atLeast: 1.15 }
 
 const inProcess: ContenderFactory = async ({ directory, quick }) => {
@@ -117,7 +117,7 @@ const fastify = shared(async ({ directory }) => {
 })
 const oneFile = headrace()
 const threeFiles = headrace({ BENCH_FILES: '3' })
-const byNode = headrace({ HEADRACE_NO_SHORT_WAY: '1' })
+const byNode = headrace({ HEADRACE_NO_FAST_PATH: '1' })
 
 export default bench('embedded', {
   libraries: ['fastify', '@photostructure/sqlite'],
@@ -170,7 +170,7 @@ export default bench('embedded', {
         queriesByNode: requests(byNode, 64, '/queries/stock.left?sku=hot'),
       },
       figures: [
-        { name: "the short way over Node's HTTP: orders, 256 connections", ratio: ['orders', 'ordersByNode'], goal: pays },
+        { name: "the fast path over Node's HTTP: orders, 256 connections", ratio: ['orders', 'ordersByNode'], goal: pays },
         { name: '… requests of 4 lines, 64 connections', ratio: ['lines', 'linesByNode'], goal: pays },
         { name: '… cached queries, 64 connections', ratio: ['queries', 'queriesByNode'], goal: pays },
       ],

@@ -18,7 +18,7 @@ interface TestServer {
 
 const servers: Record<string, (app: App) => Promise<TestServer>> = {
   'serve': (app) => serve(app, { port: 0, logLevel: 'silent' }),
-  'the short way': (app) => serveWithFastPath(app, { port: 0, logLevel: 'silent' }),
+  'the fast path': (app) => serveWithFastPath(app, { port: 0, logLevel: 'silent' }),
   'the plugin': async (app) => {
     await app.start()
     const server = createFastify()

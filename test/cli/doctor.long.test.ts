@@ -83,7 +83,7 @@ describe.skipIf(noPostgres !== null).concurrent(`on PostgreSQL${skipSuffix(noPos
     ])
     const doctorResult = await headrace(['doctor', '--url', standby.url])
     expect([doctorResult.code, doctorResult.stdout.split('\n')[0]]).toEqual([1, expect.stringMatching(/✗ +held-row .*application 'report/)])
-    expect(await owner.line(/Trouble began \(held-row\)/)).toContain(`session ${holder.pid} `)
+    expect(await owner.line(/Problem began \(held-row\)/)).toContain(`session ${holder.pid} `)
 
     await (await session(t, url, 'operator', /select pg_terminate_backend\(\d+\)/.exec(held.remedy ?? '')?.[0] ?? '')).query('commit')
     await isWell(standby)
@@ -95,7 +95,7 @@ describe.skipIf(noPostgres !== null).concurrent(`on PostgreSQL${skipSuffix(noPos
 
     await standby.stop('SIGKILL')
     await cause(owner, 'nodes', /^No heartbeat from '/)
-    await Promise.all([owner.line(/Trouble ended \(held-row\)/), owner.line(/Trouble began \(nodes\)/)])
+    await Promise.all([owner.line(/Problem ended \(held-row\)/), owner.line(/Problem began \(nodes\)/)])
   })
 
   test("a standby reports the owner's time and round trips by command, and the owner has them as metrics", async (t) => {

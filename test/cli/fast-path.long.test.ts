@@ -5,13 +5,15 @@ import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { social, startNode } from './headrace.ts'
 
 describe.each(['1', '2'])('with --edges %s', (edges) => {
-  it.each<[string[], string, boolean]>([
-    [[], edges === '1' ? '' : '0', false],
-    edges === '1' ? [[], '1', true] : [['--no-short-way'], '', true],
-  ])('and %j, with HEADRACE_NO_SHORT_WAY=%j Node gets the connection of a client: %s', async (flags, value, isNodes) => {
+  const oneEdge = edges === '1'
+  it.each<[string[], Record<string, string>, boolean]>([
+    [[], { HEADRACE_NO_FAST_PATH: oneEdge ? '' : '0' }, false],
+    oneEdge ? [[], { HEADRACE_NO_FAST_PATH: '1' }, true] : [['--no-fast-path'], {}, true],
+    oneEdge ? [['--no-short-way'], {}, true] : [[], { HEADRACE_NO_SHORT_WAY: '1' }, true],
+  ])("and %j and %j, Node's HTTP server handles the connection: %s", async (flags, variables, isNodes) => {
     // Answers cannot tell, but Node says so.
     const node = await startNode(social, temporaryFolder(), ['--edges', edges, ...flags], {
-      environment: { NODE_DEBUG: 'http', HEADRACE_NO_SHORT_WAY: value },
+      environment: { NODE_DEBUG: 'http', ...variables },
     })
     afterTest(() => node.stop())
     const client = createClient({ urls: node.url })

@@ -76,8 +76,8 @@ export function addStart(program: Command): void {
     )
     .option('--edges <n>', 'number of HTTP processes, for machines with more cores (default: 1)', integerParser(1, edgesMax))
     .option(
-      '--no-short-way',
-      "turn off the fast path, and parse all requests with Node's HTTP parser, which is slower (env: HEADRACE_NO_SHORT_WAY=1)",
+      '--no-fast-path',
+      "turn off the fast path, and parse all requests with Node's HTTP parser, which is slower (env: HEADRACE_NO_FAST_PATH=1)",
     )
     .option('--watch', 'restart when the app or a file that it imports changes')
     .option('--json', 'print events and the log to stdout as JSON lines')

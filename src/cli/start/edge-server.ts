@@ -1,4 +1,5 @@
 /** The HTTP server of `headrace start`, in the process that was started or in one of its edges. */
+import { oldFastPathVariable } from '../../deprecated/cli/flags.ts'
 import type { FastifyBaseLogger } from 'fastify'
 import { adminRoutes } from '../../edge/routes/admin.ts'
 import type { ServedApp } from '../../edge/contract.ts'
@@ -30,6 +31,7 @@ export function serveEdge(served: ServedApp, flags: ServerFlags, logger: Fastify
     ...operationsOptions,
     logger,
   }
-  const useFastPath = flags.shortWay !== false && /^(?:0|false|no|off|)$/i.test(process.env['HEADRACE_NO_SHORT_WAY']?.trim() ?? '')
+  const noFastPath = process.env['HEADRACE_NO_FAST_PATH'] || process.env[oldFastPathVariable]
+  const useFastPath = flags.fastPath !== false && /^(?:0|false|no|off|)$/i.test(noFastPath?.trim() ?? '')
   return useFastPath ? serveWithFastPath(served, options) : serve(served, options)
 }

@@ -14,7 +14,7 @@ export interface ServerFlags extends Readonly<Record<string, unknown>> {
   readonly adminToken?: string
   readonly operationsPort?: number
   readonly operationsHost?: string
-  readonly shortWay?: boolean
+  readonly fastPath?: boolean
 }
 
 export async function createLogger({ json = false, logLevel }: ServerFlags): Promise<FastifyBaseLogger> {

@@ -7,8 +7,12 @@ import { oldEdgeOptions } from '../edge/options.ts'
 
 const old = { ...oldLimits, ...oldEdgeOptions }
 
+/** The old name of HEADRACE_NO_FAST_PATH. */
+export const oldFastPathVariable = 'HEADRACE_NO_SHORT_WAY'
+
 export function addOldFlags(command: Command, parse: (text: string) => number): void {
   for (const name of Object.keys(old)) command.addOption(new Option(`${flagName(name)} <n>`).argParser(parse).hideHelp())
+  command.addOption(new Option('--no-short-way').implies({ fastPath: false }).hideHelp())
 }
 
 /** The flags under today's names. A flag weighs more than the environment, so it takes the old variable of its limit away. Throws 'option-invalid'. */

@@ -28,7 +28,7 @@ import { FastPathReply } from './reply.ts'
 /** How much longer than it announces Node lets a connection rest, in milliseconds. */
 const idleSlackMs = 1_000
 /** For an expectation that it does not know, Node asks no route. */
-const placeholderRequest = Buffer.from('GET / HTTP/1.1\r\nHost: short-way\r\nExpect: stand-in\r\n\r\n')
+const placeholderRequest = Buffer.from('GET / HTTP/1.1\r\nHost: fast-path\r\nExpect: stand-in\r\n\r\n')
 
 export class FastPath implements ConnectionHandler {
   readonly inactivityMsMax: ConnectionHandler['inactivityMsMax']

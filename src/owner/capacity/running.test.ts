@@ -25,7 +25,7 @@ test('a limit that is near is in the metrics, the doctor and the log, while comm
   expect(await n.app.link.operations.troubles?.()).toContainEqual(expect.objectContaining({ check: 'room-outcomes', level: 'warn' }))
   // The log waits until a problem has lasted for five seconds.
   await vi.advanceTimersByTimeAsync(5_000)
-  expect((await logged).message).toMatch(/^Trouble began \(room-outcomes\): 85% of outcomesMax .* Raise outcomesMax/)
+  expect((await logged).message).toMatch(/^Problem began \(room-outcomes\): 85% of outcomesMax .* Raise outcomesMax/)
   expect(await n.app.submit(n.batch, { key: 'k', value: 1 })).toMatchObject({ status: 'committed' })
 })
 

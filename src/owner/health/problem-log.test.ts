@@ -24,10 +24,10 @@ async function logged(polls: string, isClosed = false): Promise<string[]> {
   return notices.filter(({ app }) => app === 'watched').map(({ message }) => message.replace(/\d+ s/, 'N s'))
 }
 
-const began = 'Trouble began (disk): It is full. Make room.'
+const began = 'Problem began (disk): It is full. Make room.'
 
 test('logs a trouble once when it has lasted, and once when it is over', async () => {
-  expect(await logged(`${'x'.repeat(100)}${'.'.repeat(100)}`)).toEqual([began, 'Trouble ended (disk) after N s.'])
+  expect(await logged(`${'x'.repeat(100)}${'.'.repeat(100)}`)).toEqual([began, 'Problem ended (disk) after N s.'])
 })
 
 test('logs nothing of troubles that pass, and no end of one that comes and goes', async () => {
@@ -44,7 +44,7 @@ test('does not call a trouble over that another one hides', async () => {
 })
 
 test('an owner that leaves does not say that a trouble is over', async () => {
-  expect(await logged('xxxxx', true)).toEqual([began, 'Trouble is no longer watched here (disk).'])
+  expect(await logged('xxxxx', true)).toEqual([began, 'Problem is no longer watched here (disk).'])
 })
 
 test('docs/operate/monitoring.md has a line for each trouble that is logged', () => {
@@ -52,7 +52,7 @@ test('docs/operate/monitoring.md has a line for each trouble that is logged', ()
   const checks = [...read('health-checks.ts').matchAll(/\breport\('([\w-]+)'/g)].map(([, check]) => check)
   expect(checks.length).toBeGreaterThan(5)
   const page = read('../../../docs/operate/monitoring.md')
-  expect([...checks, 'database', 'owner', 'nodes'].filter((check) => !page.includes(`| \`Trouble began (${check})`))).toEqual([])
+  expect([...checks, 'database', 'owner', 'nodes'].filter((check) => !page.includes(`| \`Problem began (${check})`))).toEqual([])
 })
 
 test('commits are slow when they have been for seconds in a row, and not for long after', () => {

@@ -44,7 +44,7 @@ export class ProblemLog {
     this.#lifetime = lifetime
     lifetime.onClose(() => {
       for (const [check, { present }] of this.#tracked)
-        if (present.reason !== null) this.#publishNotice(`Trouble is no longer watched here (${check}).`, { check, trouble: 'left' })
+        if (present.reason !== null) this.#publishNotice(`Problem is no longer watched here (${check}).`, { check, trouble: 'left' })
     })
   }
 
@@ -56,7 +56,7 @@ export class ProblemLog {
       if (hasBegun && !tracked.absent.record(check)) continue
       this.#tracked.delete(check)
       const ms = Math.round(tracked.lastSeenAt - tracked.since)
-      if (hasBegun) this.#publishNotice(`Trouble ended (${check}) after ${formatElapsed(ms)}.`, { check, trouble: 'ended', ms })
+      if (hasBegun) this.#publishNotice(`Problem ended (${check}) after ${formatElapsed(ms)}.`, { check, trouble: 'ended', ms })
     }
     const begun = problems.filter(({ check }) => {
       const tracked = this.#tracked.get(check) ?? {
@@ -75,7 +75,7 @@ export class ProblemLog {
     const [first, ...others] = await explain()
     if (first === undefined || this.#lifetime.isClosed) return
     const more = others.length === 0 ? '' : ` (${others.length} more: headrace doctor --url)`
-    const message = `Trouble began (${check}): ${first.found}${more} ${first.remedy ?? ''}`
+    const message = `Problem began (${check}): ${first.found}${more} ${first.remedy ?? ''}`
     this.#publishNotice(message.trimEnd(), { ...first.details, check, trouble: 'began' })
   }
 

@@ -40,7 +40,7 @@ async function open(start: typeof serve, options: ServeOptions = {}, limits: Par
 
 describe.each([
   ['Node', serve],
-  ['the short way', serveWithFastPath],
+  ['the fast path', serveWithFastPath],
 ])('%s', (_name, start) => {
   test('a connection that never sends a byte gets 408, and so does half a head after an order', async () => {
     const { server, client } = await open(start, { headersTimeoutMs: 300 })

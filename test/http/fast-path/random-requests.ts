@@ -27,5 +27,5 @@ export async function compareRandomVisits(first: number, shouldContinue: (visits
   }
   const count = (side: 'standard' | 'fast'): number => pairs.reduce((sum, pair) => sum + pair[side].readByNode, 0)
   const share = 1 - count('fast') / count('standard')
-  expect(share, 'the share of requests that went the short way').toBeGreaterThan(0.3)
+  expect(share, 'the share of requests that took the fast path').toBeGreaterThan(0.3)
 }
