@@ -17,6 +17,7 @@ const documents = [
   'SECURITY.md',
   'bench/README.md',
   ...filesOf('docs').map(({ name }) => name),
+  ...filesOf('src').flatMap(({ name }) => (name.endsWith('.md') ? [name] : [])),
 ]
 
 describe('the pages that the code writes', () => {
@@ -48,6 +49,17 @@ describe('the files that the documents name', () => {
 test('docs/README.md lists every page, once', () => {
   const listed = [...read('docs/README.md').matchAll(/^- \[.+?\]\((.+?)\)/gm)].map(([, file]) => `docs/${file}`)
   expect(listed.toSorted()).toEqual(documents.filter((name) => name.startsWith('docs/') && name !== 'docs/README.md').toSorted())
+})
+
+describe('ARCHITECTURE.md', () => {
+  test('has at most 3,000 words', () => {
+    expect(read('ARCHITECTURE.md').split(/\s+/).length).toBeLessThanOrEqual(3_000)
+  })
+
+  test('links to the README of each folder of src', () => {
+    const folders = new Set(sources().flatMap(({ name }) => /^src\/[^/]+\//.exec(name) ?? []))
+    expect([...folders].filter((folder) => !read('ARCHITECTURE.md').includes(`](${folder}README.md)`))).toEqual([])
+  })
 })
 
 test('each statement of docs/operate/security.md links to the test or the code that holds it', () => {
