@@ -149,7 +149,7 @@ export class LegacyKeys {
   }
 
   #warn(table: string, column: string): void {
-    const message = `SQLite '${this.#name}' has whole numbers that an earlier Headrace stored with '.0' in the text column ${table}.${column}. The database methods find these rows, but your own sql does not. Correct them with the statement in docs/operate/upgrading.md, "large numbers in text columns of SQLite".`
+    const message = `SQLite '${this.#name}' has whole numbers that an earlier Headrace stored with '.0' in the text column ${table}.${column}. The database methods find these rows, but your own sql does not. Correct them with the statement in docs/operate/upgrading.md, "large numbers in SQLite text columns".`
     if (warned.has(message)) return
     warned.add(message)
     process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_OLD_KEYS' })
